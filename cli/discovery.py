@@ -10,7 +10,7 @@ import trio
 from shoal.cli.addresses import Address
 from shoal.cli.client import CONNECT_TIMEOUT, Connection, Credentials, connect
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.printing import text_of
+from shoal.cli.output import text_of
 from shoal.cli.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology import (

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError, OutputError
-from shoal.cli.printing import Printer
+from shoal.cli.output import Printer
 from shoal.cli.terminal import ask_password, discard_output, prepare_streams, tell
 
 if TYPE_CHECKING:
@@ -123,7 +123,7 @@ def _choose(options: argparse.Namespace, credentials: Credentials, printer: Prin
         return _choose_fix(options, credentials, printer)
     if command in {"import", "backup", "set-timeout"}:
         return _choose_data(options, credentials, printer)
-    from shoal.cli import membership
+    from shoal.cli.commands import membership
 
     if command == "create":
         return partial(
@@ -149,17 +149,17 @@ def _choose(options: argparse.Namespace, credentials: Credentials, printer: Prin
 
 
 def _choose_local(options: argparse.Namespace, credentials: Credentials, printer: Printer) -> Work:
-    from shoal.cli import local, local_status
-    from shoal.cli.local_nodes import ServerCommand
-    from shoal.cli.local_settings import first_settings, refuse_lone_password
-    from shoal.cli.local_state import default_directory
+    from shoal.cli.local import status, up
+    from shoal.cli.local.nodes import ServerCommand
+    from shoal.cli.local.settings import first_settings, refuse_lone_password
+    from shoal.cli.local.state import default_directory
 
     directory = Path(options.dir).absolute() if options.dir else default_directory(options.port)
     if options.command == "down":
-        return partial(local_status.run_down, directory, printer)
+        return partial(status.run_down, directory, printer)
     if options.command == "status":
-        return partial(local_status.run_status, directory, credentials, printer)
-    cluster = local.choose_cluster(directory, options.host, options.port, options.primaries, options.replicas)
+        return partial(status.run_status, directory, credentials, printer)
+    cluster = up.choose_cluster(directory, options.host, options.port, options.primaries, options.replicas)
     refuse_lone_password(options.directives, credentials)
     settings = first_settings(
         credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
@@ -167,18 +167,18 @@ def _choose_local(options: argparse.Namespace, credentials: Credentials, printer
     directives = [*options.directives]
     if options.node_timeout is not None:
         directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]
-    server = ServerCommand(local.find_server(options.server), directives, settings)
-    return partial(local.run_up, cluster, directory, server, credentials, printer, detach=options.detach)
+    server = ServerCommand(up.find_server(options.server), directives, settings)
+    return partial(up.run_up, cluster, directory, server, credentials, printer, detach=options.detach)
 
 
 def _choose_moving(options: argparse.Namespace, credentials: Credentials, printer: Printer) -> Work:
-    from shoal.cli import resharding
-    from shoal.cli.draining import MigrateOptions
+    from shoal.cli.commands import reshard
+    from shoal.cli.migration.key_mover import MigrateOptions
 
     migrate = MigrateOptions(options.timeout, options.pipeline, options.replace)
     if options.command == "reshard":
         return partial(
-            resharding.run_reshard,
+            reshard.run_reshard,
             options.seed,
             credentials,
             printer,
@@ -190,7 +190,7 @@ def _choose_moving(options: argparse.Namespace, credentials: Credentials, printe
             yes=options.yes,
         )
     return partial(
-        resharding.run_rebalance,
+        reshard.run_rebalance,
         options.seed,
         credentials,
         printer,
@@ -203,11 +203,11 @@ def _choose_moving(options: argparse.Namespace, credentials: Credentials, printe
 
 
 def _choose_fix(options: argparse.Namespace, credentials: Credentials, printer: Printer) -> Work:
-    from shoal.cli import fixing
-    from shoal.cli.draining import MigrateOptions
+    from shoal.cli.commands import fix
+    from shoal.cli.migration.key_mover import MigrateOptions
 
     return partial(
-        fixing.run_fix,
+        fix.run_fix,
         options.seed,
         credentials,
         printer,
@@ -221,26 +221,26 @@ def _choose_fix(options: argparse.Namespace, credentials: Credentials, printer: 
 
 def _choose_data(options: argparse.Namespace, credentials: Credentials, printer: Printer) -> Work:
     from shoal.cli.client import Credentials
-    from shoal.cli.draining import MigrateOptions
+    from shoal.cli.migration.key_mover import MigrateOptions
 
     if options.command == "set-timeout":
-        from shoal.cli import configuring
+        from shoal.cli.commands import set_timeout
 
         return partial(
-            configuring.run_set_timeout, options.seed, credentials, printer, milliseconds=options.milliseconds
+            set_timeout.run_set_timeout, options.seed, credentials, printer, milliseconds=options.milliseconds
         )
     if options.command == "backup":
-        from shoal.cli import backing_up
+        from shoal.cli.commands import backup
 
         return partial(
-            backing_up.run_backup, options.seed, credentials, printer, directory=Path(options.directory)
+            backup.run_backup, options.seed, credentials, printer, directory=Path(options.directory)
         )
-    from shoal.cli import importing
+    from shoal.cli.commands import import_keys
 
     source = getattr(options, "from")
     password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
     return partial(
-        importing.run_import,
+        import_keys.run_import,
         options.seed,
         credentials,
         printer,
@@ -252,24 +252,22 @@ def _choose_data(options: argparse.Namespace, credentials: Credentials, printer:
 
 
 def _choose_file_check(options: argparse.Namespace, printer: Printer) -> Work:
-    from shoal.cli import checking_files
+    from shoal.cli.commands import check_files
 
     path = Path(options.file)
     if options.command == "check-rdb":
-        return partial(checking_files.run_check_rdb, path, printer)
-    return partial(checking_files.run_check_aof, path, printer, fix=options.fix, yes=options.yes)
+        return partial(check_files.run_check_rdb, path, printer)
+    return partial(check_files.run_check_aof, path, printer, fix=options.fix, yes=options.yes)
 
 
 def _choose_inspecting(options: argparse.Namespace, credentials: Credentials, printer: Printer) -> Work:
-    from shoal.cli import inspecting
+    from shoal.cli.commands import check
 
     if options.command == "check":
         search = options.search_multiple_owners
-        return partial(
-            inspecting.run_check, options.seed, credentials, printer, search_multiple_owners=search
-        )
+        return partial(check.run_check, options.seed, credentials, printer, search_multiple_owners=search)
     if options.command == "info":
-        return partial(inspecting.run_info, options.seed, credentials, printer)
+        return partial(check.run_info, options.seed, credentials, printer)
     words: list[str] = options.words
     # redis-cli takes these after the command too; as words of a command they would make no sense.
     while words and words[-1] in _CALL_FLAGS:
@@ -277,7 +275,7 @@ def _choose_inspecting(options: argparse.Namespace, credentials: Credentials, pr
     if not words:
         raise CliError("no command to send; write it after the address: shoal call HOST:PORT DBSIZE")
     return partial(
-        inspecting.run_call,
+        check.run_call,
         options.seed,
         credentials,
         printer,

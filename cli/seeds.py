@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from shoal.cli.addresses import Address
 from shoal.cli.client import Credentials, connected
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local_state import running_clusters
+from shoal.cli.local.state import running_clusters
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.cluster import election, epochs, gossip, links, manual_failover, migration, ownership
-from shoal.cluster.core import AdminError, Core, Election
+from shoal.cluster import election, epochs, gossip, links, manual_failover, ownership, setslot
+from shoal.cluster.context import AdminError, Core, Election
 from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
     AddSlots,
@@ -61,7 +61,7 @@ def _carry_out(core: Core, request: AdminRequest) -> str:
         case FlushSlots():
             _flush_slots(core)
         case SetSlotMigrating() | SetSlotImporting() | SetSlotStable() | SetSlotNode():
-            migration.set_slot(core, request)
+            setslot.set_slot(core, request)
         case Replicate(node_id):
             _replicate(core, node_id)
         case Failover(mode):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster import epochs, gossip, open_slots, ownership
-from shoal.cluster.core import Core, Election, name_of
+from shoal.cluster.context import Core, Election, name_of
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import (
     Fail,

@@ -6,7 +6,7 @@ promise about who came later; it is on disk before anyone may hear of it.
 
 from __future__ import annotations
 
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import Header
 from shoal.cluster.view import Node

@@ -8,7 +8,7 @@ nearly every node hears from nearly every other about any third; what is suspect
 from __future__ import annotations
 
 from shoal.cluster import links, probes
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import Extensions, ForgottenNode, GossipEntry, MessageType, NodeFlag, Ping
 from shoal.cluster.names import safe_human_name
@@ -206,7 +206,8 @@ def _untold_forgotten(core: Core, receiver: Node) -> list[ForgottenNode]:
 
 
 def receive(core: Core, sender: Node, message: Ping) -> None:
-    """Take in the gossip and extensions of a packet from a known node. Failure reports are failure.py's."""
+    """Take in the gossip and extensions of a packet from a known node. Failure reports are
+    failure_detection.py's."""
     for entry in message.gossip:
         node = core.view.nodes.get(entry.node)
         if node is None:

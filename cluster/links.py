@@ -6,7 +6,7 @@ proof of life only on that link: an inbound packet shows that they can reach us,
 
 from __future__ import annotations
 
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
 from shoal.cluster.messages import Header
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address
@@ -77,7 +77,7 @@ def recycle_stalled(core: Core) -> None:
 
 
 def end_silence(core: Core) -> None:
-    """Speak again after having lain low (see health.py), on fresh connections.
+    """Speak again after having lain low (see cluster_state.py), on fresh connections.
 
     The pings we left unanswered would otherwise stay so: our packets on our own links count as life, so the
     peer neither replaces its link nor asks again, and never sees the answer that takes its suspicion back.

@@ -23,18 +23,18 @@ from random import Random
 
 from shoal.cluster import (
     admin,
+    cluster_state,
     election,
-    failure,
+    failure_detection,
     gossip,
-    health,
     links,
     manual_failover,
     open_slots,
     ownership,
-    reception,
+    packets,
     replica_migration,
 )
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import Effect, TopologyChanged
 from shoal.cluster.events import (
     DataLoaded,
@@ -105,14 +105,14 @@ class ClusterMachine:
 
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
-        return failure.count_reports(node, now_ms, self.settings.node_timeout_ms)
+        return failure_detection.count_reports(node, now_ms, self.settings.node_timeout_ms)
 
     def next_deadline(self) -> int:
         """The millisecond by which the next `Tick` is wanted, at most a cron period away."""
         core = self._core
         due: float = self._last_cron_ms + CRON_MS
         for node in core.view.nodes.values():
-            suspect_ms = failure.suspect_at_ms(core, node)
+            suspect_ms = failure_detection.suspect_at_ms(core, node)
             if suspect_ms is not None:
                 due = min(due, suspect_ms)
         due = min(due, election.deadline_ms(core))
@@ -134,7 +134,7 @@ class ClusterMachine:
             case Tick():
                 self._on_tick()
             case MessageReceived():
-                reception.receive(core, event)
+                packets.receive(core, event)
             case LinkConnected(link):
                 gossip.greet(core, link)
             case LinkClosed(link):
@@ -172,8 +172,8 @@ class ClusterMachine:
         if core.myself.is_replica:
             ownership.follow_grandparent(core)
             election.check(core)
-        health.reconsider_silence(core)
-        health.update_state(core)
+        cluster_state.reconsider_silence(core)
+        cluster_state.update_state(core)
         gossip.spread_news(core)
         open_slots.replicate(core)
         if core.topology_changed:
@@ -181,7 +181,7 @@ class ClusterMachine:
 
     def _on_tick(self) -> None:
         core = self._core
-        failure.detect(core)
+        failure_detection.detect(core)
         manual_failover.expire(core)
         if core.now_ms - self._last_cron_ms < CRON_MS:
             return
@@ -204,7 +204,7 @@ class ClusterMachine:
         if self._fresh:
             core.persist(fsync=True)
         links.warn_of_announced_ip(core)
-        health.prepare_start(core)
+        cluster_state.prepare_start(core)
         if core.myself.primary is not None:
             # A replica that changed its shard and stopped before its first copy has the old shard's keys.
             slots = chain(core.myself.primary.slots(), core.view.importing)

@@ -9,7 +9,7 @@ voters too.
 from __future__ import annotations
 
 from shoal.cluster import gossip
-from shoal.cluster.core import Core, Election, ManualFailover, name_of
+from shoal.cluster.context import Core, Election, ManualFailover, name_of
 from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
 from shoal.cluster.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.view import Node

@@ -16,7 +16,7 @@ Source: Valkey 8.0 replicates SETSLOT and has open slots follow failovers; Redis
 from __future__ import annotations
 
 from shoal.cluster import epochs
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import Level, ReplicateOpenSlots
 from shoal.cluster.events import (
     OpenSlotsCopied,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster import epochs, gossip, links, manual_failover, open_slots
-from shoal.cluster.core import Core, Election
+from shoal.cluster.context import Core, Election
 from shoal.cluster.effects import BecomePrimary, Level
 from shoal.cluster.messages import Header, Update
 from shoal.cluster.slot_sets import bitmap_to_bits

@@ -1,4 +1,4 @@
-"""How a silent primary (see health.py) finds its replicas when all addresses have changed.
+"""How a silent primary (see cluster_state.py) finds its replicas when all addresses have changed.
 
 How it arises: all nodes of a cluster without persistence restart at new addresses, and an operator sends
 CLUSTER MEET. Each primary stays silent until its replicas report that they are empty too.
@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.cluster import links
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import Send
 from shoal.cluster.messages import GossipEntry, MessageType, NodeFlag, Ping
 from shoal.cluster.slot_sets import NO_SLOTS

@@ -7,7 +7,7 @@ losing its slots, while another may have spares.
 from __future__ import annotations
 
 from shoal.cluster import ownership
-from shoal.cluster.core import Core
+from shoal.cluster.context import Core
 from shoal.cluster.effects import Level
 from shoal.cluster.view import Node
 

@@ -1,0 +1,19 @@
+"""One Shoal server, from its sockets to its data. Each package imports only those below it.
+
+runtime/      sockets, files, clocks and trio; the only package with side effects
+server/       a server without I/O: clients, dispatch, replication, configuration
+commands/     one declared function per data command
+persistence/  the RDB, DUMP and AOF formats
+replication/  the PSYNC protocol and the replication backlog
+scripting/    the Lua sandbox
+dataset/      keys, values and expiry
+resp/         the client protocol
+
+Start with `runtime/main.py`, or follow one of the paths in ARCHITECTURE.md.
+"""
+
+import sys
+
+from shoal.node.moved_modules import MovedModuleImporter
+
+sys.meta_path.append(MovedModuleImporter())

@@ -1,16 +1,15 @@
-"""Importing this room's command modules is what fills the command table."""
+"""Fills the command table by importing every module that declares commands."""
 
 from __future__ import annotations
 
 from importlib import import_module
-from pkgutil import iter_modules
+from pkgutil import walk_packages
 
-from shoal.node import commands
-from shoal.node.server import admin
+PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 
 
 def load() -> None:
-    """Register every built-in command. Harmless when done again."""
-    for package in (commands, admin):
-        for module in iter_modules(package.__path__):
-            import_module(f"{package.__name__}.{module.name}")
+    """Register every built-in command. A second call changes nothing."""
+    for package in PACKAGES:
+        for module in walk_packages(import_module(package).__path__, f"{package}."):
+            import_module(module.name)

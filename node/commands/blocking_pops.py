@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from shoal.node.commands.call import Call, KeyWait
-from shoal.node.dataset.lists import ListValue
-from shoal.node.dataset.sorted_sets import SortedSet
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, Reply
 
 Collection = TypeVar("Collection", ListValue, SortedSet)

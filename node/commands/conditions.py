@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from shoal.node.commands.spec import Arg
 from shoal.node.dataset.database import WRONG_TYPE
-from shoal.node.dataset.values import StringValue, Value
+from shoal.node.dataset.types.values import StringValue, Value
 from shoal.node.resp.replies import CommandError
 
 DIGEST_DIGITS = 16

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.dataset.numbers import INT64_MAX, require_integer
+from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.resp.replies import CommandError
 
 NOT_POSITIVE = "ERR value is out of range, must be positive"

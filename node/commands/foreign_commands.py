@@ -10,13 +10,13 @@ from collections.abc import Callable, Sequence
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.conditions import COMPARISONS
-from shoal.node.commands.field_options import LATEST_MS
+from shoal.node.commands.hash.options import LATEST_MS
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.spec import CommandSpec, Flag, Handler
-from shoal.node.commands.stream_deliveries import find_group, propagate_claim, seen_consumer
-from shoal.node.dataset.numbers import INT64_MAX, parse_integer, require_integer
-from shoal.node.dataset.stream_ids import parse_strict_id
-from shoal.node.dataset.streams import Stream
+from shoal.node.commands.stream.deliveries import find_group, propagate_claim, seen_consumer
+from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_integer, require_integer
+from shoal.node.dataset.types.stream_ids import parse_strict_id
+from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import OK, CommandError, Reply
 
 Words = list[bytes]

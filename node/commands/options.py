@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from shoal.node.commands.conditions import COMPARISONS, Condition
 from shoal.node.commands.spec import Arg, one_of, token
-from shoal.node.dataset.numbers import (
+from shoal.node.dataset.algorithms.numbers import (
     INT64_MAX,
     INT64_MIN,
     NOT_AN_INTEGER,

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import IntFlag
 from functools import cached_property
 
-from shoal.node.dataset.numbers import parse_integer
+from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import Reply
 
 

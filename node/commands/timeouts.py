@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from shoal.node.dataset.numbers import INT64_MAX, parse_float, parse_long_double, require_integer
+from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_long_double, require_integer
 from shoal.node.resp.replies import CommandError
 
 NOT_A_FLOAT = "ERR timeout is not a float or out of range"

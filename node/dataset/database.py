@@ -19,11 +19,9 @@ from collections.abc import Mapping, Sequence, Sized
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from shoal.cluster.slots import BRACE, key_slot
-from shoal.node.dataset.expiries import Expiries
-from shoal.node.dataset.expiry_mode import ExpiryMode
-from shoal.node.dataset.field_expiry import for_changing, for_reading
-from shoal.node.dataset.hashes import ExpiringHash, HashValue, PackedHash, WideHash
-from shoal.node.dataset.lists import ListValue
+from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading
+from shoal.node.dataset.expiry.key_expiry import Expiries
+from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.dataset.observers import Watcher
 from shoal.node.dataset.slot_tables import (
     GROUP_SHIFT,
@@ -34,10 +32,12 @@ from shoal.node.dataset.slot_tables import (
     SlotTable,
     SlotTables,
 )
-from shoal.node.dataset.sorted_sets import SortedSet
-from shoal.node.dataset.streams import Stream
-from shoal.node.dataset.table import MOST_IN_ONE_DICT
-from shoal.node.dataset.values import SetValue, StringValue, Value, copy_value
+from shoal.node.dataset.structures.table import MOST_IN_ONE_DICT
+from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, PackedHash, WideHash
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.values import SetValue, StringValue, Value, copy_value
 from shoal.node.resp.replies import CommandError
 
 if TYPE_CHECKING:

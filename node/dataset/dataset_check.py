@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.frequencies import Frequencies
-from shoal.node.dataset.hashes import ExpiringHash
-from shoal.node.dataset.invariants import InvariantError, ensure
+from shoal.node.dataset.eviction.lfu import Frequencies
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.slot_tables import (
     GROUP_SHIFT,
@@ -21,7 +19,9 @@ from shoal.node.dataset.slot_tables import (
     SlotTable,
     SlotTables,
 )
-from shoal.node.dataset.streams import Stream
+from shoal.node.dataset.structures.invariants import InvariantError, ensure
+from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.streams import Stream
 
 NO_TABLES = [NOTHING] * SLOT_COUNT
 """Those of an empty database."""

@@ -10,15 +10,15 @@ from __future__ import annotations
 
 from hashlib import sha1
 
+from shoal.node.dataset.algorithms.grisu import grisu_text
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.grisu import grisu_text
-from shoal.node.dataset.hashes import ExpiringHash
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.lists import ListValue
-from shoal.node.dataset.sorted_sets import SortedSet
-from shoal.node.dataset.stream_ids import SEQUENCE_BITS, SEQUENCE_MAX
-from shoal.node.dataset.streams import Stream
-from shoal.node.dataset.values import SetValue, Value
+from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.stream_ids import SEQUENCE_BITS, SEQUENCE_MAX
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.values import SetValue, Value
 
 from_bytes = int.from_bytes
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.node.dataset.database import CONTENTS, Database
-from shoal.node.dataset.expiry_mode import ExpiryMode
-from shoal.node.dataset.field_expiry import watch_fields
-from shoal.node.dataset.frequencies import CountingRules, Frequencies
+from shoal.node.dataset.eviction.lfu import CountingRules, Frequencies
+from shoal.node.dataset.expiry.field_expiry import watch_fields
+from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry.writable_replica import OwnExpiries
 from shoal.node.dataset.observers import OnChange, Snapshot
-from shoal.node.dataset.own_expiries import OwnExpiries
-from shoal.node.dataset.values import Value
+from shoal.node.dataset.types.values import Value
 
 
 class Keyspace:
@@ -34,7 +34,7 @@ class Keyspace:
         self.expired_fields = 0
         self.evicted = 0
         self.lazily_freed = 0
-        """For INFO, see `lazy_freeing.py`."""
+        """For INFO, see `types/lazy_freeing.py`."""
         self.opened = 0
         """How often a group of slots got its first key, and tables for the times of its keys."""
         self.expiry_mode = ExpiryMode.DELETE

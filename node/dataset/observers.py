@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database
-    from shoal.node.dataset.values import Value
+    from shoal.node.dataset.types.values import Value
 
 
 class Watcher(Protocol):

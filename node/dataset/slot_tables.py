@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping
 from random import Random
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.node.dataset.table import Table, WideTable
-from shoal.node.dataset.values import Value
+from shoal.node.dataset.structures.table import Table, WideTable
+from shoal.node.dataset.types.values import Value
 
 GROUP_SHIFT = 7
 

@@ -32,10 +32,10 @@ from typing import Protocol
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.database import Database
+from shoal.node.dataset.eviction.last_access import UNKNOWN, Usage, usage_in
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.slot_tables import SlotTable
-from shoal.node.dataset.usage import UNKNOWN, Usage, usage_in
-from shoal.node.dataset.values import Value, parts_of
+from shoal.node.dataset.types.values import Value, parts_of
 
 SHORT_BYTES = 1024
 MOST_KEYS_AHEAD = 512

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from shoal.node.dataset.numbers import parse_integer
+from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
 MAX_LINE_BYTES = 1024

@@ -6,8 +6,8 @@ both little-endian, end it.
 
 from __future__ import annotations
 
-from shoal.node.dataset.hashes import ExpiringHash
-from shoal.node.dataset.values import Value
+from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.values import Value
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError

@@ -11,7 +11,7 @@ from __future__ import annotations
 from itertools import pairwise
 from struct import unpack_from
 
-from shoal.node.dataset.listpack import COUNT_UNKNOWN, back_length
+from shoal.node.dataset.structures.listpack import COUNT_UNKNOWN, back_length
 from shoal.node.persistence.errors import RdbError
 
 _END = 0xFF

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.field_expiry import watch_fields
-from shoal.node.dataset.hashes import ExpiringHash
+from shoal.node.dataset.eviction.last_access import note_frequency, note_idle
+from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.usage import note_frequency, note_idle
+from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_reader import Auxiliary, EmptyKey, Entry, Event, Function, ShortStrings
 

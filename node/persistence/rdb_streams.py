@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
-from shoal.node.dataset.numbers import as_int64
-from shoal.node.dataset.stream_filling import NodeFiller, NodeLimits
-from shoal.node.dataset.stream_groups import Consumer, ConsumerGroup
-from shoal.node.dataset.stream_ids import ID_BYTES, SEQUENCE_BITS, SEQUENCE_MAX, make_id
-from shoal.node.dataset.stream_nodes import DELETED, SAME_FIELDS, StreamNode
-from shoal.node.dataset.streams import Stream
+from shoal.node.dataset.algorithms.numbers import as_int64
+from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
+from shoal.node.dataset.types.stream_groups import Consumer, ConsumerGroup
+from shoal.node.dataset.types.stream_ids import ID_BYTES, SEQUENCE_BITS, SEQUENCE_MAX, make_id
+from shoal.node.dataset.types.stream_nodes import DELETED, SAME_FIELDS, StreamNode
+from shoal.node.dataset.types.streams import Stream
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.rdb_encodings import listpack

@@ -17,31 +17,31 @@ import trio
 from shoal import __version__
 from shoal.node import builtin_commands
 from shoal.node.persistence.errors import RdbError
-from shoal.node.runtime import plug_ins, process_title, supervisor
-from shoal.node.runtime.append_only import AppendOnlyFile
-from shoal.node.runtime.append_only_loading import LoadingFailed
-from shoal.node.runtime.append_only_log import CannotPersist
-from shoal.node.runtime.clock import unix_ms, unix_us
-from shoal.node.runtime.collector import settle_collector
-from shoal.node.runtime.crash_report import CrashReport
-from shoal.node.runtime.daemon import DEFAULT_PIDFILE, detach, pidfile
-from shoal.node.runtime.directives import refuse_tls
-from shoal.node.runtime.disk import Disk
-from shoal.node.runtime.file_limit import allow_clients
+from shoal.node.runtime.apply_config import refuse_tls
+from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.aof_appender import CannotPersist
+from shoal.node.runtime.disk.aof_loading import LoadingFailed
+from shoal.node.runtime.disk.config_files import RealFiles
+from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
+from shoal.node.runtime.disk.startup_loading import StartupLoading
 from shoal.node.runtime.host import RealHost
-from shoal.node.runtime.log import Log
+from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
 from shoal.node.runtime.node import Node
-from shoal.node.runtime.nodes_file import NodesFile, NodesFileError
-from shoal.node.runtime.sockets import ListeningFailed, open_sockets
-from shoal.node.runtime.startup_files import RealFiles
-from shoal.node.runtime.startup_loading import StartupLoading
+from shoal.node.runtime.process import plug_ins, systemd, title
+from shoal.node.runtime.process.clock import unix_ms, unix_us
+from shoal.node.runtime.process.crash_report import CrashReport
+from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
+from shoal.node.runtime.process.file_limit import allow_clients
+from shoal.node.runtime.process.garbage_collector import settle_collector
+from shoal.node.runtime.process.log import Log
 from shoal.node.server.acl.lines import AclError
 from shoal.node.server.command_table import CommandTable, RenamingError
-from shoal.node.server.config import Config
-from shoal.node.server.config_file import ConfigFileError
-from shoal.node.server.parameters import DirectiveError
+from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
+from shoal.node.server.config.config import Config
+from shoal.node.server.config.config_file import ConfigFileError
+from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
-from shoal.node.server.startup import StartupStopped, load_config, parse_command_line
 from shoal.node.server.versions import REDIS_VERSION
 
 
@@ -83,7 +83,7 @@ def serve(config: Config) -> int:
         print(ConfigFileError(error.renaming.place, str(error)), file=sys.stderr)
         return 1
     # systemd watches the process that it started, so that one must stay.
-    in_background = config.daemonize and not supervisor.is_supervised(config.supervised)
+    in_background = config.daemonize and not systemd.is_supervised(config.supervised)
     if in_background:
         detach()
     with ExitStack() as cleanup:
@@ -107,7 +107,7 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
         return 1
     if pidfile_path:
         cleanup.enter_context(pidfile(pidfile_path, log))
-    process_title.follow_config(config)
+    title.follow_config(config)
     settle_collector()
     append_only = AppendOnlyFile(server, log, disk)
     node = Node(server, log, nodes_file, append_only)
@@ -131,7 +131,7 @@ def _log_start(config: Config, log: Log) -> None:
         log.notice(f"Running in {mode} mode, Port: {config.port}, PID: {os.getpid()}")
     for name, why in config.without_effect():
         log.warning(f"{name} has no effect: {why}")
-    if reason := supervisor.why_unsupervised(config.supervised):
+    if reason := systemd.why_unsupervised(config.supervised):
         log.warning(f"supervised has no effect: {reason}")
 
 

@@ -19,30 +19,32 @@ from shoal.cluster.effects import CloseLink, Connect, Note, PersistConfig, Send
 from shoal.cluster.events import Event, Tick
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import SavedConfig
-from shoal.node.runtime import supervisor
-from shoal.node.runtime.append_only import AppendOnlyFile
-from shoal.node.runtime.bus import Bus, let_links_read
-from shoal.node.runtime.client_listeners import ClientListeners
-from shoal.node.runtime.clock import note_time, steady_ms
-from shoal.node.runtime.config_saves import ConfigSaves
-from shoal.node.runtime.directives import follow_directives
-from shoal.node.runtime.ending import Ending
-from shoal.node.runtime.heartbeat import Heartbeat
-from shoal.node.runtime.listener import accept_forever
-from shoal.node.runtime.log import Log
-from shoal.node.runtime.migration import Migrations
-from shoal.node.runtime.nodes_file import NodesFile
-from shoal.node.runtime.oom_score import OomScore
-from shoal.node.runtime.rdb_file import SnapshotFile
-from shoal.node.runtime.reactor import Reactor
-from shoal.node.runtime.replica_link import PrimaryLinks
-from shoal.node.runtime.resolver import Resolver
-from shoal.node.runtime.snapshots import Snapshots
-from shoal.node.runtime.sockets import Sockets
-from shoal.node.runtime.startup_loading import StartupLoading
-from shoal.node.runtime.sync_files import SyncFiles
-from shoal.node.server.cluster_bridge import ClusterBridge
-from shoal.node.server.cluster_settings import apply_config
+from shoal.node.runtime.apply_config import follow_directives
+from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.full_sync_files import SyncFiles
+from shoal.node.runtime.disk.nodes_file import NodesFile
+from shoal.node.runtime.disk.nodes_file_saves import ConfigSaves
+from shoal.node.runtime.disk.rdb_file import SnapshotFile
+from shoal.node.runtime.disk.rdb_saves import Snapshots
+from shoal.node.runtime.disk.startup_loading import StartupLoading
+from shoal.node.runtime.network.client_listeners import ClientListeners
+from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
+from shoal.node.runtime.network.heartbeat import Heartbeat
+from shoal.node.runtime.network.listener import accept_forever
+from shoal.node.runtime.network.migrate_connections import Migrations
+from shoal.node.runtime.network.primary_connection import PrimaryLinks
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.resolver import Resolver
+from shoal.node.runtime.network.sockets import Sockets
+from shoal.node.runtime.process import systemd
+from shoal.node.runtime.process.clock import note_time, steady_ms
+from shoal.node.runtime.process.log import Log
+from shoal.node.runtime.process.oom_score import OomScore
+from shoal.node.runtime.shutdown import Ending
+from shoal.node.server.cluster.cluster_mode import ClusterBridge
+from shoal.node.server.cluster.migrate import MigrateKeys
+from shoal.node.server.cluster.settings import apply_config
+from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.effects import (
     AbortShutdown,
     AppendToLog,
@@ -65,9 +67,7 @@ from shoal.node.server.effects import (
     Shutdown,
     SyncLog,
 )
-from shoal.node.server.migration import MigrateKeys
-from shoal.node.server.parameters import DirectiveError
-from shoal.node.server.persistence import can_be_pictured
+from shoal.node.server.persistence.rdb_state import can_be_pictured
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
@@ -130,7 +130,7 @@ class Node:
             nursery.start_soon(self._run_cron)
             nursery.start_soon(self._obey_signals)
             self.log.notice("Server initialized")
-            supervisor.report(self.server.config.supervised, supervisor.LOADING)
+            systemd.report(self.server.config.supervised, systemd.LOADING)
             await loading.run()
             if self.nodes_file is not None:
                 self._join_cluster(saved, sockets.bus)
@@ -139,7 +139,7 @@ class Node:
             self.server.end_loading()
             for kind in sockets.kinds:
                 self.log.notice(f"Ready to accept connections {kind}")
-            supervisor.report(self.server.config.supervised, supervisor.READY)
+            systemd.report(self.server.config.supervised, systemd.READY)
         return self.exit_status
 
     def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> None:
@@ -370,7 +370,7 @@ class Node:
 
     def leave(self) -> None:
         """End every task; what else there is to write has been written."""
-        supervisor.report(self.server.config.supervised, supervisor.STOPPING)
+        systemd.report(self.server.config.supervised, systemd.STOPPING)
         self.append_only.finish()
         if self.config_saves is not None:
             self.config_saves.save_now()

@@ -19,7 +19,7 @@ from lupa.lua51 import LuaError, LuaMemoryError, LuaRuntime
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.inline import quote
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
-from shoal.node.scripting.brevity import ends_by_itself
+from shoal.node.scripting.bounded_scripts import ends_by_itself
 from shoal.node.scripting.conversion import boolean, from_lua, script_error, to_integer, to_lua
 from shoal.node.scripting.numbers import numeric_tools
 from shoal.node.scripting.tail_calls import keep_frames

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
-from shoal.node.dataset.field_expiry import expire_due_fields
+from shoal.node.dataset.expiry.field_expiry import expire_due_fields
+from shoal.node.dataset.expiry.mode import ExpiryMode
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server

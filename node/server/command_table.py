@@ -9,8 +9,8 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec, Handler
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, quoted
-from shoal.node.server.config import Renaming
-from shoal.node.server.entries import Entry
+from shoal.node.server.command_entry import Entry
+from shoal.node.server.config.config import Renaming
 
 _LONGEST_QUOTED = 128
 

@@ -20,11 +20,11 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Pushes, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server import gates
+from shoal.node.server.command_entry import RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, Entry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.effects import CloseSession
-from shoal.node.server.entries import RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, Entry
+from shoal.node.server.monitoring.command_timing import CALLS_TIMED_TOGETHER
 from shoal.node.server.session import ReplyMode, Session
-from shoal.node.server.stopwatch import CALLS_TIMED_TOGETHER
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, TypeAlias
 from shoal.cluster.effects import Effect
 
 if TYPE_CHECKING:
-    from shoal.node.server.attached_replica import AttachedReplica
-    from shoal.node.server.migration import MigrateKeys
-    from shoal.node.server.saved_snapshot import SavedSnapshot
+    from shoal.node.server.cluster.migrate import MigrateKeys
+    from shoal.node.server.replication.disk_transfer import SavedSnapshot
+    from shoal.node.server.replication.replica import AttachedReplica
     from shoal.node.server.session import Session
 
 

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 from shoal.cluster.routing import Request, Serve, route
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.blocking import Blocked, BlockReason
-from shoal.node.server.pubsub import check_runs_while_subscribed
+from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 
 if TYPE_CHECKING:
     from shoal.node.resp.parser import Arguments
-    from shoal.node.server.entries import Entry
+    from shoal.node.server.command_entry import Entry
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 

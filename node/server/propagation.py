@@ -18,7 +18,7 @@ from shoal.node.replication.stream import Operations, render, render_each
 from shoal.node.resp.parser import Arguments
 
 if TYPE_CHECKING:
-    from shoal.node.server.entries import Entry
+    from shoal.node.server.command_entry import Entry
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 

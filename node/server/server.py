@@ -5,7 +5,7 @@ gathered: `effects` in order, the replication stream, and what is `outgoing` for
 in through `begin_turn`; randomness and the clock of the stopwatch are handed in at the start.
 
 A command's way goes on in `dispatch.py`. What else a server does has a file of its own, named like the
-attribute that `Server` has for it: `propagation.py`, `active_expiry.py`, `tracking.py` and so on.
+attribute that `Server` has for it: `propagation.py`, `active_expiry.py`, `clients/tracking.py` and so on.
 """
 
 from __future__ import annotations
@@ -18,42 +18,43 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level, Note
 from shoal.cluster.events import ReplicationProgress
 from shoal.cluster.reports import LinkBuffer
-from shoal.node.dataset.encodings import EncodingLimits
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.parser import Arguments, QueryBufferExceeded, parse_short
 from shoal.node.resp.replies import CommandError, Status
-from shoal.node.server import gates, roles
+from shoal.node.server import gates
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
-from shoal.node.server.append_only import AppendOnly
-from shoal.node.server.applying import follow_config
-from shoal.node.server.arrivals import Arrivals
-from shoal.node.server.blocking import BlockedClients, BlockReason
-from shoal.node.server.client_care import ClientCare
-from shoal.node.server.client_memory import ClientMemory
-from shoal.node.server.command_logs import CommandLogs
-from shoal.node.server.config import Config
+from shoal.node.server.clients.blocked_clients import BlockedClients, BlockReason
+from shoal.node.server.clients.blocked_on_keys import KeyWaits
+from shoal.node.server.clients.client_eviction import ClientMemory
+from shoal.node.server.clients.client_limits import ClientCare
+from shoal.node.server.clients.client_pause import Pause
+from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.imported_keys import Arrivals
+from shoal.node.server.command_entry import nothing_served
+from shoal.node.server.config.apply_config import follow_config
+from shoal.node.server.config.config import Config
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.effects import CloseSession, ReplaceSnapshot, ServerEffect
-from shoal.node.server.entries import nothing_served
+from shoal.node.server.eviction import MemoryLimit
 from shoal.node.server.host import Host, NoHost
-from shoal.node.server.key_waits import KeyWaits
-from shoal.node.server.latency import LatencyMonitor
-from shoal.node.server.memory_limit import MemoryLimit
-from shoal.node.server.monitoring import monitor_line
-from shoal.node.server.pausing import Pause
-from shoal.node.server.persistence import Loading, PersistenceState
+from shoal.node.server.monitoring.command_logs import CommandLogs
+from shoal.node.server.monitoring.command_timing import Stopwatch
+from shoal.node.server.monitoring.latency import LatencyMonitor
+from shoal.node.server.monitoring.monitor import monitor_line
+from shoal.node.server.monitoring.statistics import Statistics
+from shoal.node.server.persistence.aof_state import AppendOnly
+from shoal.node.server.persistence.rdb_state import Loading, PersistenceState
 from shoal.node.server.propagation import Propagation
-from shoal.node.server.pubsub import PubSub
-from shoal.node.server.replication import Replication
+from shoal.node.server.replication import roles
+from shoal.node.server.replication.replication import Replication
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.session import Session
-from shoal.node.server.statistics import Statistics
-from shoal.node.server.stopwatch import Stopwatch
-from shoal.node.server.tracking import Tracking
 
 if TYPE_CHECKING:
-    from shoal.node.server.cluster_bridge import ClusterBridge
+    from shoal.node.server.cluster.cluster_mode import ClusterBridge
 
 COMMANDS_PER_CLIENT_PER_TURN = 1000
 """After so many commands a client waits for the next turn, so that a long pipeline starves nobody. It waits

@@ -16,15 +16,15 @@ from shoal.node.commands.registry import find
 from shoal.node.resp.parser import Arguments, CommandParser
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.resp.writer import encode
-from shoal.node.server.blocking import Blocked, BlockReason
+from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
 
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database
     from shoal.node.server.acl.users import User
-    from shoal.node.server.entries import Entry
-    from shoal.node.server.pubsub import Subscriptions
+    from shoal.node.server.clients.pubsub import Subscriptions
+    from shoal.node.server.clients.tracking import Tracker
+    from shoal.node.server.command_entry import Entry
     from shoal.node.server.server import Server
-    from shoal.node.server.tracking import Tracker
 
 
 LEAST_ELEMENT_BYTES = len(b"$0\r\n\r\n")

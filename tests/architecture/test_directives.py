@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from shoal.node.server.config import DIRECTIVES
+from shoal.node.server.config.config import DIRECTIVES
 
 ROOT = Path(__file__).resolve().parents[2]
 

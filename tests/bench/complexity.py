@@ -24,9 +24,9 @@ from random import Random
 
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
-from shoal.node.dataset.glob import compile_glob
+from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.config import Config
+from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.bench.complexity_cases import DATASET, GROWS, MULTIPLIES, STAYS
 

@@ -15,7 +15,7 @@ from typing import Any
 import trio
 
 from shoal.node.runtime import main
-from shoal.node.runtime.reactor import Reactor
+from shoal.node.runtime.network.reactor import Reactor
 
 NOTED_SECONDS = 0.001
 

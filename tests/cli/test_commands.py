@@ -13,8 +13,8 @@ import trio
 
 from shoal.cli.addresses import parse_address
 from shoal.cli.client import Credentials
-from shoal.cli.inspecting import run_check
-from shoal.cli.printing import Printer
+from shoal.cli.commands.check import run_check
+from shoal.cli.output import Printer
 from shoal.cli.topology import parse_cluster_nodes
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal, shoal_process
 from tests.patience import DEADLINE_SECONDS

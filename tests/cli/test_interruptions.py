@@ -15,7 +15,7 @@ from contextlib import suppress
 import pytest
 
 from tests.cli.conftest import ask, eventually, node_id, shoal_command, shoal_process
-from tests.cli.test_resharding import fill, keys_in_slots, read
+from tests.cli.test_reshard import fill, keys_in_slots, read
 from tests.cli.twins import Twin
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs

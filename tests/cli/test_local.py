@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import redis.cluster
 
-from shoal.cli.local_state import ProcessIdentity, load_state, save_state, start_of
+from shoal.cli.local.state import ProcessIdentity, load_state, save_state, start_of
 from tests.cli.conftest import (
     HOST,
     SHOAL_SERVER,
@@ -119,7 +119,7 @@ def test_a_background_cluster_outlives_a_reader_of_its_report_that_has_gone(benc
 def test_a_node_that_takes_long_to_save_is_not_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shoal.cli.local_nodes.STOP_TIMEOUT", 0.3)
+    monkeypatch.setattr("shoal.cli.local.nodes.STOP_TIMEOUT", 0.3)
     bench = Bench(SHOAL_SERVER, tmp_path / "cluster")
     options = ("--primaries", 1, "--replicas", 0, "--detach")
     assert bench.run("up", *options).status == 0

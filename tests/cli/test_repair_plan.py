@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from shoal.cli.addresses import Address
 from shoal.cli.errors import CliError
-from shoal.cli.repair_plan import (
+from shoal.cli.repair.plan import (
     Repair,
     SlotFacts,
     describe_problem,

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.cli.addresses import Address, parse_address
-from shoal.cli.checks import check, find_open_slots
-from shoal.cli.creating import find_misseen, is_agreed
+from shoal.cli.cluster_checks import check, find_open_slots
+from shoal.cli.cluster_setup import find_misseen, is_agreed
 from shoal.cli.errors import CliError
 from shoal.cli.topology import ClusterView, Node, TopologyError, parse_cluster_nodes
 

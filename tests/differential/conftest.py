@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from shoal.node.dataset import database, extendible_hashing, table
+from shoal.node.dataset import database
+from shoal.node.dataset.structures import extendible_hashing, table
 from tests.differential.executor import RealServer, real_redis
 from tests.differential.generations import Generations
 from tests.differential.twin import Twin

@@ -24,9 +24,9 @@ import hiredis
 from shoal.node import commands
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import find
-from shoal.node.dataset.encodings import EncodingLimits
-from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.resp.writer import encode, encode_command
 from tests.patience import DEADLINE_SECONDS
@@ -37,7 +37,7 @@ DATABASES = 16
 
 def load_all_commands() -> None:
     """Import every module of commands, so that the table is complete."""
-    for module in pkgutil.iter_modules(commands.__path__, f"{commands.__name__}."):
+    for module in pkgutil.walk_packages(commands.__path__, f"{commands.__name__}."):
         import_module(module.name)
 
 

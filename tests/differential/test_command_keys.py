@@ -19,7 +19,7 @@ from shoal.node import builtin_commands
 from shoal.node.commands.conditions import COMPARISONS
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import Arg, CommandSpec
-from shoal.node.dataset.numbers import parse_integer
+from shoal.node.dataset.algorithms.numbers import parse_integer
 from tests.differential.executor import RealServer
 from tests.differential.generations import Generations, is_newer
 from tests.differential.grammar import NOT_ONE, Command, as_bytes

@@ -13,7 +13,7 @@ import pytest
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.resp.writer import encode
-from shoal.node.server.describe import command_docs, command_info
+from shoal.node.server.commands.command_docs import command_docs, command_info
 from tests.differential.executor import RealServer
 from tests.differential.generations import is_newer
 from tests.peers import (
@@ -50,7 +50,7 @@ AS_IN_88 = frozenset({"set", "xreadgroup"})
 AS_IN_VALKEY = frozenset({"georadius", "georadiusbymember", "xread"})
 """Redis 8.0 alone calls their key specifications incomplete."""
 AS_IN_VALKEY_92 = frozenset({"exec"})
-"""No server here describes these as we do; tests/unit/server/test_conditional_exec.py has EXEC."""
+"""No server here describes these as we do; tests/unit/server/commands/test_conditional_exec.py has EXEC."""
 DEPRECATION = frozenset({"deprecated_since", "replaced_by", "doc_flags"})
 REAL_VERSION = "7.0.15"
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from shoal.node.dataset.hashes import ExpiringHash
+from shoal.node.dataset.types.hashes import ExpiringHash
 from tests.differential.comparison import ask, compare
 from tests.differential.executor import LocalServer, RealServer
 from tests.differential.grammar import (

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from shoal.node.dataset import hyperloglog
+from shoal.node.dataset.types import hyperloglog
 from tests.differential.executor import LocalServer, RealServer
 from tests.differential.grammar import (
     ODD_NUMBERS,

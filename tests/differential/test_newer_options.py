@@ -11,7 +11,7 @@ from tests.differential.executor import RealServer
 from tests.differential.test_scripts import Both
 from tests.peers import REDIS8_SERVER, needs
 from tests.unit.server.client import World
-from tests.unit.server.test_script_cache import evict
+from tests.unit.server.scripting.test_script_cache import evict
 
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 

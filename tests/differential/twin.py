@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from shoal.node import builtin_commands
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.config import Config
+from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.differential.executor import RealServer
 from tests.differential.grammar import BYTES_PER_COMMAND, Command, Part, read_commands

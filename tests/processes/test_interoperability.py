@@ -16,7 +16,7 @@ from typing import Any
 import hiredis
 import pytest
 
-from shoal.node.commands.field_options import LATEST_MS
+from shoal.node.commands.hash.options import LATEST_MS
 from tests import peers
 from tests.differential import test_newer_streams as streams
 from tests.differential.comparison import READERS, ask

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from _pytest.mark import ParameterSet
 
-from shoal.node.server.config import DIRECTIVES, Config
-from shoal.node.server.config_file import ConfigReader, ConfigText
-from shoal.node.server.parameters import quoted
+from shoal.node.server.config.config import DIRECTIVES, Config
+from shoal.node.server.config.config_file import ConfigReader, ConfigText
+from shoal.node.server.config.directive_types import quoted
 from tests.peers import (
     REDIS7_FILE,
     REDIS7_SERVER,

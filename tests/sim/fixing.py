@@ -1,4 +1,5 @@
-"""What `shoal fix` does: the real plan (`cli/repair_plan.py`), carried out as `cli/repairing.py` does."""
+"""What `shoal fix` does: the real plan (`cli/repair/plan.py`), carried out as `cli/repair/slot_repair.py`
+does."""
 
 from __future__ import annotations
 
@@ -6,7 +7,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from shoal.cli.addresses import Address
-from shoal.cli.repair_plan import Repair, SlotFacts, collect_facts, plan_repairs, slots_in_question
+from shoal.cli.repair.plan import Repair, SlotFacts, collect_facts, plan_repairs, slots_in_question
 from shoal.cli.topology import ClusterView, Node, parse_cluster_nodes
 from shoal.cluster.events import AddSlots, BumpEpoch, DelSlots, SetSlotImporting, SetSlotNode, SetSlotStable
 from shoal.cluster.reports import cluster_nodes

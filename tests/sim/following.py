@@ -1,7 +1,7 @@
 """A replica's connection to its primary: a first copy that takes time, then the stream, in order.
 
-It behaves as `node/server/following.py` does. Until a copy is whole the replica keeps the data it had before,
-be they another shard's.
+It behaves as `node/server/replication/primary_link.py` does. Until a copy is whole the replica keeps the data
+it had before, be they another shard's.
 """
 
 from __future__ import annotations

@@ -142,7 +142,8 @@ class Tool:
             yield self.pause()
 
     def migrate(self, source: Process, target: Process, key: bytes, *, replace: bool) -> Script[str | None]:
-        """MIGRATE: the target gets the key, then the source drops it. See `node/server/migration.py`."""
+        """MIGRATE: the target gets the key, then the source drops it. See
+        `node/server/cluster/migrate.py`."""
         network, data, life = self.world.network, _answering(source).data, source.life
         version = data.get(key)
         if version is None or key in source.held_keys:

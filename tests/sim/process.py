@@ -35,10 +35,10 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import ClusterView
-from shoal.node.runtime.config_saves import ConfigSaves
-from shoal.node.runtime.log import Log
-from shoal.node.runtime.nodes_file import NodesFile
-from shoal.node.server.cluster_bridge import NEED_A_SAVE, ClusterBridge
+from shoal.node.runtime.disk.nodes_file import NodesFile
+from shoal.node.runtime.disk.nodes_file_saves import ConfigSaves
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.cluster.cluster_mode import NEED_A_SAVE, ClusterBridge
 from tests.sim.data import Data, Persistence, Version
 from tests.sim.disk import Disk
 from tests.sim.following import Following
@@ -84,7 +84,7 @@ class Process:
         self._tick_at: int | None = None
         self.following: Following | None = None
         self.held_keys: set[bytes] = set()
-        """Keys on their way to another node, which nobody may write to (`node/server/migration.py`)."""
+        """Keys on their way to another node, which nobody may write to (`node/server/cluster/migrate.py`)."""
         self._writes_paused_until = 0
         self._saved_primary_id: str | None = None
         self._reported: ReplicationProgress | None = None

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cluster import election, epochs, failure, manual_failover
-from shoal.cluster.core import Core
+from shoal.cluster import election, epochs, failure_detection, manual_failover
+from shoal.cluster.context import Core
 from shoal.cluster.messages import Header
 from shoal.cluster.view import Node, SavedConfig
 from tests.sim.__main__ import run_seed
@@ -111,7 +111,7 @@ def keep_collisions(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def never_forgive(monkeypatch: pytest.MonkeyPatch) -> None:
     """A FAIL that is never taken back."""
-    monkeypatch.setattr(failure, "_clear_failed", lambda core, node: None)
+    monkeypatch.setattr(failure_detection, "_clear_failed", lambda core, node: None)
 
 
 def start_early(monkeypatch: pytest.MonkeyPatch) -> None:

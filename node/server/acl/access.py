@@ -24,7 +24,7 @@ from shoal.node.server.acl.users import (
     default_user,
     joined_selectors,
 )
-from shoal.node.server.client_list import describe
+from shoal.node.server.clients.client_list import describe
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server

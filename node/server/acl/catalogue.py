@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from shoal.node.commands.spec import CommandSpec
-from shoal.node.server.describe import ACL_CATEGORIES
+from shoal.node.server.commands.command_docs import ACL_CATEGORIES
 
 EVERY_COMMAND = -1
 

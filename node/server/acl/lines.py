@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from shoal.node.server import hidden_characters
 from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
 from shoal.node.server.acl.users import (
@@ -16,6 +15,7 @@ from shoal.node.server.acl.users import (
     default_user,
     joined_selectors,
 )
+from shoal.node.server.config import hidden_characters
 
 _KEPT = "WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
 

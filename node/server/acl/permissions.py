@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from shoal.node.commands.spec import CommandSpec, Flag, KeyUse
-from shoal.node.dataset.glob import glob_match
+from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.selectors import Access, Selector
 from shoal.node.server.acl.users import User

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.node.dataset.glob import glob_match
+from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.server.acl.users import User
-from shoal.node.server.pubsub import Kind
+from shoal.node.server.clients.pubsub import Kind
 
 if TYPE_CHECKING:
     from shoal.node.server.session import Session

@@ -11,12 +11,12 @@ from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server import gates
-from shoal.node.server.entries import ANY_SLOT, SERVED
+from shoal.node.server.command_entry import ANY_SLOT, SERVED
 from shoal.node.server.scripting.runs import EVERYWHERE, TO_LOG, TO_REPLICAS, ScriptRun
 from shoal.node.server.scripting.script_session import ScriptSession
 
 if TYPE_CHECKING:
-    from shoal.node.server.entries import Entry
+    from shoal.node.server.command_entry import Entry
     from shoal.node.server.scripting.scripts import Scripts
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from shoal.node.dataset.numbers import parse_integer
+from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply, Status
 from shoal.node.scripting.interpreter import Request

@@ -3,8 +3,8 @@
 A script is in the midst of C code, Lua code and the dispatcher's own frames when its time is up, and none of
 these can return before it ends. So whatever may run a script runs in a greenlet: a stack of its own, which
 `pause` leaves as it is, back to where the turn began it, and to which `go_on` returns in a later turn. A
-script that ends soon by itself (`node/scripting/brevity.py`) has no need of that and runs where it is.
-No other thread is involved, and nothing runs at the same time: who goes on, and when, is decided here.
+script that ends soon by itself (`node/scripting/bounded_scripts.py`) has no need of that and runs where it
+is. No other thread is involved, and nothing runs at the same time: who goes on, and when, is decided here.
 
 While a command is suspended the gate is closed to others (see `Dispatcher`), what it has changed so far is
 kept back from replicas, no picture of all data is begun, and when it goes on it finds the time at which it
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from greenlet import getcurrent, greenlet
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.resp.replies import NO_REPLY, Reply
 
 if TYPE_CHECKING:

@@ -9,7 +9,9 @@ from typing import Any
 
 import pytest
 
-from shoal.node.dataset import database, extendible_hashing, hashes, shapes, snapshot, table
+from shoal.node.dataset import database, snapshot
+from shoal.node.dataset.structures import extendible_hashing, table
+from shoal.node.dataset.types import hash_shapes, hashes
 
 IN_ONE_DICT = 16
 IN_BUCKET = 8
@@ -42,7 +44,7 @@ def low_limits() -> Iterator[None]:
         },
         extendible_hashing: {"MOST_IN_BUCKET": IN_BUCKET, "FEW_IN_BUCKET": IN_BUCKET // 4},
         hashes: {"MOST_PACKED_BYTES": 64},
-        shapes: {"MOST_FIELDS": 6, "MOST_SHAPES": 20, "MOST_MET": 40},
+        hash_shapes: {"MOST_FIELDS": 6, "MOST_SHAPES": 20, "MOST_MET": 40},
         snapshot: {"LARGE_VALUE_ELEMENTS": 12, "MOST_KEYS_AHEAD": 3, "MOST_KEYS_AT_ONCE": 4},
     }
     with pytest.MonkeyPatch.context() as patch:
@@ -51,6 +53,6 @@ def low_limits() -> Iterator[None]:
                 patch.setattr(module, name, value)
         for module in (table, extendible_hashing):
             patch.setattr(module, "hash", HASHING, raising=False)
-        patch.setattr(shapes, "_shapes", {(): shapes.NO_FIELDS})
-        patch.setattr(shapes, "_met", set())
+        patch.setattr(hash_shapes, "_shapes", {(): hash_shapes.NO_FIELDS})
+        patch.setattr(hash_shapes, "_met", set())
         yield

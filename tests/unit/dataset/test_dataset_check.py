@@ -11,16 +11,16 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.dataset.frequencies import CountingRules
-from shoal.node.dataset.hashes import ExpiringHash, PackedHash, hash_of
-from shoal.node.dataset.invariants import InvariantError
+from shoal.node.dataset.eviction.lfu import CountingRules
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.lists import ListValue
-from shoal.node.dataset.sorted_sets import SortedSet
-from shoal.node.dataset.stream_filling import NodeLimits
-from shoal.node.dataset.stream_groups import ConsumerGroup
-from shoal.node.dataset.streams import Stream
-from shoal.node.dataset.values import SetValue, WideSet
+from shoal.node.dataset.structures.invariants import InvariantError
+from shoal.node.dataset.types.hashes import ExpiringHash, PackedHash, hash_of
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.stream_append import NodeLimits
+from shoal.node.dataset.types.stream_groups import ConsumerGroup
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.values import SetValue, WideSet
 from tests.unit.samples import NOW_MS
 from tests.unit.server.client import World
 

@@ -9,7 +9,7 @@ import hiredis
 
 from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.config import Config
+from shoal.node.server.config.config import Config
 from shoal.node.server.effects import CloseSession
 from shoal.node.server.server import Server
 

@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.events import Tick
 from shoal.cluster.settings import ClusterSettings
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster_bridge import ClusterBridge
+from shoal.node.server.cluster.cluster_mode import ClusterBridge
 from tests.unit.server.client import NOW_MS, World
 
 HOUR_MS = 3_600_000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SlotWalk
 from shoal.node.persistence.aof_writer import commands_for
@@ -12,7 +12,7 @@ from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
 from shoal.node.persistence.rdb_saver import RdbSave
 from shoal.node.persistence.rdb_writer import RdbWriter
-from shoal.node.server.append_only import AofState
+from shoal.node.server.persistence.aof_state import AofState
 from tests.unit.server.client import NOW_MS, Client, World, fields
 
 LATER = NOW_MS + 1_000_000

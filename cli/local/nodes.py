@@ -1,0 +1,175 @@
+"""The server processes of one local cluster, as children of this process."""
+
+from __future__ import annotations
+
+import errno
+import signal
+import socket
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO
+
+import trio
+
+from shoal.cli.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
+from shoal.cli.errors import CliError
+from shoal.cli.local.settings import SETTINGS_FILE, write_settings
+from shoal.cli.local.state import (
+    CONFIG_FILE,
+    LOG_FILE,
+    OUTPUT_FILE,
+    LocalCluster,
+    ProcessIdentity,
+    is_saving,
+    log_tail,
+    node_directory,
+    start_of,
+    writing_to,
+)
+from shoal.cli.tasks import POLL_SECONDS, until
+
+STOP_TIMEOUT = 15.0
+SAVE_STALLED_SECONDS = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class ServerCommand:
+    """How to start a node: the program, directives added to each node's own, and a new node's settings."""
+
+    program: Sequence[str]
+    directives: Sequence[str]
+    settings: Mapping[str, str]
+
+
+class LocalNodes:
+    """Starts, watches and stops one process per node."""
+
+    def __init__(self, cluster: LocalCluster, directory: Path, command: ServerCommand) -> None:
+        self._cluster = cluster
+        self._directory = directory
+        self._command = command
+        self._children: dict[int, subprocess.Popen[bytes]] = {}
+
+    def start(self) -> list[ProcessIdentity]:
+        """Raises CliError if the program cannot be run at all, or the folder cannot be written to."""
+        for port in self._cluster.ports:
+            with writing_to(self._directory):
+                output = self._prepare(port)
+            with output:
+                self._children[port] = self._start_one(port, output)
+        return [ProcessIdentity(child.pid, start_of(child.pid) or "") for child in self._children.values()]
+
+    def _prepare(self, port: int) -> BinaryIO:
+        """The node's folder with its configuration file, and the file that takes its output. OSError."""
+        home = node_directory(self._directory, port)
+        home.mkdir(parents=True, exist_ok=True)
+        settings = home / SETTINGS_FILE
+        # What a start left that was cut short may have been meant otherwise.
+        if not (self._cluster.formed and settings.exists()):
+            write_settings(settings, self._command.settings)
+        return (home / OUTPUT_FILE).open("wb")
+
+    def _start_one(self, port: int, output: BinaryIO) -> subprocess.Popen[bytes]:
+        home = node_directory(self._directory, port)
+        place = {
+            "port": str(port),
+            "bind": self._cluster.host,
+            "dir": str(home),
+            "logfile": str(home / LOG_FILE),
+            "cluster-enabled": "yes",
+            "cluster-config-file": CONFIG_FILE,
+        }
+        directives = [word for name, value in place.items() for word in (f"--{name}", value)]
+        try:
+            # In a session of its own: Ctrl-C then reaches only this process, which stops the nodes in order.
+            return subprocess.Popen(
+                [*self._command.program, str(home / SETTINGS_FILE), *directives, *self._command.directives],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                cwd=home,
+                start_new_session=True,
+            )
+        except OSError as problem:
+            raise CliError(
+                f"cannot run {self._command.program[0]} ({problem.strerror}); "
+                "name the server with --server or SHOAL_SERVER"
+            ) from problem
+
+    def ended(self) -> dict[int, int]:
+        """The exit status of every node that has ended, by port; a negative one is a signal."""
+        polled = {port: child.poll() for port, child in self._children.items()}
+        return {port: status for port, status in polled.items() if status is not None}
+
+    async def fail_when_one_ends(self) -> None:
+        """Raises CliError with the end of the log of the first node that ends."""
+        await until(lambda: bool(self.ended()))
+        port, status = next(iter(self.ended().items()))
+        tail = log_tail(self._directory, port)
+        below = "the end of its log is below" if tail else "it wrote no log"
+        raise CliError(f"node {port} ended during start-up with status {status}; {below}", tail)
+
+    async def until_all_ended(self, report: Callable[[int, int], None]) -> None:
+        """Returns when no node is left; reports the port and the exit status of each as it ends."""
+        told: set[int] = set()
+        while len(told) < len(self._children):
+            for port, status in self.ended().items():
+                if port not in told:
+                    told.add(port)
+                    report(port, status)
+            await trio.sleep(POLL_SECONDS)
+
+    async def stop(self) -> None:
+        """SIGTERM to all, and SIGKILL to those that hang: see `until_stopped`."""
+        for child in self._children.values():
+            if child.poll() is None:
+                child.send_signal(signal.SIGTERM)
+        with trio.CancelScope(shield=True):
+            await until_stopped(self._directory, lambda: len(self.ended()) == len(self._children))
+        for child in self._children.values():
+            if child.poll() is None:
+                child.kill()
+                child.wait()
+
+
+async def until_stopped(directory: Path, have_ended: Callable[[], bool]) -> None:
+    """Wait for nodes that were told to end. Returns also when those left neither end nor save their data.
+
+    Large datasets take long to save, and a node that is killed meanwhile loses what came after its last save.
+    """
+    while not have_ended():
+        with trio.move_on_after(STOP_TIMEOUT):
+            await until(have_ended)
+            return
+        if not is_saving(directory, SAVE_STALLED_SECONDS):
+            return
+
+
+def require_free_ports(addresses: Sequence[Address]) -> None:
+    """Raises CliError for a port that cannot be had, before anything is started."""
+    for address in addresses:
+        if address.port + BUS_PORT_OFFSET > MAX_PORT:
+            raise CliError(
+                f"port {address.port} is too high: its bus port would be {address.port + BUS_PORT_OFFSET}; "
+                f"choose a --port below {MAX_PORT - BUS_PORT_OFFSET}"
+            )
+        for port, use in ((address.port, "port"), (address.port + BUS_PORT_OFFSET, "bus port")):
+            _require_free(address.host, port, use)
+
+
+def _require_free(host: str, port: int, use: str) -> None:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        # As servers do: connections of an earlier run that are still fading away do not matter.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((host, port))
+        except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
+            if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
+                raise CliError(f"{host} is no address of this machine; choose another --host") from problem
+            raise CliError(
+                f"{use} {port} on {host} cannot be used ({problem.strerror}); stop what uses it, or choose "
+                "another --port"
+            ) from problem

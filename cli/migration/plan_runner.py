@@ -1,0 +1,185 @@
+"""Sees a plan of moves through: over failovers, beside other tools, and to a report at the end."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Collection, Mapping, Sequence
+
+import trio
+
+from shoal.cli.cluster_checks import format_ranges
+from shoal.cli.cluster_setup import read_state, sees_whole_cluster
+from shoal.cli.discovery import Cluster
+from shoal.cli.errors import ReplyError, UnavailableError
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.progress import progress_for
+from shoal.cli.migration.slot_mover import SlotMover
+from shoal.cli.output import Json, Printer
+from shoal.cli.slot_plans import Move
+from shoal.cli.tasks import for_each
+from shoal.cli.terminal import tell
+from shoal.cli.topology import ClusterView
+from shoal.cluster.slots import slot_ranges
+
+AGREEMENT_TIMEOUT = 15.0
+TAKEOVER_TIMEOUT = 60.0
+_TAKEOVER_POLL = 0.2
+_MOST_FAILOVERS = 5
+
+
+async def see_through(
+    cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions
+) -> int:
+    """All moves, then the report; 0 unless somebody else took some of the slots."""
+    started = time.monotonic()
+    run = MoveRun(cluster, printer, options)
+    await run.carry_out(moves)
+    seconds = time.monotonic() - started
+    if not await cluster.wait_for_agreement(AGREEMENT_TIMEOUT):
+        printer.warning("The slots are moved, but some node has not heard of it yet; see shoal check.")
+    lost = run.taken_by_others(moves)
+    if lost:
+        _tell_who_took(cluster.view, lost, printer)
+    printer.ok(f"Moved {run.slots_moved} slots with {run.keys_moved} keys in {seconds:.1f} s.")
+    printer.document(
+        {
+            "moved_slots": run.slots_moved,
+            "moved_keys": run.keys_moved,
+            "seconds": round(seconds, 3),
+            "moves": describe_moves(moves),
+            "taken_by_others": [list(pair) for pair in slot_ranges(sorted(lost))],
+        }
+    )
+    return 1 if lost else 0
+
+
+class MoveRun:
+    """Moves slots, and goes on with what is left after a failover."""
+
+    def __init__(self, cluster: Cluster, printer: Printer, options: MigrateOptions) -> None:
+        self._cluster = cluster
+        self._printer = printer
+        self._options = options
+        self._remaining: Mapping[str, set[int]] = {}
+        self._taken: set[int] = set()
+        self.slots_moved = 0
+        self.keys_moved = 0
+
+    async def carry_out(self, moves: Sequence[Move]) -> None:
+        """Raises what keeps slots from being moved, after telling how to move them later."""
+        try:
+            for attempt in range(_MOST_FAILOVERS):
+                try:
+                    return await self._move(moves)
+                except UnavailableError as trouble:
+                    if attempt == _MOST_FAILOVERS - 1:
+                        raise
+                    moves = await self._wait_for_successors(trouble)
+        finally:
+            self._tell_how_to_continue()
+
+    async def _move(self, moves: Sequence[Move]) -> None:
+        with progress_for(self._printer) as progress:
+            mover = SlotMover(self._cluster, self._options, progress)
+            self._remaining = mover.remaining
+            try:
+                await mover.carry_out(moves)
+            finally:
+                self.slots_moved += mover.slots_moved
+                self.keys_moved += mover.keys_moved
+                self._taken |= mover.guard.taken
+        for refusal in mover.guard.refused.values():
+            raise refusal
+
+    async def _wait_for_successors(self, trouble: UnavailableError) -> list[Move]:
+        """The moves that are left, from and to the nodes that have taken over."""
+        self._printer.warning(f"{trouble}. Going on as soon as all slots are served again.")
+        before = self._cluster.view
+        left = {target: slots - self._taken for target, slots in self._remaining.items()}
+        with trio.move_on_after(TAKEOVER_TIMEOUT):
+            while True:
+                try:
+                    view = await self._cluster.load()
+                    moves = moves_left(before, view, left)
+                    if moves is not None and await self._all_serve(view):
+                        return moves
+                except (UnavailableError, ReplyError):
+                    pass  # another node is on its way out, or back
+                await trio.sleep(_TAKEOVER_POLL)
+        raise trouble
+
+    async def _all_serve(self, view: ClusterView) -> bool:
+        links = [self._cluster.connection(node.id) for node in view.primaries]
+        return all(sees_whole_cluster(state) for state in await for_each(links, read_state))
+
+    def taken_by_others(self, moves: Sequence[Move]) -> set[int]:
+        """Slots that somebody else took in hand and that are not where they were to go."""
+        owners = {slot: nodes[0].id for slot, nodes in self._cluster.view.owners().items()}
+        return {
+            slot
+            for move in moves
+            for slot in move.slots
+            if slot in self._taken and owners.get(slot) != move.target
+        }
+
+    def _tell_how_to_continue(self) -> None:
+        """After an interruption: the commands that do exactly the rest."""
+        for target, slots in self._remaining.items():
+            left = sorted(slots - self._taken)
+            if left:
+                ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(left))
+                seed = str(self._cluster.seed)
+                command = ["shoal", "reshard", seed, "--to", target, "--ranges", ranges, "--yes"]
+                tell(f"{len(left)} slots are left; to move them: {shlex.join(command)}")
+
+
+def moves_left(
+    before: ClusterView, now: ClusterView, remaining: Mapping[str, Collection[int]]
+) -> list[Move] | None:
+    """Slots by target, as moves from who owns them now to who has taken over from the target.
+
+    None while one of them has no owner, or more than one, or a target is gone and not replaced.
+    """
+    owners = {slot: nodes[0].id for slot, nodes in now.owners().items() if len(nodes) == 1}
+    routes: dict[tuple[str, str], list[int]] = {}
+    for target, slots in remaining.items():
+        heir = target
+        if target not in {node.id for node in now.primaries}:
+            had = [slot for node in before.nodes if node.id == target for slot in node.slots]
+            heirs = {owners.get(slot, "") for slot in had}
+            heir = heirs.pop() if len(heirs) == 1 else ""
+        if slots and not (heir and owners.keys() >= set(slots)):
+            return None
+        for slot in sorted(slots):
+            routes.setdefault((owners[slot], heir), []).append(slot)
+    return [
+        Move(source, target, tuple(slots)) for (source, target), slots in routes.items() if source != target
+    ]
+
+
+def _tell_who_took(view: ClusterView, slots: Collection[int], printer: Printer) -> None:
+    """What somebody else made of slots that were to be moved, and what is to be done about it."""
+    ranges = format_ranges(tuple(slot_ranges(sorted(slots))))
+    printer.warning(f"Somebody else moved slots at the same time, and these were left to them: {ranges}.")
+    for node in view.primaries:
+        owned = tuple(slot_ranges(sorted(set(node.slots).intersection(slots))))
+        if owned:
+            printer.line(f"   {node.address} has {format_ranges(owned)}")
+    if any(
+        slot in slots for node in view.primaries for slot, _ in (*node.line.migrating, *node.line.importing)
+    ):
+        printer.line("   Some are still open. When the other move has ended, shoal fix closes them.")
+
+
+def describe_moves(moves: Sequence[Move]) -> list[Json]:
+    """Moves for `--json`."""
+    return [
+        {
+            "source": move.source,
+            "target": move.target,
+            "slots": [list(pair) for pair in slot_ranges(move.slots)],
+            "count": len(move.slots),
+        }
+        for move in moves
+    ]

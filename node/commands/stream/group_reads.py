@@ -1,0 +1,94 @@
+"""What XREADGROUP gives a consumer from one stream: its own pending entries, idle ones, and new ones."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from shoal.node.commands.call import Call
+from shoal.node.commands.stream.deliveries import (
+    propagate_claim,
+    propagate_consumer,
+    propagate_group,
+    seen_consumer,
+)
+from shoal.node.commands.stream.ranges import shown
+from shoal.node.commands.stream.read_options import NEW_ENTRIES, ReadRequest
+from shoal.node.dataset.types.stream_ids import format_id
+from shoal.node.dataset.types.streams import Entry, Stream
+from shoal.node.resp.replies import NULL_ARRAY, Reply
+
+
+class GroupRead:
+    """One consumer's read of one stream. The consumer exists from now on, even if it gets nothing."""
+
+    __slots__ = ("_call", "_consumer", "_group", "_is_new", "_key", "_request", "_stream")
+
+    def __init__(self, call: Call, request: ReadRequest, key: bytes, stream: Stream) -> None:
+        self._call, self._request, self._key, self._stream = call, request, key, stream
+        self._group = group = stream.groups[request.group]
+        self._is_new = request.consumer not in group.consumers
+        self._consumer = seen_consumer(call, key, group, request.consumer)
+
+    def entries(self, after: int) -> list[Reply] | None:
+        """The entries for the id that the client gave; None if the stream is left out of the reply."""
+        call, request, group = self._call, self._request, self._group
+        last_id = group.last_id
+        found = (self._claimed_and_new() or None) if after == NEW_ENTRIES else self._history(after)
+        if self._is_new:
+            propagate_consumer(call, self._key, request.group, self._consumer)
+        if group.last_id != last_id:
+            propagate_group(call, self._key, request.group, group)
+        return found
+
+    def _claimed_and_new(self) -> list[Reply]:
+        count, min_idle_ms = self._request.count, self._request.min_idle_ms
+        if min_idle_ms is None:
+            return shown(self._new(count))
+        found = self._claimed(min_idle_ms)
+        for entry_id, pairs in self._new(None if count is None else count - len(found)):
+            found.append([format_id(entry_id), pairs, 0, 0])
+        return found
+
+    def _claimed(self, min_idle_ms: int) -> list[Reply]:
+        """Claim the longest idle entries. Each comes with its idle time and delivery count up to now."""
+        now_ms, group = self._call.now_ms, self._group
+        idle = filter(None, map(self._stream.get, group.by_delivery(until_ms=now_ms - min_idle_ms)))
+        found: list[Reply] = []
+        for entry_id, pairs in list(islice(idle, self._request.count)):
+            pending = group.pending[entry_id]
+            found.append([format_id(entry_id), pairs, now_ms - pending.delivered_ms, pending.deliveries])
+            self._deliver(entry_id, pending.next_count)
+        return found
+
+    def _new(self, count: int | None) -> list[Entry]:
+        stream, group = self._stream, self._group
+        if stream.last_id <= group.last_id:
+            return []
+        entries = list(islice(stream.entries(group.last_id + 1), count))
+        for entry_id, _ in entries:
+            stream.deliver(group, entry_id)
+            if not self._request.no_ack:
+                self._deliver(entry_id, 1)
+        return entries
+
+    def _deliver(self, entry_id: int, deliveries: int) -> None:
+        call = self._call
+        self._consumer.active_ms = now_ms = call.now_ms
+        pending = self._group.deliver(entry_id, self._consumer, now_ms)
+        pending.deliveries = deliveries
+        propagate_claim(call, self._key, self._request.group, self._group, entry_id, pending)
+
+    def _history(self, after: int) -> list[Reply]:
+        """Deliver the consumer's pending entries after an id again; a deleted entry has null for fields."""
+        call, consumer = self._call, self._consumer
+        call.db.changed_unwatched(self._key)
+        found: list[Reply] = []
+        for entry_id in list(islice(consumer.pending.irange(minimum=after + 1), self._request.count)):
+            entry = self._stream.get(entry_id)
+            if entry is None:
+                found.append([format_id(entry_id), NULL_ARRAY])
+            else:
+                pending = self._group.deliver(entry_id, consumer, call.now_ms)
+                pending.deliveries = pending.next_count
+                found += shown((entry,))
+        return found

@@ -1,0 +1,119 @@
+"""XREAD and XREADGROUP: what is new in several streams, for a client alone or for a consumer of a group."""
+
+from __future__ import annotations
+
+from shoal.node.commands.call import Call, KeyWait
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, block, key_arg
+from shoal.node.commands.stream.deliveries import find_group, propagate_nothing_else
+from shoal.node.commands.stream.group_reads import GroupRead
+from shoal.node.commands.stream.ranges import shown
+from shoal.node.commands.stream.read_options import (
+    ReadRequest,
+    id_read_last,
+    id_to_read_for_group,
+    key_positions,
+    parse_read,
+)
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, ByKey, Reply
+
+_COUNT = Arg("count", "integer", token="COUNT", optional=True)
+_BLOCK = Arg("milliseconds", "integer", token="BLOCK", optional=True)
+_STREAMS = block("streams", key_arg(multiple=True), Arg("id", multiple=True), token="STREAMS")
+
+
+@command(
+    "XREAD",
+    arity=-4,
+    flags=Flag.READONLY | Flag.BLOCKING,
+    group="stream",
+    since="5.0.0",
+    complexity="O(log(N)+M) for each stream, of N entries, and M of them returned.",
+    summary="Returns the entries of several streams behind the ids given, and may wait for some.",
+    keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, 1, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),),
+    arguments=(_COUNT, _BLOCK, _STREAMS),
+)
+def xread(call: Call, *words: bytes) -> Reply:
+    request = parse_read(words, "XREAD", call.now_ms)
+    found = _read(call, request)
+    if found is not NO_REPLY:
+        return found
+    if request.block_ms is None:
+        return NULL_ARRAY
+    keys = tuple(request.keys)
+    return call.wait_for_keys(KeyWait(keys, Stream, lambda _: _read(call, request), request.block_ms))
+
+
+def _read(call: Call, request: ReadRequest) -> Reply:
+    """The new entries of all streams, or NO_REPLY. The first call fixes what `$` and `+` stand for."""
+    found: list[tuple[Reply, Reply]] = []
+    for place, key in enumerate(request.keys):
+        stream = call.db.read_as(key, Stream)
+        if place == len(request.ids):
+            request.ids.append(id_read_last(request.texts[place], stream))
+        after = request.ids[place]
+        if stream is not None and stream.top_id > after:
+            found.append((key, shown(stream.entries(after + 1), request.count)))
+    return ByKey(found) if found else NO_REPLY
+
+
+@command(
+    "XREADGROUP",
+    arity=-7,
+    flags=Flag.WRITE | Flag.BLOCKING,
+    group="stream",
+    since="5.0.0",
+    complexity="O(log(N)+M*log(P)) for each stream, of N entries, P of them pending and M returned.",
+    summary="Gives a consumer entries no other of its group has, or its unacknowledged ones again.",
+    keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, 4, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),),
+    arguments=(
+        block("group-block", Arg("group"), Arg("consumer"), token="GROUP"),
+        _COUNT,
+        _BLOCK,
+        Arg("min-idle-time", "integer", token="CLAIM", optional=True),
+        Arg("noack", "pure-token", token="NOACK", optional=True),
+        _STREAMS,
+    ),
+)
+def xreadgroup(call: Call, *words: bytes) -> Reply:
+    request = parse_read(words, "XREADGROUP", call.now_ms)
+    found = _read_for_group(call, request)
+    if found is not NO_REPLY:
+        return found
+    if request.block_ms is None:
+        return NULL_ARRAY
+    wait = KeyWait(
+        tuple(request.keys),
+        Stream,
+        lambda _: _read_for_group(call, request),
+        request.block_ms,
+        needs_keys=True,
+        retry_at=lambda key: _claimable_at(call, request, key),
+    )
+    return call.wait_for_keys(wait)
+
+
+def _read_for_group(call: Call, request: ReadRequest) -> Reply:
+    """The consumer's entries of all streams, or NO_REPLY. CommandError if a stream or group is missing."""
+    ids: list[int] = []
+    for key, text in zip(request.keys, request.texts, strict=True):
+        find_group(call.db.read_as(key, Stream), key, request.group, "in XREADGROUP with GROUP option")
+        ids.append(id_to_read_for_group(text))
+    propagate_nothing_else(call)
+    found: list[tuple[Reply, Reply]] = []
+    for key, after in zip(request.keys, ids, strict=True):
+        stream = call.db.change_as(key, Stream)
+        entries = None if stream is None else GroupRead(call, request, key, stream).entries(after)
+        if entries is not None:
+            found.append((key, entries))
+    return ByKey(found) if found else NO_REPLY
+
+
+def _claimable_at(call: Call, request: ReadRequest, key: bytes) -> int | None:
+    """When the first pending entry of a stream will be idle long enough for CLAIM."""
+    if request.min_idle_ms is None or not isinstance(stream := call.db.peek(key), Stream):
+        return None
+    group = stream.groups[request.group]
+    oldest = next(filter(stream.has, group.by_delivery()), None)
+    return None if oldest is None else int(group.pending[oldest].delivered_ms) + request.min_idle_ms

@@ -1,0 +1,224 @@
+"""INCREX: a counter that stays within bounds and may be given a time to live in the same step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from fractions import Fraction
+
+from shoal.node.commands.call import Call
+from shoal.node.commands.conditions import Condition
+from shoal.node.commands.generic.expiry import has_passed
+from shoal.node.commands.options import SYNTAX_ERROR, UNITS, absolute_expiry, expiration_args
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
+from shoal.node.dataset.algorithms.numbers import (
+    INT64_MAX,
+    INT64_MIN,
+    LONG_DOUBLE_MAX,
+    as_long_double,
+    format_long_double,
+    parse_integer,
+    parse_long_double,
+)
+from shoal.node.resp.replies import CommandError, Decimal, Reply
+
+Number = int | Fraction | float
+"""A float only where infinity is meant."""
+
+
+@dataclass(frozen=True, slots=True)
+class Arithmetic:
+    """How INCREX counts: in whole numbers, or in floating point."""
+
+    parse: Callable[[bytes], Number | None]
+    name: str
+    """Of what a text is not that cannot be read."""
+    lowest: Number
+    highest: Number
+    rounded: Callable[[Number], Number]
+    formatted: Callable[[Number], bytes]
+    reply: Callable[[Number], Reply]
+    event: str
+    overflow: str
+
+    def read(self, text: bytes, what: str) -> Number:
+        """A number, or CommandError, which says what is none."""
+        number = self.parse(text)
+        if number is None:
+            raise CommandError(f"ERR {what} is not {self.name}")
+        return number
+
+    def read_finite(self, text: bytes, what: str, what_is_infinite: str = "") -> Number:
+        number = self.read(text, what)
+        if isinstance(number, float):
+            raise CommandError(f"ERR {what_is_infinite or what} cannot be Infinity")
+        return number
+
+
+def _rounded(number: Number) -> Number:
+    return number if isinstance(number, float) else as_long_double(Fraction(number))
+
+
+def _printed(number: Number) -> bytes:
+    return format_long_double(Fraction(number))
+
+
+WHOLE = Arithmetic(
+    parse=parse_integer,
+    name="an integer or out of range",
+    lowest=INT64_MIN,
+    highest=INT64_MAX,
+    rounded=lambda number: number,
+    formatted=lambda number: b"%d" % number,
+    reply=int,
+    event="incrby",
+    overflow="ERR applied increment would overflow",
+)
+FLOATING = Arithmetic(
+    parse=parse_long_double,
+    name="a valid float",
+    lowest=-LONG_DOUBLE_MAX,
+    highest=LONG_DOUBLE_MAX,
+    rounded=_rounded,
+    formatted=_printed,
+    reply=lambda number: Decimal(_printed(number)),
+    event="incrbyfloat",
+    overflow="ERR applied increment would be Infinity",
+)
+
+WITH_OPERAND = frozenset({b"BYINT", b"BYFLOAT", b"LBOUND", b"UBOUND", *UNITS})
+EXCLUSIVE = (
+    frozenset({b"NX", b"XX"}),
+    frozenset({b"BYINT", b"BYFLOAT"}),
+    frozenset({b"PERSIST", *UNITS}),
+    frozenset({b"PERSIST", b"ENX"}),
+    frozenset({b"SATURATE"}),
+    frozenset({b"LBOUND"}),
+    frozenset({b"UBOUND"}),
+)
+"""Of each of these at most one may be given, and that once."""
+
+
+@dataclass(slots=True)
+class Increment:
+    """What INCREX was asked to do."""
+
+    options: dict[bytes, bytes]
+    """By name in capitals; empty where nothing follows the name."""
+    amount: Number
+    arithmetic: Arithmetic = field(init=False)
+    lower: Number = field(init=False)
+    upper: Number = field(init=False)
+
+    def __post_init__(self) -> None:
+        options = self.options
+        self.arithmetic = kind = FLOATING if b"BYFLOAT" in options else WHOLE
+        lower = kind.read(options[b"LBOUND"], "LBOUND") if b"LBOUND" in options else kind.lowest
+        upper = kind.read(options[b"UBOUND"], "UBOUND") if b"UBOUND" in options else kind.highest
+        if lower > upper:
+            raise CommandError("ERR LBOUND can't be greater than UBOUND")
+        self.lower, self.upper = max(lower, kind.lowest), min(upper, kind.highest)
+
+    def applied_to(self, old: Number) -> Number | None:
+        """The new value; None if it is out of bounds and is not to be moved to the bound it passes."""
+        kind = self.arithmetic
+        new = kind.rounded(old + self.amount)
+        if self.lower <= new <= self.upper:
+            return new
+        if b"SATURATE" not in self.options:
+            return None
+        new = self.upper if new > self.upper else self.lower
+        if not kind.lowest <= new - old <= kind.highest:
+            raise CommandError(kind.overflow)
+        return new
+
+    def answer(self, value: Number, applied: Number) -> Reply:
+        """The two numbers that are INCREX's reply."""
+        kind = self.arithmetic
+        return [kind.reply(value), kind.reply(kind.rounded(applied))]
+
+
+def _parse(words: Sequence[bytes]) -> Increment:
+    """CommandError for an unknown word, a missing operand, or words that exclude each other."""
+    options: dict[bytes, bytes] = {}
+    amount: Number = 1
+    rest: Iterator[bytes] = iter(words)
+    for word in rest:
+        name = word.upper()
+        groups = [group for group in EXCLUSIVE if name in group]
+        operand = next(rest, None) if name in WITH_OPERAND else b""
+        if not groups or operand is None or any(not group.isdisjoint(options) for group in groups):
+            raise CommandError(SYNTAX_ERROR)
+        options[name] = operand
+        if name in (b"BYINT", b"BYFLOAT"):
+            kind = WHOLE if name == b"BYINT" else FLOATING
+            amount = kind.read_finite(operand, "Increment", "BYFLOAT increment")
+    increment = Increment(options, amount)
+    if b"ENX" in options and UNITS.keys().isdisjoint(options):
+        raise CommandError("ERR ENX flag requires an expiration")
+    return increment
+
+
+@command(
+    "INCREX",
+    arity=-2,
+    flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
+    group="string",
+    since="8.8.0",
+    complexity="O(1)",
+    summary="Adds to the number a key holds unless a bound is passed, and sets how long the key lives.",
+    keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
+    arguments=(
+        key_arg(),
+        one_of("condition", token("NX"), token("XX"), optional=True, since="9.2.0"),
+        one_of(
+            "increment",
+            Arg("float", "double", token="BYFLOAT"),
+            Arg("integer", "integer", token="BYINT"),
+            optional=True,
+        ),
+        token("SATURATE", optional=True),
+        Arg("lowerbound", token="LBOUND", optional=True),
+        Arg("upperbound", token="UBOUND", optional=True),
+        expiration_args(token("PERSIST")),
+        token("ENX", optional=True),
+    ),
+)
+def increx(call: Call, key: bytes, *words: bytes) -> Reply:
+    """Replicas get the sum: they may not know the command, and their floating point may round otherwise."""
+    asked = _parse(words)
+    options, kind, db = asked.options, asked.arithmetic, call.db
+    expiry = next(
+        (absolute_expiry(unit, options[unit], call.now_ms, "increx") for unit in UNITS if unit in options),
+        None,
+    )
+    value = db.change_string(key)
+    old = kind.read_finite(b"0" if value is None else bytes(value), "value")
+    is_asked = all(Condition(word).holds(value) for word in (b"NX", b"XX") if word in options)
+    new = asked.applied_to(old) if is_asked else None
+    if new is None:
+        return asked.answer(old, 0)
+    had_expiry = db.expiry(key) is not None
+    if b"ENX" in options and had_expiry:
+        expiry = None
+    if expiry is not None and has_passed(call, expiry):
+        if db.delete(key):
+            db.changed(key, "del")
+            call.propagate(b"DEL", key)
+        return asked.answer(new, new - old)
+    text = kind.formatted(new)
+    db.set(key, text, keep_expiry=True)
+    db.changed(key, kind.event)
+    if expiry is not None:
+        db.set_expiry(key, expiry)
+        db.announce(key, "expire")
+        call.propagate(b"SET", key, text, b"PXAT", b"%d" % expiry)
+    elif b"PERSIST" in options:
+        if had_expiry:
+            db.set_expiry(key, None)
+            db.announce(key, "persist")
+        call.propagate(b"SET", key, text)
+    else:
+        call.propagate(b"SET", key, text, b"KEEPTTL")
+    return asked.answer(new, new - old)

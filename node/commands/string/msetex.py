@@ -1,0 +1,57 @@
+"""MSETEX: sets several strings with one time to live."""
+
+from __future__ import annotations
+
+from shoal.node.commands.call import Call
+from shoal.node.commands.options import UNITS, expiration_args, parse_string_options
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, block, key_arg, one_of, token
+from shoal.node.commands.string.get_set import VALUE, set_until
+from shoal.node.dataset.algorithms.numbers import parse_integer
+from shoal.node.resp.replies import CommandError, Reply
+
+MSETEX_OPTIONS = frozenset({b"NX", b"XX", b"KEEPTTL", *UNITS})
+MOST_KEYS = (1 << 31) - 1
+
+
+@command(
+    "MSETEX",
+    arity=-4,
+    flags=Flag.WRITE | Flag.DENYOOM,
+    group="string",
+    since="8.4.0",
+    complexity="O(N) for N keys.",
+    summary="Gives several keys their string values and one time to live, if all of them, or none, exist.",
+    keys=(KeySpec(KeyUse.OW | KeyUse.UPDATE, 1, count_at=0, first_key=1, step=2),),
+    arguments=(
+        Arg("numkeys", "integer"),
+        block("data", key_arg(), VALUE, multiple=True),
+        one_of("condition", token("NX"), token("XX"), optional=True),
+        expiration_args(token("KEEPTTL")),
+    ),
+    tips=("request_policy:multi_shard", "response_policy:all_succeeded"),
+)
+def msetex(call: Call, numkeys: bytes, *words: bytes) -> Reply:
+    count = parse_integer(numkeys)
+    if count is None or not 0 < count <= MOST_KEYS:
+        raise CommandError("ERR invalid numkeys value")
+    if len(words) < 2 * count:
+        raise CommandError("ERR wrong number of key-value pairs")
+    keys, values = words[: 2 * count : 2], words[1 : 2 * count : 2]
+    asked = parse_string_options(words[2 * count :], MSETEX_OPTIONS)
+    expiry = asked.expiry(call.now_ms, "msetex")
+    db = call.db
+    if asked.condition is not None and not all(asked.condition.holds(db.peek(key)) for key in keys):
+        return 0
+    if expiry is not None:
+        for key, value in zip(keys, values, strict=True):
+            set_until(call, key, value, expiry)
+    elif asked.expiration == b"KEEPTTL":
+        for key, value in zip(keys, values, strict=True):
+            db.set(key, value, keep_expiry=True)
+            db.changed(key, "set")
+            call.propagate(b"SET", key, value, b"KEEPTTL")
+    else:
+        db.set_strings(keys, values)
+        call.propagate(b"MSET", *words[: 2 * count])
+    return 1

@@ -1,0 +1,118 @@
+"""Keeps the import paths of the first release working for plug-ins.
+
+A plug-in may import whatever the built-in commands use. If such a module moves, its former path is added to
+`MOVED`, and both paths give the same module object. Shoal's own code uses the current paths only.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+
+PACKAGE = "shoal.node."
+
+MOVED = {
+    "commands.bitfields": "commands.string.bitfields",
+    "commands.bitmaps": "commands.string.bitmaps",
+    "commands.blocking_lists": "commands.list.blocking",
+    "commands.blocking_sorted_sets": "commands.sorted_set.blocking",
+    "commands.bounded_counters": "commands.string.bounded_counters",
+    "commands.conditional_deletion": "commands.string.conditional_deletion",
+    "commands.counters": "commands.string.counters",
+    "commands.databases": "commands.generic.databases",
+    "commands.draws_and_scans": "commands.generic.random_and_scan_members",
+    "commands.expiry": "commands.generic.expiry",
+    "commands.field_expiry": "commands.hash.field_expiry",
+    "commands.field_options": "commands.hash.options",
+    "commands.field_values": "commands.hash.getex_setex",
+    "commands.geo": "commands.sorted_set.geo",
+    "commands.geo_search": "commands.sorted_set.geo_search",
+    "commands.hashes": "commands.hash.fields",
+    "commands.hyperloglogs": "commands.string.hyperloglogs",
+    "commands.key_objects": "commands.generic.objects",
+    "commands.key_scanning": "commands.generic.scan",
+    "commands.keys": "commands.generic.keys",
+    "commands.list_elements": "commands.list.elements",
+    "commands.lists": "commands.list.push_pop",
+    "commands.msetex": "commands.string.msetex",
+    "commands.range_queries": "commands.sorted_set.range_options",
+    "commands.set_algebra": "commands.set.algebra",
+    "commands.sets": "commands.set.members",
+    "commands.sorted_set_algebra": "commands.sorted_set.algebra",
+    "commands.sorted_set_counts": "commands.sorted_set.range_counts",
+    "commands.sorted_set_pops": "commands.sorted_set.pops",
+    "commands.sorted_set_ranges": "commands.sorted_set.ranges",
+    "commands.sorted_sets": "commands.sorted_set.members",
+    "commands.sorting": "commands.generic.sort",
+    "commands.stream_claims": "commands.stream.claims",
+    "commands.stream_deletions": "commands.stream.deletions",
+    "commands.stream_deliveries": "commands.stream.deliveries",
+    "commands.stream_group_reads": "commands.stream.group_reads",
+    "commands.stream_groups": "commands.stream.groups",
+    "commands.stream_info": "commands.stream.info",
+    "commands.stream_options": "commands.stream.add_options",
+    "commands.stream_pending": "commands.stream.pending",
+    "commands.stream_ranges": "commands.stream.ranges",
+    "commands.stream_read_options": "commands.stream.read_options",
+    "commands.stream_reads": "commands.stream.reads",
+    "commands.stream_references": "commands.stream.references",
+    "commands.streams": "commands.stream.entries",
+    "commands.string_ranges": "commands.string.ranges",
+    "commands.strings": "commands.string.get_set",
+    "dataset.bits": "dataset.algorithms.bits",
+    "dataset.common_subsequence": "dataset.algorithms.common_subsequence",
+    "dataset.deadlines": "dataset.structures.expiry_heap",
+    "dataset.encodings": "dataset.types.encodings",
+    "dataset.expiries": "dataset.expiry.key_expiry",
+    "dataset.expiry_mode": "dataset.expiry.mode",
+    "dataset.extendible_hashing": "dataset.structures.extendible_hashing",
+    "dataset.field_expiry": "dataset.expiry.field_expiry",
+    "dataset.frequencies": "dataset.eviction.lfu",
+    "dataset.geohash": "dataset.algorithms.geohash",
+    "dataset.glob": "dataset.algorithms.glob",
+    "dataset.grisu": "dataset.algorithms.grisu",
+    "dataset.hashes": "dataset.types.hashes",
+    "dataset.hyperloglog": "dataset.types.hyperloglog",
+    "dataset.invariants": "dataset.structures.invariants",
+    "dataset.lazy_freeing": "dataset.types.lazy_freeing",
+    "dataset.list_nodes": "dataset.types.list_nodes",
+    "dataset.listpack": "dataset.structures.listpack",
+    "dataset.lists": "dataset.types.lists",
+    "dataset.long_calls": "dataset.structures.long_calls",
+    "dataset.murmur": "dataset.algorithms.murmur",
+    "dataset.numbers": "dataset.algorithms.numbers",
+    "dataset.own_expiries": "dataset.expiry.writable_replica",
+    "dataset.radix_trees": "dataset.algorithms.radix_trees",
+    "dataset.ranking": "dataset.structures.score_index",
+    "dataset.scored_algebra": "dataset.types.sorted_set_algebra",
+    "dataset.shapes": "dataset.types.hash_shapes",
+    "dataset.sizes": "dataset.types.sizes",
+    "dataset.sorted_sets": "dataset.types.sorted_sets",
+    "dataset.sparse_registers": "dataset.types.hyperloglog_sparse",
+    "dataset.stream_filling": "dataset.types.stream_append",
+    "dataset.stream_groups": "dataset.types.stream_groups",
+    "dataset.stream_ids": "dataset.types.stream_ids",
+    "dataset.stream_nodes": "dataset.types.stream_nodes",
+    "dataset.streams": "dataset.types.streams",
+    "dataset.table": "dataset.structures.table",
+    "dataset.table_algebra": "dataset.structures.table_algebra",
+    "dataset.usage": "dataset.eviction.last_access",
+    "dataset.values": "dataset.types.values",
+    "dataset.victims": "dataset.eviction.pool",
+}
+
+
+class MovedModuleImporter(Loader):
+    """The last entry of `sys.meta_path`, so it sees only the names that no file has."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        is_moved = name.startswith(PACKAGE) and name.removeprefix(PACKAGE) in MOVED
+        return ModuleSpec(name, self) if is_moved else None
+
+    def exec_module(self, module: ModuleType) -> None:
+        # An import returns what `sys.modules` holds after this call.
+        name = module.__name__
+        sys.modules[name] = import_module(PACKAGE + MOVED[name.removeprefix(PACKAGE)])

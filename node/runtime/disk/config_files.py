@@ -1,0 +1,25 @@
+"""The files that starting up reads: the configuration, what it includes, and standard input."""
+
+from __future__ import annotations
+
+import glob
+import sys
+from pathlib import Path
+
+from shoal.node.runtime.disk.text_files import read_text, text_of
+
+
+class RealFiles:
+    """The file system, as `shoal.node.server.config.command_line` wants it."""
+
+    def absolute(self, path: str) -> str:
+        return str(Path(path).absolute())
+
+    def read(self, path: str) -> str:
+        return read_text(path)
+
+    def matching(self, pattern: str) -> list[str]:
+        return sorted(glob.glob(pattern)) if glob.has_magic(pattern) else [pattern]
+
+    def standard_input(self) -> str:
+        return text_of(sys.stdin.buffer.read())

@@ -1,0 +1,148 @@
+"""nodes.conf on disk: locked for the life of the process, replaced as a whole, never half written."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from shoal.cluster.config_file import ConfigFileError, format_config, parse_config
+from shoal.cluster.view import SavedConfig
+from shoal.node.runtime.disk.disk import Disk, write_all
+from shoal.node.runtime.disk.text_files import NotText, text_of
+
+RESERVE_BYTES = 64 * 1024
+"""At least so much room is kept for the file; for that of a large cluster twice its size."""
+FULL = (errno.ENOSPC, errno.EDQUOT)
+ADVICE = (
+    "Correct the file or restore it from a backup. Or start as a new node: move this file and the data files "
+    "away, join with `shoal add-node`, and remove the old node id with CLUSTER FORGET."
+)
+
+
+class NodesFileError(Exception):
+    """The file cannot be used; the text says which file, which line and why. Nothing was changed."""
+
+
+class NodesFile:
+    """The cluster state of one node on disk.
+
+    Two nodes with one file would each undo what the other promised, so the file stays locked. Every save
+    puts a new file in its place; the new one is locked before it takes the name, so that at no
+    moment an unlocked file carries it.
+
+    A full disk would keep a node from voting and from taking over, and all nodes on it at once. So a second
+    file keeps room. When there is no other, the new state is written over it, and it takes the name.
+    That frees room for the next reserve.
+    """
+
+    def __init__(self, path: Path, disk: Disk) -> None:
+        self.path = path
+        self._disk = disk
+        self._locked_fd = -1
+        self._reserve = path.with_name(f"{path.name}.reserve")
+        self._reserved = 0
+        self._is_durable = True
+
+    def load(self, warn: Callable[[str], None] = lambda _: None) -> SavedConfig | None:
+        """Lock the file and read it; None if it is new or empty. Raises NodesFileError."""
+        self._locked_fd = self._disk.open_to_append(self.path)
+        self._lock(self._locked_fd)
+        data = self._disk.read(self.path)
+        try:
+            text = text_of(data).encode("utf-8", "surrogateescape")
+            saved = parse_config(text, warn=lambda what: warn(f"{self.path}: {what}")) if data else None
+        except NotText as error:
+            raise NodesFileError(f"{self.path}: {error.strerror}. {ADVICE}") from None
+        except ConfigFileError as error:
+            raise NodesFileError(f"{self.path}: {error}. {ADVICE}") from None
+        self._keep_room(len(data))
+        return saved
+
+    def save(self, saved: SavedConfig, *, fsync: bool) -> None:
+        """Replace the file: write a new one beside it, make it durable if asked, give it the name."""
+        data = format_config(saved)
+        temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
+        try:
+            self._replace(self._disk.create(temporary), temporary, data, fsync=fsync)
+        except OSError as error:
+            if error.errno not in FULL or not self._use_reserve(data, fsync=fsync):
+                raise
+        if fsync:
+            self._disk.sync_folder(self.path.parent)
+        self._is_durable = fsync
+        if 2 * len(data) > self._reserved:
+            self._keep_room(len(data))
+
+    def sync_later(self) -> Callable[[], None] | None:
+        """What makes the last save durable, to be called in any thread; None if it is. May raise OSError."""
+        if self._is_durable:
+            return None
+        fd, self._is_durable = self._disk.duplicate(self._locked_fd), True
+
+        def sync() -> None:
+            try:
+                self._disk.sync(fd)
+                self._disk.sync_folder(self.path.parent)
+            except OSError:
+                self._is_durable = False  # so the next data to be saved try it again
+                raise
+            finally:
+                self._disk.close(fd)
+
+        return sync
+
+    def _replace(self, fd: int, new: Path, data: bytes, *, fsync: bool) -> None:
+        try:
+            self._lock(fd)
+            write_all(self._disk, fd, data)
+            if fsync:
+                self._disk.sync(fd)
+            self._disk.rename(new, self.path)
+        except (OSError, NodesFileError):
+            self._disk.close(fd)
+            with suppress(OSError):
+                self._disk.remove(new)
+            raise
+        self._disk.close(self._locked_fd)
+        self._locked_fd = fd
+
+    def _use_reserve(self, data: bytes, *, fsync: bool) -> bool:
+        """Save into the room that is kept. Whether that was possible."""
+        if len(data) > self._reserved:
+            return False
+        self._reserved = 0
+        try:
+            self._disk.truncate(self._reserve, len(data))
+            self._replace(self._disk.open_to_overwrite(self._reserve), self._reserve, data, fsync=fsync)
+        except OSError:
+            return False
+        return True
+
+    def _keep_room(self, size: int) -> None:
+        """Make a reserve for a file of this size, if there is room."""
+        wanted = max(RESERVE_BYTES, 2 * size)
+        try:
+            if not self._disk.exists(self._reserve) or self._disk.size(self._reserve) < wanted:
+                fd = self._disk.create(self._reserve)
+                try:
+                    write_all(self._disk, fd, bytes(wanted))
+                finally:
+                    self._disk.close(fd)
+        except OSError:
+            with suppress(OSError):
+                self._disk.remove(self._reserve)
+        else:
+            self._reserved = wanted
+
+    def _lock(self, fd: int) -> None:
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise NodesFileError(
+                f"{self.path}: the cluster state file is in use by another node; "
+                "give each node its own file with cluster-config-file"
+            ) from None

@@ -1,0 +1,115 @@
+"""Every socket a node listens on, opened before anything else is touched."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from shoal.node.runtime.network.listener import listen_tcp, listen_unix
+from shoal.node.server.cluster.settings import bus_port_of
+from shoal.node.server.config.config import Config
+
+HIGHEST_PORT = 65535
+_UNSUPPORTED_PROTOCOL = {
+    errno.EAFNOSUPPORT,
+    errno.ENOPROTOOPT,
+    errno.EPFNOSUPPORT,
+    errno.EPROTONOSUPPORT,
+    errno.ESOCKTNOSUPPORT,
+}
+
+
+class ListeningFailed(Exception):  # noqa: N818
+    """An address cannot be listened on; the text says which and why."""
+
+
+@dataclass(slots=True)
+class Sockets:
+    """Listening sockets: for clients, and for the cluster bus."""
+
+    clients: list[socket.socket] = field(default_factory=list)
+    bus: list[socket.socket] = field(default_factory=list)
+    unix_file: tuple[Path, os.stat_result] | None = None
+    """Where the Unix socket is, and which file: a newer server may put its own there."""
+
+    @property
+    def kinds(self) -> list[str]:
+        """How clients can connect, in the words of the log."""
+        return sorted({"unix" if sock.family == socket.AF_UNIX else "tcp" for sock in self.clients})
+
+    def close(self) -> None:
+        """Stop listening, and remove the file of the Unix socket."""
+        if self.unix_file is not None:
+            path, created = self.unix_file
+            with suppress(OSError):
+                if os.path.samestat(path.stat(), created):
+                    path.unlink()
+        for sock in (*self.clients, *self.bus):
+            sock.close()
+
+
+def open_sockets(config: Config) -> Sockets:
+    """Listen everywhere the configuration says; on failure close what was opened. ListeningFailed."""
+    sockets = Sockets()
+    try:
+        sockets.clients += listen_for_clients(config, config.bind, config.port)
+        if config.unixsocket:
+            sockets.clients.append(_listen_unix(config))
+            path = Path(config.unixsocket).absolute()
+            sockets.unix_file = path, path.stat()
+        if config.cluster_enabled:
+            port = bus_port_of(config)
+            if port > HIGHEST_PORT:
+                raise ListeningFailed(
+                    f"Redis port number too high for cluster mode: the bus would listen on port {port}. "
+                    "Use a port below 55536, or set cluster-port."
+                )
+            sockets.bus += _listen(config, config.bind, port)
+        if not sockets.clients:
+            raise ListeningFailed("Configured to not listen anywhere, exiting.")
+    except BaseException:
+        sockets.close()
+        raise
+    return sockets
+
+
+def listen_for_clients(config: Config, bind: tuple[str, ...], port: int) -> list[socket.socket]:
+    """TCP sockets at these addresses; none for port 0. ListeningFailed leaves nothing open."""
+    return _listen(config, bind, port) if port else []
+
+
+def _listen_unix(config: Config) -> socket.socket:
+    path, group = config.unixsocket, config.unixsocketgroup
+    try:
+        return listen_unix(path, config.unixsocketperm, config.tcp_backlog, group)
+    except LookupError:
+        raise ListeningFailed(f"Failed opening Unix socket {path}: there is no group '{group}'") from None
+    except OSError as error:
+        raise ListeningFailed(f"Failed opening Unix socket {path}: {error.strerror or error}") from None
+
+
+def _listen(config: Config, bind: tuple[str, ...], port: int) -> list[socket.socket]:
+    """One socket per bind address. A leading `-` marks an address that may be missing.
+
+    An address that is in use always fails: clients that connect to it would reach another server.
+    """
+    opened: list[socket.socket] = []
+    for address in bind:
+        host = address.removeprefix("-")
+        host = {"*": "0.0.0.0", "::*": "::"}.get(host, host)
+        try:
+            opened.append(listen_tcp(host, port, config.tcp_backlog))
+        except OSError as error:
+            is_optional = address.startswith("-") or (host == "::" and opened)
+            if error.errno in _UNSUPPORTED_PROTOCOL or (is_optional and error.errno != errno.EADDRINUSE):
+                continue
+            for sock in opened:
+                sock.close()
+            raise ListeningFailed(
+                f"Could not create server TCP listening socket {host}:{port}: {error.strerror}"
+            ) from None
+    return opened

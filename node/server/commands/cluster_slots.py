@@ -1,0 +1,163 @@
+"""CLUSTER as operators use it to give slots to nodes and move them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cluster.events import (
+    AddSlots,
+    DelSlots,
+    FlushSlots,
+    SetSlot,
+    SetSlotImporting,
+    SetSlotMigrating,
+    SetSlotNode,
+    SetSlotStable,
+    SlotChangedByPrimary,
+)
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, block, one_of, token
+from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.commands.cluster import cluster_of
+from shoal.node.server.session import Session
+
+_ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+_RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
+
+
+@command(
+    "CLUSTER|ADDSLOTS",
+    arity=-3,
+    flags=_ADMIN,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(N) where N is the total number of hash slot arguments",
+    summary="Gives this node slots that nobody owns.",
+    arguments=(Arg("slot", "integer", multiple=True),),
+)
+def cluster_addslots(session: Session, *slots: bytes) -> Reply:
+    return cluster_of(session).request(AddSlots(tuple(_slot(slot) for slot in slots)))
+
+
+@command(
+    "CLUSTER|ADDSLOTSRANGE",
+    arity=-4,
+    flags=_ADMIN,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) where N is the total number of the slots between the start slot and end slot arguments.",
+    summary="Gives this node ranges of slots that nobody owns.",
+    arguments=(_RANGE,),
+)
+def cluster_addslotsrange(session: Session, *bounds: bytes) -> Reply:
+    cluster = cluster_of(session)
+    return cluster.request(AddSlots(_slots_in_ranges("addslotsrange", bounds)))
+
+
+@command(
+    "CLUSTER|DELSLOTS",
+    arity=-3,
+    flags=_ADMIN,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(N) where N is the total number of hash slot arguments",
+    summary="Makes this node forget who owns some slots.",
+    arguments=(Arg("slot", "integer", multiple=True),),
+)
+def cluster_delslots(session: Session, *slots: bytes) -> Reply:
+    return cluster_of(session).request(DelSlots(tuple(_slot(slot) for slot in slots)))
+
+
+@command(
+    "CLUSTER|DELSLOTSRANGE",
+    arity=-4,
+    flags=_ADMIN,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) where N is the total number of the slots between the start slot and end slot arguments.",
+    summary="Makes this node forget who owns some ranges of slots.",
+    arguments=(_RANGE,),
+)
+def cluster_delslotsrange(session: Session, *bounds: bytes) -> Reply:
+    cluster = cluster_of(session)
+    return cluster.request(DelSlots(_slots_in_ranges("delslotsrange", bounds)))
+
+
+@command(
+    "CLUSTER|FLUSHSLOTS",
+    arity=2,
+    flags=_ADMIN,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(1)",
+    summary="Makes this node forget who owns its slots; it must hold no key.",
+)
+def cluster_flushslots(session: Session) -> Reply:
+    return cluster_of(session).request(FlushSlots())
+
+
+@command(
+    "CLUSTER|SETSLOT",
+    arity=-4,
+    flags=_ADMIN | Flag.MAY_REPLICATE,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(1)",
+    summary="Opens a slot for migration, closes it, or says who owns it.",
+    arguments=(
+        Arg("slot", "integer"),
+        one_of(
+            "subcommand",
+            Arg("node-id", token="IMPORTING"),
+            Arg("node-id", token="MIGRATING"),
+            Arg("node-id", token="NODE"),
+            token("STABLE"),
+        ),
+    ),
+)
+def cluster_setslot(session: Session, slot: bytes, action: bytes, *rest: bytes) -> Reply:
+    cluster = cluster_of(session)
+    request = _request(_slot(slot), action.lower(), rest)
+    if session.is_primary_link:
+        cluster.step(SlotChangedByPrimary(request))
+        return OK
+    return cluster.request(request)
+
+
+def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
+    """What is asked for. `TIMEOUT ms`, which Valkey has, limits a wait that there is none of here."""
+    if len(rest) >= 2 and rest[-2].lower() == b"timeout":
+        require_integer(rest[-1])
+        rest = rest[:-2]
+    if action == b"stable" and not rest:
+        return SetSlotStable(slot)
+    if len(rest) == 1:
+        node_id = rest[0].decode("latin-1")
+        if action == b"migrating":
+            return SetSlotMigrating(slot, node_id)
+        if action == b"importing":
+            return SetSlotImporting(slot, node_id)
+        if action == b"node":
+            return SetSlotNode(slot, node_id)
+    raise CommandError("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
+
+
+def _slot(text: bytes) -> int:
+    number = parse_integer(text)
+    if number is None or not 0 <= number < SLOT_COUNT:
+        raise CommandError("ERR Invalid or out of range slot")
+    return number
+
+
+def _slots_in_ranges(subcommand: str, bounds: tuple[bytes, ...]) -> tuple[int, ...]:
+    if len(bounds) % 2:
+        raise CommandError(f"ERR wrong number of arguments for 'cluster|{subcommand}' command")
+    slots: list[int] = []
+    for first_text, last_text in zip(bounds[::2], bounds[1::2], strict=True):
+        first, last = _slot(first_text), _slot(last_text)
+        if first > last:
+            raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+        slots += range(first, last + 1)
+    return tuple(slots)

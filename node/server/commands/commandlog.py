@@ -1,0 +1,71 @@
+"""COMMANDLOG, Valkey's: the commands that took long, were long or had long answers."""
+
+from __future__ import annotations
+
+from shoal.node.commands.help import help_command
+from shoal.node.commands.registry import command, container
+from shoal.node.commands.spec import Arg, Flag, one_of, token
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.commands.slowlog import parse_count, shown_entries
+from shoal.node.server.monitoring.slowlog import Slowlog
+from shoal.node.server.session import Session
+
+_ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
+_TYPE = one_of("type", token("SLOW"), token("LARGE-REQUEST"), token("LARGE-REPLY"))
+
+container("COMMANDLOG", group="server", since="8.1.0", summary="Holds the commands about the command logs.")
+help_command("COMMANDLOG", since="8.1.0")
+
+
+def _log(session: Session, name: bytes) -> Slowlog:
+    logs = session.server.command_logs.by_type
+    if name.lower() not in logs:
+        raise CommandError("ERR type should be one of the following: slow, large-request, large-reply")
+    return logs[name.lower()]
+
+
+@command(
+    "COMMANDLOG|GET",
+    arity=4,
+    flags=_ADMIN,
+    group="server",
+    since="8.1.0",
+    complexity="O(N) where N is the number of entries returned",
+    summary="Returns the latest entries of a command log, newest first; -1 for all.",
+    arguments=(Arg("count", "integer"), _TYPE),
+    tips=("request_policy:all_nodes", "nondeterministic_output"),
+)
+def commandlog_get(session: Session, count: bytes, name: bytes) -> Reply:
+    most = parse_count(count)
+    return shown_entries(_log(session, name), most)
+
+
+@command(
+    "COMMANDLOG|LEN",
+    arity=3,
+    flags=_ADMIN,
+    group="server",
+    since="8.1.0",
+    complexity="O(1)",
+    summary="Returns how many entries a command log holds.",
+    arguments=(_TYPE,),
+    tips=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
+)
+def commandlog_len(session: Session, name: bytes) -> Reply:
+    return len(_log(session, name).entries)
+
+
+@command(
+    "COMMANDLOG|RESET",
+    arity=3,
+    flags=_ADMIN,
+    group="server",
+    since="8.1.0",
+    complexity="O(N) where N is the number of entries in the commandlog",
+    summary="Empties a command log.",
+    arguments=(_TYPE,),
+    tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
+)
+def commandlog_reset(session: Session, name: bytes) -> Reply:
+    _log(session, name).entries.clear()
+    return OK

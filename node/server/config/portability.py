@@ -1,0 +1,69 @@
+"""What a configuration file or saved data may hold that other servers do not start with.
+
+Files saved here have to start Redis and Valkey again. Where one cannot start the oldest of them, Redis 7.0,
+the log says so when it is saved, and not only on the day of the move.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.persistence.rdb_writer import has_expiring_fields
+from shoal.node.server.config.directive_types import Parameter
+
+_NEWER = """
+    active-defrag-cycle-us aof-rewrite-cpulist availability-zone bgsave-cpulist bio-cpulist
+    cluster-announce-client-ipv4 cluster-announce-client-ipv6 cluster-announce-client-port
+    cluster-announce-client-tls-port cluster-announce-human-nodename cluster-blacklist-ttl
+    cluster-bus-port-protected-mode cluster-compatibility-sample-ratio cluster-config-save-behavior
+    cluster-databases cluster-manual-failover-timeout cluster-ping-interval
+    cluster-slot-migration-log-max-len cluster-slot-stats-enabled commandlog-execution-slower-than
+    commandlog-large-reply-max-len commandlog-large-request-max-len commandlog-reply-larger-than
+    commandlog-request-larger-than commandlog-slow-execution-max-len dual-channel-replication-enabled
+    events-per-io-thread extended-redis-compatibility hash-seed hide-user-data-from-log import-mode
+    locale-collate log-format log-timestamp-format lua-enable-insecure-api max-new-connections-per-cycle
+    max-new-tls-connections-per-cycle mptcp prefetch-batch-max-size primaryauth primaryuser
+    rdb-version-check rdma-bind rdma-completion-vector rdma-port rdma-rx-size repl-mptcp
+    replica-full-sync-buffer-limit server-cpulist set-max-listpack-entries set-max-listpack-value
+    slot-migration-max-failover-repl-bytes tls-auth-clients-user tls-auto-reload-interval unixsocketgroup
+    vset-force-single-threaded-execution
+"""
+NEWER_DIRECTIVES = frozenset(_NEWER.split())
+"""Names that came with later versions of Redis, or with Valkey."""
+
+OWN_DIRECTIVES = frozenset({"cluster-migrate-ahead", "load-commands", "rdb-field-expiry-format"})
+"""Names that no other server has."""
+
+
+def best_known_name(parameter: Parameter[object]) -> str:
+    """Of a directive's names the first one that Redis 7.0 has; its own if there is none."""
+    return next((name for name in parameter.names if name not in NEWER_DIRECTIVES), parameter.name)
+
+
+def hints(names: Iterable[str]) -> list[str]:
+    """What to say of a file with these directives, if other servers do not start with it."""
+    found = set(names)
+    kinds = (("Redis 7.0 does", found & NEWER_DIRECTIVES), ("Redis and Valkey do", found & OWN_DIRECTIVES))
+    return [
+        f"directives that {who} not know: {', '.join(sorted(unknown))}" for who, unknown in kinds if unknown
+    ]
+
+
+def data_hint(keyspace: Keyspace, *, as_rdb: bool = True) -> str | None:
+    """What to log about a file with these data, if some servers cannot load it."""
+    if not has_expiring_fields(keyspace):
+        return None
+    if not as_rdb:
+        who, advice = "Redis before 7.4 and Valkey before 9.0", ""
+    elif keyspace.saves_for_valkey:
+        who, advice = (
+            "Valkey before 9.0 and any Redis",
+            " For Redis 7.4 and later, set rdb-field-expiry-format to redis.",
+        )
+    else:
+        who, advice = (
+            "Redis before 7.4 and any Valkey",
+            " For Valkey 9, set rdb-field-expiry-format to valkey.",
+        )
+    return f"The file will have hash fields with a TTL: {who} cannot load it.{advice}"

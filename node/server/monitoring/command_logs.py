@@ -1,0 +1,77 @@
+"""The commands worth a look: slow ones, long ones, and those with long replies (COMMANDLOG).
+
+Sizes are those of the bytes on the wire. Few commands are measured. A request can only be long if its read
+was long, or began in an earlier one. A long reply uses up its client's credit, which the dispatcher looks at
+in any case. With a lower threshold for replies no command takes the short way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from shoal.node.commands.spec import Flag
+from shoal.node.resp.parser import SHORT_READ_BYTES, Arguments
+from shoal.node.server.clients.client_limits import CREDIT_BYTES
+from shoal.node.server.monitoring.slowlog import Slowlog
+
+if TYPE_CHECKING:
+    from shoal.node.server.server import Server
+    from shoal.node.server.session import Session
+
+NEVER = 1 << 62
+
+
+class CommandLogs:
+    """The three logs of one server, by what COMMANDLOG calls them."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self.slow, self.large_requests, self.large_replies = Slowlog(), Slowlog(), Slowlog()
+        self.by_type = {
+            b"slow": self.slow,
+            b"large-request": self.large_requests,
+            b"large-reply": self.large_replies,
+        }
+        self.request_bytes = self.reply_bytes = NEVER
+        """From here on a request, or a reply, is noted."""
+        self.short_read_bytes = SHORT_READ_BYTES
+        """A read of at most so many bytes may be a single command that nobody has to measure."""
+
+    @property
+    def measures_every_reply(self) -> bool:
+        """Whether replies are noted that use up nobody's credit."""
+        return self.reply_bytes <= CREDIT_BYTES
+
+    def follow_config(self) -> None:
+        """The thresholds or lengths may have changed."""
+        config = self._server.config
+        self.request_bytes = _threshold(config.commandlog_request_larger_than)
+        self.reply_bytes = _threshold(config.commandlog_reply_larger_than)
+        self.short_read_bytes = min(SHORT_READ_BYTES, self.request_bytes - 1)
+        self.slow.resize(config.slowlog_max_len)
+        self.large_requests.resize(config.commandlog_large_request_max_len)
+        self.large_replies.resize(config.commandlog_large_reply_max_len)
+
+    def note_requests(self, session: Session, commands: Iterable[Arguments]) -> None:
+        """Note those that are long enough, among commands that came in a long read."""
+        for argv in commands:
+            size = request_size(argv)
+            if size >= self.request_bytes:
+                entry = self._server.dispatcher.entries.get(argv[0])
+                if entry is None or not entry.spec.flags & Flag.SKIP_SLOWLOG:
+                    self.large_requests.note(session, argv, size)
+
+    def note_reply(self, session: Session, argv: Arguments, size: int) -> None:
+        """Note a command if its reply is long enough. That of a transaction is EXEC's."""
+        if size >= self.reply_bytes and argv:
+            self.large_replies.note(session, argv, size)
+
+
+def _threshold(directive: int) -> int:
+    return directive if directive >= 0 else NEVER
+
+
+def request_size(argv: Arguments) -> int:
+    """The bytes of a command as clients send it."""
+    return len(b"*%d\r\n" % len(argv)) + sum(len(word) + len(b"$%d\r\n\r\n" % len(word)) for word in argv)

@@ -1,0 +1,32 @@
+"""What a plug-in for the first release imports and calls is still there."""
+
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from shoal.node.moved_modules import MOVED, PACKAGE
+
+INTERFACE = Path(__file__).with_name("plug_in_interface.txt")
+
+
+def test_every_name_of_the_interface_exists():
+    missing = []
+    for line in INTERFACE.read_text().splitlines()[1:]:
+        place, *names = line.split()
+        module, _, class_name = place.partition(":")
+        owner = __import__(module, fromlist=names)
+        if class_name:
+            owner = getattr(owner, class_name)
+        missing += [f"{place} {name}" for name in names if not hasattr(owner, name)]
+    assert missing == []
+
+
+def test_a_former_path_gives_the_same_module():
+    for former, current in MOVED.items():
+        assert import_module(PACKAGE + former) is import_module(PACKAGE + current)
+
+
+def test_a_path_that_never_existed_is_not_found():
+    with pytest.raises(ModuleNotFoundError):
+        import_module("shoal.node.commands.trees")

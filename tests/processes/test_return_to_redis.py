@@ -1,0 +1,160 @@
+"""Files that we save start Redis and Valkey, and what those save starts a node of ours."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from shoal.node.server.config.config import DIRECTIVES, Config
+from shoal.node.server.config.config_rewrite import rewritten
+from shoal.node.server.config.directive_syntax import BufferLimit
+from shoal.node.server.config.directive_types import (
+    Choice,
+    ChoiceSet,
+    Integer,
+    Memory,
+    Parameter,
+    Text,
+    YesNo,
+)
+from shoal.node.server.config.portability import NEWER_DIRECTIVES, OWN_DIRECTIVES
+from tests.peers import (
+    REDIS7_SERVER,
+    REDIS8_SERVER,
+    REDIS82_SERVER,
+    VALKEY8_SERVER,
+    VALKEY9_SERVER,
+    needs,
+)
+from tests.processes.nodes import SHOAL, Node, running_node
+
+SERVERS = [REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER]
+
+pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(*SERVERS)]
+
+USERS = {
+    "celery": "on >secret ~* resetchannels &celery* +@all -@dangerous +keys +info",
+    "exporter": "on >secret -@all +@read -@slow +config|get +select|0 +client +latency",
+    "shop": "on nopass %R~prices:* ~carts:* +@all -@admin (~stock:* +@write -del)",
+}
+QUESTIONS = [
+    "keys *",
+    "info",
+    "flushall",
+    "restore carts:1 0 x",
+    "config get port",
+    "get prices:1",
+    "select 0",
+]
+
+
+def start_users(directory: Path, server: tuple[str, ...]) -> dict[str, list[str]]:
+    """What each user may do on a server that has started with the directory's users.acl."""
+    acl = str(directory / "users.acl")
+    with running_node(directory, "--aclfile", acl, command=server) as node:
+        return {user: [allowed(node, user, line) for line in QUESTIONS] for user in USERS}
+
+
+def allowed(node: Node, user: str, line: str) -> str:
+    answer: str = node.ask("ACL", "DRYRUN", user, *line.split())
+    return "yes" if answer == "OK" else "no"
+
+
+@pytest.mark.parametrize("there", SERVERS, ids=lambda path: path.parts[-3])
+def test_users_mean_the_same_there_and_back(there: Path, tmp_path: Path) -> None:
+    file, answers = tmp_path / "users.acl", []
+    file.touch()
+    for number, first in enumerate([SHOAL, (str(there),)]):
+        with running_node(tmp_path / str(number), "--aclfile", str(file), command=first) as node:
+            for user, rules in USERS.items():
+                node.ask("ACL", "SETUSER", user, "reset", *rules.split())
+            node.ask("ACL", "SAVE")
+        answers += [start_users(tmp_path, server) for server in (SHOAL, (str(there),))]
+    assert answers == [answers[0]] * 4
+    assert answers[0]["celery"] == ["yes", "yes", "no", "no", "no", "yes", "yes"]
+
+
+def test_rules_that_name_a_private_command_or_a_newer_one(tmp_path: Path) -> None:
+    file = tmp_path / "users.acl"
+    file.write_text("user app on nopass ~* resetchannels +@all -restore -restore-keys -vadd -hgetex\n")
+    with running_node(tmp_path, "--aclfile", str(file)) as node:
+        assert allowed(node, "app", "restore-keys a 0 x REPLACE 0") == "no"
+        node.ask("ACL", "SAVE")
+        assert "commands that Redis 7.0 does not know: hgetex, vadd." in node.log
+        saved = file.read_text()
+        assert "user app on nopass sanitize-payload ~* resetchannels +@all -restore -vadd -hgetex\n" in saved
+        node.ask("ACL", "SETUSER", "app", "+vadd", "+hgetex", "+@all", "-restore")
+        node.ask("ACL", "SAVE")
+        assert node.log.count("does not know") == 1
+
+
+OF_THIS_MACHINE = """
+    activedefrag aclfile bind cluster-enabled daemonize dir logfile mptcp oom-score-adj pidfile port rdma-bind
+    rdma-port repl-mptcp replicaof requirepass socket-mark-id supervised syslog-enabled unixsocket
+    unixsocketgroup watchdog-period
+"""
+"""Directives that a test cannot set everywhere: they need rights, hardware or another server."""
+
+OF_THE_TEST = {"save", "repl-diskless-sync-delay"}
+"""Each test node is started with its own."""
+
+VALUES = {
+    "bind-source-addr": "127.0.0.1",
+    "client-output-buffer-limit": {
+        "normal": BufferLimit(1 << 30, 3 << 20, 5),
+        "replica": BufferLimit(1 << 20, 1000, 0),
+        "pubsub": BufferLimit(0, 0, 0),
+    },
+    "cluster-announce-client-ipv4": "127.0.0.1",
+    "cluster-announce-client-ipv6": "::1",
+    "latency-tracking-info-percentiles": (50.0, 99.25),
+    "locale-collate": "C",
+    "maxmemory-clients": -5,
+    "notify-keyspace-events": "xK",
+    "oom-score-adj-values": (1, 2, 3),
+    "proc-title-template": 'a "title" of {title}',
+    "save": ((900, 1), (300, 10)),
+}
+
+
+def another_value(parameter: Parameter[Any]) -> Any:
+    """One that is not the default."""
+    if parameter.name in VALUES:
+        return VALUES[parameter.name]
+    match parameter:
+        case YesNo():
+            return not parameter.default
+        case Choice():
+            return next(choice for choice in parameter.choices if choice != parameter.default)
+        case ChoiceSet():
+            return parameter.choices[1:2]
+        case Memory():
+            return min(max(1 << 20, 2 * parameter.default), parameter.greatest)
+        case Integer():
+            return parameter.default + (1 if parameter.default < parameter.greatest else -1)
+        case Text():
+            return "another-one"
+    raise AssertionError(f"VALUES lacks one for {parameter.name}")
+
+
+@pytest.mark.parametrize("there", SERVERS, ids=lambda path: path.parts[-3])
+def test_every_directive_is_written_as_it_is_read_there(there: Path, tmp_path: Path) -> None:
+    changed = {
+        parameter.name: parameter
+        for parameter in DIRECTIVES.values()
+        if parameter.name not in OF_THIS_MACHINE.split() and not parameter.name.startswith("tls-")
+    }
+    config = Config(**{one.attribute: another_value(one) for one in changed.values()})
+    lines = [line for line in rewritten("", config).splitlines() if not line.startswith("#")]
+    with running_node(tmp_path, command=(str(there),)) as node:
+        known = {line.split()[0] for line in lines if node.ask("CONFIG", "GET", line.split()[0])}
+    if there == REDIS7_SERVER:
+        assert known.isdisjoint(NEWER_DIRECTIVES | OWN_DIRECTIVES)
+        assert {line.split()[0] for line in lines} - known <= NEWER_DIRECTIVES | OWN_DIRECTIVES
+    file = tmp_path / "redis.conf"
+    file.write_text("\n".join(line for line in lines if line.split()[0] in known))
+    with running_node(tmp_path, command=(str(there), str(file))) as node:
+        shown = {name: node.ask("CONFIG", "GET", name)[1] for name in known - OF_THE_TEST}
+    assert shown == {name: config.shown(name) for name in shown}

@@ -1,0 +1,205 @@
+"""Times of keys, kept for each of many groups of slots: nothing grows with the dataset as one piece."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Iterator
+from random import Random
+
+import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.dataset.database import CONTENTS
+from shoal.node.dataset.eviction.lfu import CountingRules
+from shoal.node.dataset.expiry import key_expiry as expiries
+from shoal.node.dataset.expiry.key_expiry import ORDER_LIMIT, Expiries
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.slot_tables import NOTHING, TIMES_SHIFT
+from shoal.node.dataset.structures import expiry_heap
+
+KEYS = 20_000
+NOW_MS = 1_700_000_000_000
+
+
+@pytest.mark.parametrize("is_counting", [False, True])
+def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_counting: bool) -> None:
+    keyspace = Keyspace(1)
+    keyspace.now_ms = NOW_MS
+    database = keyspace.databases[0]
+    keys = [b"key:%d" % number for number in range(KEYS)]
+    for seconds in (100, 50, 200):
+        for key in keys:
+            database.set(key, b"value")
+            database.set_expiry(key, NOW_MS + seconds * 1000)
+    keyspace.count_uses(CountingRules(Random(1)) if is_counting else None)
+    database.set_strings(keys[:100], keys[:100])
+    assert len(database) == KEYS
+    assert database.expires.count == KEYS - 100
+    sizes = [len(part) for name in CONTENTS for part in containers(getattr(database, name))]
+    assert max(size for size in sizes if size != SLOT_COUNT) <= ORDER_LIMIT < KEYS / 5
+
+
+def containers(root: object) -> Iterator[dict[object, object] | list[object]]:
+    """Every dict and list that can be reached from an object, but for what classes hold."""
+    met, waiting = {id(root)}, [root]
+    while waiting:
+        found = waiting.pop()
+        if isinstance(found, dict | list):
+            yield found
+        if isinstance(found, type):
+            continue
+        for referent in gc.get_referents(found):
+            if id(referent) not in met and not isinstance(referent, bytes | int | str):
+                met.add(id(referent))
+                waiting.append(referent)
+
+
+KEY = st.integers(0, 30).map(lambda number: b"key:%d" % number)
+SLOTS = (0, 1, 32, 5000)
+"""The first two share their tables."""
+MOMENTS = st.integers(0, 30)
+
+
+class ExpiriesChanges(RuleBasedStateMachine):
+    """Moments are set, changed and taken away; which is the next is always known.
+
+    The limits of what may be out of date are low, so that much is thrown away in few steps.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.patch = pytest.MonkeyPatch()
+        self.patch.setattr(expiry_heap, "SLACK", 2)
+        self.patch.setattr(expiries, "ORDER_LIMIT", len(SLOTS) + 1)
+        self.expiries = Expiries()
+        self.model: dict[tuple[int, bytes], int] = {}
+
+    def teardown(self) -> None:
+        self.patch.undo()
+
+    @rule(slot=st.sampled_from(SLOTS), key=KEY, at_ms=MOMENTS)
+    def set(self, slot: int, key: bytes, at_ms: int) -> None:
+        key = b"%d %b" % (slot, key)
+        self.expiries.set(slot, key, at_ms)
+        self.model[slot, key] = at_ms
+
+    @rule(slot=st.sampled_from(SLOTS), moments=st.lists(MOMENTS, max_size=30))
+    def set_again_and_again(self, slot: int, moments: list[int]) -> None:
+        for at_ms in moments:
+            self.set(slot, b"the same", at_ms)
+
+    @rule(slot=st.sampled_from(SLOTS), key=KEY)
+    def discard(self, slot: int, key: bytes) -> None:
+        key = b"%d %b" % (slot, key)
+        self.expiries.discard(slot, key)
+        self.model.pop((slot, key), None)
+
+    @rule(slot=st.sampled_from(SLOTS))
+    def forget(self, slot: int) -> None:
+        """As when the last key of a group of slots goes."""
+        for other, key in [at for at in self.model if at[0] >> TIMES_SHIFT == slot >> TIMES_SHIFT]:
+            self.expiries.discard(other, key)
+            del self.model[other, key]
+        self.expiries.forget(slot)
+        assert not self.expiries.near(slot)
+
+    @rule(now_ms=MOMENTS, count=st.integers(1, 9))
+    def pop_due(self, now_ms: int, count: int) -> None:
+        for _ in range(count):
+            soonest = min(self.model.values(), default=now_ms + 1)
+            key = self.expiries.pop_due(now_ms)
+            assert (key is not None) == (soonest <= now_ms)
+            if key is not None:
+                assert self.model.pop((int(key.split()[0]), key)) == soonest
+
+    @rule(until_ms=MOMENTS)
+    def next(self, until_ms: int) -> None:
+        found = self.expiries.next(until_ms)
+        soonest = min(self.model.values(), default=until_ms + 1)
+        assert (None if found is None else found[0]) == (soonest if soonest <= until_ms else None)
+
+    @invariant()
+    def all_moments_are_known(self) -> None:
+        expiries, moments = self.expiries, {key: at_ms for (_, key), at_ms in self.model.items()}
+        expiries.check()
+        assert expiries.count == len(moments)
+        assert sorted(expiries) == sorted(moments)
+        assert sorted(expiries.moments()) == sorted(moments.values())
+        assert all(expiries.near(slot)[key] == at_ms for (slot, key), at_ms in self.model.items())
+        assert {*expiries.random_keys(Random(1), 3)} <= moments.keys()
+        assert {*expiries.random_keys(Random(1), len(moments))} == moments.keys()
+
+
+TestExpiriesChanges = ExpiriesChanges.TestCase
+TestExpiriesChanges.settings = settings(stateful_step_count=30)
+
+
+def test_times_that_come_ever_sooner_leave_no_more_behind_than_there_are_groups_for() -> None:
+    expiries = Expiries()
+    for at_ms in range(20 * ORDER_LIMIT, 0, -1):
+        key = b"key:%d" % (at_ms % 100)
+        expiries.set(key_slot(key), key, at_ms)
+    assert max(len(part) for part in containers(expiries)) <= ORDER_LIMIT
+    assert [expiries.pop_due(1000) for _ in range(101)] == [
+        *(b"key:%d" % (n % 100) for n in range(1, 101)),
+        None,
+    ]
+
+
+def test_a_key_drawn_at_random_is_one_that_expires_though_most_no_longer_do() -> None:
+    expiries = Expiries()
+    for number in range(2000):
+        expiries.set(0, b"key:%d" % number, NOW_MS + number)
+    for number in range(1999):
+        expiries.discard(0, b"key:%d" % number)
+    assert expiries.random_keys(Random(1), 1) == [b"key:1999"]
+    assert Expiries().random_keys(Random(1), 5) == []
+
+
+def test_a_slot_that_was_emptied_and_filled_again_knows_its_keys_times() -> None:
+    keyspace = Keyspace(1)
+    keyspace.now_ms = keyspace.steady_ms = NOW_MS
+    database = keyspace.databases[0]
+    for at_ms in (NOW_MS + 5, NOW_MS + 7):
+        database.set(b"k", b"v")
+        database.set_expiry(b"k", at_ms)
+        assert database.expiry(b"k") == at_ms
+        assert database.times_of_use(b"k") == {b"k": NOW_MS}
+        assert database.delete(b"k")
+        assert (database.expires.count, database.expiry(b"k"), database.times_of_use(b"k")) == (0, None, {})
+    assert database.expire_due(10) == 0
+
+
+def test_a_time_to_live_is_known_to_every_slot_beside_and_goes_with_their_last_key() -> None:
+    keyspace = Keyspace(1)
+    keyspace.now_ms = NOW_MS
+    database = keyspace.databases[0]
+    near = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> TIMES_SHIFT == 7]
+    assert len({key_slot(key) for key in near}) > 5
+    for key in near:
+        database.set(key, b"v")
+    database.set_expiry(near[0], NOW_MS + 1)
+    for key in near[1:]:
+        assert database.expiry(key) is None
+        database.set_expiry(key, NOW_MS + 1)
+    assert [database.expiry(key) for key in near] == [NOW_MS + 1] * len(near)
+    keyspace.now_ms += 1
+    assert database.expire_due(len(near) + 1) == len(near)
+    assert database.tables == [NOTHING] * SLOT_COUNT
+    assert not any(database.accessed) and not any(map(database.expires.near, range(SLOT_COUNT)))
+    database.set(near[1], b"w")
+    assert (database.expiry(near[1]), database.expires.next()) == (None, None)
+
+
+def test_a_string_that_keeps_a_time_to_live_that_is_over_is_new() -> None:
+    keyspace = Keyspace(1)
+    keyspace.now_ms = NOW_MS
+    database = keyspace.databases[0]
+    database.set(b"k", b"v")
+    database.set_expiry(b"k", NOW_MS)
+    database.set(b"k", b"w", keep_expiry=True)
+    assert (database.peek(b"k"), database.expiry(b"k"), keyspace.expired) == (b"w", None, 1)
+    assert len(database) == 1

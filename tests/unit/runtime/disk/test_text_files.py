@@ -1,0 +1,52 @@
+"""Text files as people save them."""
+
+from __future__ import annotations
+
+import codecs
+from pathlib import Path
+
+import pytest
+
+from shoal.node.runtime.disk.text_files import NotText, read_text, text_of
+
+TEXT = "requirepass Büro\nport 1\n"
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        TEXT.encode(),
+        codecs.BOM_UTF8 + TEXT.encode(),
+        TEXT.encode("utf-16"),
+        codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
+        TEXT.encode("utf-32"),
+        TEXT.encode().replace(b"\n", b"\r"),
+    ],
+    ids=["plain", "marked", "utf-16", "big-endian", "utf-32", "returns only"],
+)
+def test_the_same_text_however_it_was_saved(tmp_path: Path, data: bytes) -> None:
+    (tmp_path / "file").write_bytes(data)
+    assert read_text(tmp_path / "file") == TEXT
+
+
+def test_windows_line_ends_stay_for_whoever_writes_the_file_again() -> None:
+    assert text_of(b"a\r\nb\rc\n") == "a\r\nb\nc\n"
+
+
+def test_bytes_that_are_no_unicode_come_through() -> None:
+    assert text_of("Büro".encode("latin-1")).encode("utf-8", "surrogateescape") == b"B\xfcro"
+
+
+@pytest.mark.parametrize(
+    ("data", "problem"),
+    [
+        (TEXT.encode("utf-16-le"), "a null byte in line 1, as text in UTF-16"),
+        (b"port 1\n" + bytes(9), "a null byte in line 2"),
+        (codecs.BOM_UTF16_LE + b"a", "begins as UTF-16 and goes on as something else"),
+    ],
+)
+def test_what_is_no_text_is_refused_with_the_cause_and_what_to_do(data: bytes, problem: str) -> None:
+    with pytest.raises(NotText) as error:
+        text_of(data)
+    assert problem in str(error.value.strerror)
+    assert str(error.value.strerror).endswith("; save it as plain text in UTF-8")

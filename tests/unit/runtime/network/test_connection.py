@@ -1,0 +1,27 @@
+"""Output that waits for a slow peer takes the memory that is counted for it."""
+
+from __future__ import annotations
+
+import socket
+import tracemalloc
+
+from shoal.node.runtime.network.connection import Connection
+from tests.unit.server.client import World
+
+
+def test_small_writes_to_a_full_socket_leave_no_spare_room() -> None:
+    session = World().server.connect("127.0.0.1:1", "127.0.0.1:2")
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.setblocking(False)
+        connection = Connection(ours, session)
+        tracemalloc.start()
+        try:
+            for _ in range(10_000):
+                session.send_bytes(bytes(3000))
+                assert connection.send()
+            snapshot = tracemalloc.take_snapshot()
+        finally:
+            tracemalloc.stop()
+    traces = snapshot.filter_traces([tracemalloc.Filter(True, "*/runtime/connection.py")]).traces
+    assert 0.99 < sum(trace.size for trace in traces) / session.out_bytes < 1.01

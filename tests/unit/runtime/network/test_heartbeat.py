@@ -1,0 +1,88 @@
+"""Signs of life that a thread sends beside the node's own packets."""
+
+from __future__ import annotations
+
+import socket
+from threading import Event as ThreadEvent
+from threading import Thread
+
+import trio
+import trio.testing
+
+from shoal.cluster.effects import CloseLink, Connect, Send
+from shoal.cluster.messages import Header, Module, NodeFlag, Update
+from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.wire import PacketReader, decode, encode
+from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
+from shoal.node.runtime.network.heartbeat import LONGEST_PATIENCE_SECONDS, patience
+from tests.unit.runtime.network.test_cluster_bus import Shell, until
+
+NODE = "a" * 40
+HEADER = Header(NODE, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True)
+LIFE = Update(HEADER, 0, NODE, bytes(2048))
+PACKETS = 3000
+
+
+async def test_a_sign_of_life_never_lands_within_another_packet() -> None:
+    """The peer reads slowly, so that packets are cut at any place, while two threads send."""
+    shell, is_over, received = Shell(), ThreadEvent(), bytearray()
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        async with trio.open_nursery() as nursery:
+            bus = Bus(shell, nursery)
+            bus.connect(Connect(1, NODE, *listening.getsockname()))
+            await until(lambda: bool(shell.events))
+            theirs, _ = listening.accept()
+
+            def beat() -> None:
+                while not is_over.is_set():
+                    bus.show_life(encode(LIFE))
+
+            def read() -> None:
+                while data := theirs.recv(50_001):
+                    received.extend(data)
+
+            beating, reading = Thread(target=beat), Thread(target=read)
+            beating.start()
+            reading.start()
+            for number in range(PACKETS):
+                bus.send(Send(1, Module(HEADER, number, 0, bytes(number * 7))))
+                if number % 10 == 0:
+                    await trio.lowlevel.checkpoint()
+            is_over.set()
+            await trio.to_thread.run_sync(beating.join)
+            link = bus.links[1]
+            await until(lambda: not link.unsent)
+            bus.close(CloseLink(1))
+            await until(lambda: link.socket is not None and link.socket.fileno() < 0)
+        reading.join(10)
+        theirs.close()
+    messages = [decode(packet) for packet in PacketReader().feed(bytes(received))]
+    numbers = [message.module for message in messages if isinstance(message, Module)]
+    assert numbers == list(range(PACKETS))
+    assert LIFE in messages
+
+
+def test_a_busy_node_is_covered_for_as_long_as_its_replicas_may_still_stand_for_election() -> None:
+    settings = ClusterSettings(node_timeout_ms=2000, replica_validity_factor=10)
+    assert patience(settings) == 18
+    settings.node_timeout_ms = 15_000
+    assert patience(settings) == LONGEST_PATIENCE_SECONDS
+    settings.replica_validity_factor = 1
+    assert patience(settings) == 0
+
+
+async def test_after_a_long_command_links_read_before_the_clock_goes_on(nursery) -> None:
+    ours, theirs = socket.socketpair()
+    received = []
+
+    async def read() -> None:
+        await trio.lowlevel.wait_readable(ours)
+        received.append(ours.recv(4))
+
+    with ours, theirs:
+        for count in range(1, 100):  # trio chooses the order of tasks at random
+            nursery.start_soon(read)
+            await trio.testing.wait_all_tasks_blocked()
+            theirs.send(b"pong")
+            await let_links_read()
+            assert len(received) == count

@@ -1,0 +1,67 @@
+"""MIGRATE while the node's role changes: what may still be deleted when the keys have arrived."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.slots import key_slot
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.migrate import FAILOVER_ERROR, REPLACED_ERROR, MigrateKeys, finish
+from shoal.node.server.server import Server
+from tests.cluster.stage import A, B, E
+from tests.unit.server.client import Client, World
+from tests.unit.server.cluster.test_pubsub import KEY, Member
+
+
+@pytest.fixture
+def world() -> World:
+    return World()
+
+
+def begin_move(client: Client) -> MigrateKeys:
+    client("SET", "k", "v")
+    client.send(encode_command((b"MIGRATE", b"127.0.0.1", b"7001", b"k", b"0", b"1000")))
+    return next(effect for effect in client.server.effects if isinstance(effect, MigrateKeys))
+
+
+def keys_of(server: Server) -> list[bytes]:
+    return list(server.keyspace.databases[0].keys())
+
+
+def test_a_key_that_arrived_is_deleted(world: World) -> None:
+    client = world.client()
+    finish(world.server, begin_move(client), [b"k"], None)
+    assert client.received() == ["OK"] and keys_of(world.server) == []
+
+
+def test_a_node_demoted_meanwhile_deletes_nothing(world: World) -> None:
+    client = world.client()
+    request = begin_move(client)
+    world.server.follow_primary("127.0.0.1", 7002)
+    finish(world.server, request, [b"k"], None)
+    assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
+
+
+def test_nothing_is_deleted_while_the_stream_must_stand_still(world: World) -> None:
+    client = world.client()
+    request = begin_move(client)
+    world.server.pause.failover_until_ms = world.server.keyspace.now_ms + 1000
+    finish(world.server, request, [b"k"], None)
+    assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
+    assert not world.server.migrating_keys
+
+
+@pytest.mark.parametrize(("successor", "reply", "left"), [(B, "OK", []), (E, REPLACED_ERROR, [KEY])])
+def test_a_key_stays_whose_target_was_failed_over_before_it_answered(
+    successor: str, reply: str, left: list[bytes]
+) -> None:
+    member, slot = Member(A), key_slot(KEY)
+    view, client = member.bridge.view, member.client()
+    view.state_ok = True
+    member.server.refresh_gates()
+    assert client("CLUSTER", "SETSLOT", slot, "MIGRATING", B) == "OK"
+    client.send(encode_command((b"MIGRATE", b"10.0.0.2", b"7000", KEY, b"0", b"1000")))
+    request = next(effect for effect in member.server.effects if isinstance(effect, MigrateKeys))
+    view.mark_migrating(slot, view.nodes[successor])
+    finish(member.server, request, [KEY], None)
+    assert client.received() == [reply] and keys_of(member.server) == left
