@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from ipaddress import ip_address
 
 from shoal.cluster import election, epochs, gossip, links, manual_failover, ownership, setslot
-from shoal.cluster.context import AdminError, Core, Election
+from shoal.cluster.context import AdminError, Context, Election
 from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
     AddSlots,
@@ -36,161 +36,161 @@ from shoal.cluster.view import Node
 BUS_PORT_OFFSET = 10000
 
 
-def answer(core: Core, request: AdminRequest) -> AnswerAdmin:
+def answer(context: Context, request: AdminRequest) -> AnswerAdmin:
     """Carry out a request and say how it went. A refused request has changed nothing."""
     try:
-        return AnswerAdmin(_carry_out(core, request))
+        return AnswerAdmin(_carry_out(context, request))
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
 
 
-def _carry_out(core: Core, request: AdminRequest) -> str:
-    if core.view.awaiting_failover and isinstance(request, AddSlots | DelSlots | SetSlot):
+def _carry_out(context: Context, request: AdminRequest) -> str:
+    if context.view.awaiting_failover and isinstance(request, AddSlots | DelSlots | SetSlot):
         raise AdminError(
             "This master came back without its data and waits for a replica that has them to take over"
         )
     match request:
         case Meet():
-            _meet(core, request)
+            _meet(context, request)
         case Forget(node_id):
-            _forget(core, node_id)
+            _forget(context, node_id)
         case AddSlots(slots):
-            _add_slots(core, slots)
+            _add_slots(context, slots)
         case DelSlots(slots):
-            _delete_slots(core, slots)
+            _delete_slots(context, slots)
         case FlushSlots():
-            _flush_slots(core)
+            _flush_slots(context)
         case SetSlotMigrating() | SetSlotImporting() | SetSlotStable() | SetSlotNode():
-            setslot.set_slot(core, request)
+            setslot.set_slot(context, request)
         case Replicate(node_id):
-            _replicate(core, node_id)
+            _replicate(context, node_id)
         case Failover(mode):
-            _failover(core, mode)
+            _failover(context, mode)
         case Reset(hard):
-            _reset(core, hard=hard)
+            _reset(context, hard=hard)
         case BumpEpoch():
-            bumped = epochs.bump_without_consensus(core)
-            return f"{'BUMPED' if bumped else 'STILL'} {core.myself.config_epoch}"
+            bumped = epochs.bump_without_consensus(context)
+            return f"{'BUMPED' if bumped else 'STILL'} {context.myself.config_epoch}"
         case SetConfigEpoch(epoch):
-            _set_config_epoch(core, epoch)
+            _set_config_epoch(context, epoch)
         case SaveConfig():
-            core.persist(fsync=True)
+            context.persist(fsync=True)
     return "OK"
 
 
 # Membership
 
 
-def _meet(core: Core, request: Meet) -> None:
+def _meet(context: Context, request: Meet) -> None:
     bus_port = request.port + BUS_PORT_OFFSET if request.bus_port is None else request.bus_port
     try:
         ip = bus_address(str(ip_address(request.ip)))
     except ValueError:
         ip = ""
-    if not links.start_handshake(core, ip, request.port, bus_port, meet=True):
+    if not links.start_handshake(context, ip, request.port, bus_port, meet=True):
         raise AdminError(f"Invalid node address specified: {request.ip}:{request.port}")
-    core.probing = core.view.awaiting_failover
+    context.probing = context.view.awaiting_failover
 
 
-def _forget(core: Core, node_id: str) -> None:
+def _forget(context: Context, node_id: str) -> None:
     """Forgetting a node that was just forgotten succeeds: by gossip, one call may have reached us already."""
-    node = core.view.nodes.get(node_id)
+    node = context.view.nodes.get(node_id)
     if node is None:
-        if gossip.is_forgotten(core, node_id):
+        if gossip.is_forgotten(context, node_id):
             return
         raise AdminError(f"Unknown node {node_id}")
     if node.is_myself:
         raise AdminError("I tried hard but I can't forget myself...")
-    if node is core.myself.primary:
+    if node is context.myself.primary:
         raise AdminError("Can't forget my master!")
-    gossip.forget_node(core, node, core.settings.blacklist_ttl_s)
+    gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
 
 
-def _replicate(core: Core, node_id: str) -> None:
-    me = core.myself
-    node = _known(core, node_id)
+def _replicate(context: Context, node_id: str) -> None:
+    me = context.myself
+    node = _known(context, node_id)
     if node is me:
         raise AdminError("Can't replicate myself")
     if not node.is_primary:
         raise AdminError("I can only replicate a master, not a replica.")
-    if me.is_primary and (me.slot_count or not core.dataset.is_empty()):
+    if me.is_primary and (me.slot_count or not context.dataset.is_empty()):
         raise AdminError("To set a master the node must be empty and without assigned slots.")
     if node is not me.primary:
-        ownership.become_replica(core, node)
+        ownership.become_replica(context, node)
 
 
-def _known(core: Core, node_id: str) -> Node:
-    node = core.view.nodes.get(node_id)
+def _known(context: Context, node_id: str) -> Node:
+    node = context.view.nodes.get(node_id)
     if node is None or node.handshake:
         raise AdminError(f"Unknown node {node_id}")
     return node
 
 
-def _reset(core: Core, *, hard: bool) -> None:
+def _reset(context: Context, *, hard: bool) -> None:
     """Leave the cluster: forget everybody, own nothing, be a primary. HARD also means to be somebody new."""
-    me, view = core.myself, core.view
-    if me.is_primary and not core.dataset.is_empty():
+    me, view = context.myself, context.view
+    if me.is_primary and not context.dataset.is_empty():
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
     if hard or any(node.is_in_shard_of(me) for node in view.others()):
-        me.shard_id = core.random_id()  # if it joins again, it does not have its old shard's data
+        me.shard_id = context.random_id()  # if it joins again, it does not have its old shard's data
     if me.is_replica:
-        ownership.become_primary(core)
-        core.emit(ResetDataset())
-    manual_failover.end(core)
-    core.election = Election()
+        ownership.become_primary(context)
+        context.emit(ResetDataset())
+    manual_failover.end(context)
+    context.election = Election()
     view.unassign(ALL_SLOTS)
     view.close_all_slots()
-    core.imported_bits.clear()
+    context.imported_bits.clear()
     for node in list(view.others()):
-        links.forget(core, node)
+        links.forget(context, node)
     view.forgotten_until_ms.clear()
-    core.forgotten_told.clear()
-    me.migrate_to = view.awaiting_failover = core.probing = False
+    context.forgotten_told.clear()
+    me.migrate_to = view.awaiting_failover = context.probing = False
     if hard:
         view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
-        view.rename(me, core.random_id())
-        core.note(Level.NOTICE, f"Node hard reset, now I'm {me.id}")
-    core.changed()
-    core.persist(fsync=True)
+        view.rename(me, context.random_id())
+        context.note(Level.NOTICE, f"Node hard reset, now I'm {me.id}")
+    context.changed()
+    context.persist(fsync=True)
 
 
 # Slots
 
 
-def _add_slots(core: Core, slots: Iterable[int]) -> None:
-    if core.myself.is_replica:
+def _add_slots(context: Context, slots: Iterable[int]) -> None:
+    if context.myself.is_replica:
         raise AdminError("Please use ADDSLOTS only with masters.")
     bits = _distinct(slots)
     for slot in slots:
-        if core.view.slot_owner[slot] is not None:
+        if context.view.slot_owner[slot] is not None:
             raise AdminError(f"Slot {slot} is already busy")
     for slot in slots:
-        core.view.mark_importing(slot, None)
-    core.view.assign(bits, core.myself)
-    core.changed(news=True)
-    core.persist(fsync=True)
+        context.view.mark_importing(slot, None)
+    context.view.assign(bits, context.myself)
+    context.changed(news=True)
+    context.persist(fsync=True)
 
 
-def _delete_slots(core: Core, slots: Iterable[int]) -> None:
+def _delete_slots(context: Context, slots: Iterable[int]) -> None:
     bits = _distinct(slots)
     for slot in slots:
-        if core.view.slot_owner[slot] is None:
+        if context.view.slot_owner[slot] is None:
             raise AdminError(f"Slot {slot} is already unassigned")
-    _let_go(core, bits)
+    _let_go(context, bits)
 
 
-def _flush_slots(core: Core) -> None:
-    if not core.dataset.is_empty():
+def _flush_slots(context: Context) -> None:
+    if not context.dataset.is_empty():
         raise AdminError("DB must be empty to perform CLUSTER FLUSHSLOTS.")
-    _let_go(core, core.myself.slot_bits)
+    _let_go(context, context.myself.slot_bits)
 
 
-def _let_go(core: Core, bits: int) -> None:
-    core.view.unassign(bits)
-    for slot in slots_of(bits & core.view.migrating_bits):
-        core.view.mark_migrating(slot, None)
-    core.changed(news=True)
-    core.persist(fsync=True)
+def _let_go(context: Context, bits: int) -> None:
+    context.view.unassign(bits)
+    for slot in slots_of(bits & context.view.migrating_bits):
+        context.view.mark_migrating(slot, None)
+    context.changed(news=True)
+    context.persist(fsync=True)
 
 
 def _distinct(slots: Iterable[int]) -> int:
@@ -204,36 +204,36 @@ def _distinct(slots: Iterable[int]) -> int:
 # Epochs
 
 
-def _set_config_epoch(core: Core, epoch: int) -> None:
+def _set_config_epoch(context: Context, epoch: int) -> None:
     if epoch < 0:
         raise AdminError(f"Invalid config epoch specified: {epoch}")
-    if len(core.view.nodes) > 1:
+    if len(context.view.nodes) > 1:
         raise AdminError(
             "The user can assign a config epoch only when the node does not know any other node."
         )
-    if core.myself.config_epoch:
+    if context.myself.config_epoch:
         raise AdminError("Node config epoch is already non-zero")
-    epochs.observe(core, epoch)
-    epochs.set_own(core, epoch)
+    epochs.observe(context, epoch)
+    epochs.set_own(context, epoch)
 
 
 # Failover
 
 
-def _failover(core: Core, mode: FailoverMode) -> None:
-    primary = core.myself.primary
-    if core.myself.is_primary:
+def _failover(context: Context, mode: FailoverMode) -> None:
+    primary = context.myself.primary
+    if context.myself.is_primary:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise AdminError("I'm a replica but my master is unknown to me")
-    if not core.has_copy and mode is not FailoverMode.TAKEOVER:
+    if not context.has_copy and mode is not FailoverMode.TAKEOVER:
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")
-    in_touch = primary.connected and core.primary_link_up and not primary.fail
+    in_touch = primary.connected and context.primary_link_up and not primary.fail
     if mode is FailoverMode.NORMAL and not in_touch:
         raise AdminError("Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if mode is FailoverMode.TAKEOVER:
-        core.note(Level.WARNING, "Taking over the master (user request).")
-        epochs.set_own(core, epochs.next_epoch(core))
-        election.replace_primary(core, primary)
+        context.note(Level.WARNING, "Taking over the master (user request).")
+        epochs.set_own(context, epochs.next_epoch(context))
+        election.replace_primary(context, primary)
         return
-    manual_failover.request(core, force=mode is FailoverMode.FORCE)
+    manual_failover.request(context, force=mode is FailoverMode.FORCE)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster import links
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.effects import ClusterStateChanged, Level
 from shoal.cluster.slot_sets import ALL_SLOTS
 
@@ -13,41 +13,41 @@ MAXIMUM_REJOIN_MS = 5000
 GRACE_TIMEOUTS = 3
 
 
-def update_state(core: Core) -> None:
+def update_state(context: Context) -> None:
     """Recompute whether the cluster can serve, as far as this node can tell.
 
     A primary that finds itself in a minority stops at once: the majority may elect another in its place.
     Having been there, it also waits before serving again, so that news of such an election reaches
     it before clients do. For the same reason a primary that restarts with slots waits a little.
     """
-    view = core.view
-    ok = _is_ok(core)
+    view = context.view
+    ok = _is_ok(context)
     if ok == view.state_ok:
         return
-    if ok and core.myself.is_primary and core.now_ms < writable_at_ms(core):
+    if ok and context.myself.is_primary and context.now_ms < writable_at_ms(context):
         return
     view.state_ok = ok
-    core.note(Level.NOTICE, f"Cluster state changed: {'ok' if ok else 'fail'}")
-    core.emit(ClusterStateChanged(ok))
+    context.note(Level.NOTICE, f"Cluster state changed: {'ok' if ok else 'fail'}")
+    context.emit(ClusterStateChanged(ok))
 
 
-def writable_at_ms(core: Core) -> int:
+def writable_at_ms(context: Context) -> int:
     """When a primary may serve again at the earliest."""
-    delay = min(max(core.settings.node_timeout_ms, MINIMUM_REJOIN_MS), MAXIMUM_REJOIN_MS)
-    rejoined_ms = core.minority_seen_ms + delay if core.minority_seen_ms else 0
-    return max(core.not_writable_until_ms, rejoined_ms)
+    delay = min(max(context.settings.node_timeout_ms, MINIMUM_REJOIN_MS), MAXIMUM_REJOIN_MS)
+    rejoined_ms = context.minority_seen_ms + delay if context.minority_seen_ms else 0
+    return max(context.not_writable_until_ms, rejoined_ms)
 
 
-def _is_ok(core: Core) -> bool:
-    view = core.view
+def _is_ok(context: Context) -> bool:
+    view = context.view
     reachable = sum(node.votes and not node.is_failing for node in view.nodes.values())
     if reachable < view.quorum:
         if view.size:
-            core.minority_seen_ms = core.now_ms
+            context.minority_seen_ms = context.now_ms
         return False
     if view.awaiting_failover:
         return False
-    if not core.settings.require_full_coverage:
+    if not context.settings.require_full_coverage:
         return True
     return view.assigned_bits == ALL_SLOTS and not any(
         node.fail and node.slot_count for node in view.nodes.values()
@@ -57,26 +57,26 @@ def _is_ok(core: Core) -> bool:
 # Coming back with nothing
 
 
-def prepare_start(core: Core) -> None:
+def prepare_start(context: Context) -> None:
     """Decide how cautiously a node that knew a cluster before it stopped comes back."""
-    me = core.myself
-    if not me.votes or len(core.view.nodes) == 1:
+    me = context.myself
+    if not me.votes or len(context.view.nodes) == 1:
         return
-    core.not_writable_until_ms = core.now_ms + START_DELAY_MS
-    if me.replicas and core.dataset.is_empty():
-        core.view.awaiting_failover = True
-        vote_wait = max(2 * core.settings.node_timeout_ms, START_DELAY_MS)
-        core.awaiting_failover_until_ms = (
-            core.now_ms + GRACE_TIMEOUTS * core.settings.node_timeout_ms + vote_wait
+    context.not_writable_until_ms = context.now_ms + START_DELAY_MS
+    if me.replicas and context.dataset.is_empty():
+        context.view.awaiting_failover = True
+        vote_wait = max(2 * context.settings.node_timeout_ms, START_DELAY_MS)
+        context.awaiting_failover_until_ms = (
+            context.now_ms + GRACE_TIMEOUTS * context.settings.node_timeout_ms + vote_wait
         )
-        core.note(
+        context.note(
             Level.WARNING,
             "This primary owns slots and has replicas, but came back without data: "
             "staying silent so that a replica that has the data can take over.",
         )
 
 
-def reconsider_silence(core: Core) -> None:
+def reconsider_silence(context: Context) -> None:
     """End the silence of a primary that came back empty, when it can do good no longer.
 
     How it arises: a primary without persistence (or with a lost disk) is restarted by its supervisor
@@ -94,14 +94,14 @@ def reconsider_silence(core: Core) -> None:
     To its peers it looks like a node that is down, so this works among Redis and Valkey too. If the replicas
     do not know its address, it has to find them: see probes.py.
     """
-    if not core.view.awaiting_failover:
+    if not context.view.awaiting_failover:
         return
-    replicas = core.myself.replicas
+    replicas = context.myself.replicas
     nothing_to_save = bool(replicas) and all(
-        replica.data_received_ms and replica.replication_offset <= core.offset for replica in replicas
+        replica.data_received_ms and replica.replication_offset <= context.offset for replica in replicas
     )
-    if nothing_to_save or not replicas or core.now_ms >= core.awaiting_failover_until_ms:
-        links.end_silence(core)
-        core.note(Level.NOTICE, "No replica took over: serving again.")
-        core.changed(news=True)
-        links.connect_missing(core)
+    if nothing_to_save or not replicas or context.now_ms >= context.awaiting_failover_until_ms:
+        links.end_silence(context)
+        context.note(Level.NOTICE, "No replica took over: serving again.")
+        context.changed(news=True)
+        links.connect_missing(context)

@@ -1,6 +1,6 @@
 """What every rule works with: the view, the settings, this step's effects, and how to speak.
 
-A rule is a function that takes the `Core`, changes the view, and appends effects. The core keeps the two
+A rule is a function that takes the `Context`, changes the view, and appends effects. The core keeps the two
 promises no rule may break: a message is built from the view as it stands when it is sent, and nothing that
 depends on unsaved state leaves before the save (see `persist`).
 """
@@ -86,7 +86,7 @@ class ManualFailover:
         return self.until_ms > 0
 
 
-class Core:
+class Context:
     """One node's cluster state plus the means to act on it. Lives as long as the machine."""
 
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster import epochs, gossip, open_slots, ownership
-from shoal.cluster.context import Core, Election, name_of
+from shoal.cluster.context import Context, Election, name_of
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import (
     Fail,
@@ -31,57 +31,57 @@ REPEAT_REASON_MS = 10_000
 # The candidate
 
 
-def check(core: Core) -> None:
+def check(context: Context) -> None:
     """Advance the election this replica may be in. Called after everything that may matter to it."""
-    primary, manual = core.myself.primary, core.manual
+    primary, manual = context.myself.primary, context.manual
     # Its time is looked at here, not left to the next tick: a process that was stopped reads the votes that
     # waited for it first, and by then the primary may take writes again.
-    planned = manual.can_start and manual.replica is None and core.now_ms < manual.until_ms
+    planned = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
     if primary is None or not primary.slot_count or not (primary.fail or planned):
-        _stand_down(core)
+        _stand_down(context)
         return
-    if not planned and (reason := _reason_not_to_stand(core)):
-        _cannot(core, reason)
-        _stand_down(core)
+    if not planned and (reason := _reason_not_to_stand(context)):
+        _cannot(context, reason)
+        _stand_down(context)
         return
-    if core.now_ms >= retry_at_ms(core):
-        _schedule(core, planned)
-    election = core.election
+    if context.now_ms >= retry_at_ms(context):
+        _schedule(context, planned)
+    election = context.election
     if not election.requested:
-        if core.now_ms >= start_at_ms(core):
-            _request_votes(core, primary, planned)
+        if context.now_ms >= start_at_ms(context):
+            _request_votes(context, primary, planned)
         else:
-            _cannot(core, "waiting the delay before a new failover can start")
-    elif core.now_ms >= election.requested_ms + vote_wait_ms(core):
-        _cannot(core, "the failover attempt expired")
-    elif len(election.votes) >= core.view.quorum:
-        _win(core, primary)
+            _cannot(context, "waiting the delay before a new failover can start")
+    elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
+        _cannot(context, "the failover attempt expired")
+    elif len(election.votes) >= context.view.quorum:
+        _win(context, primary)
     else:
-        _cannot(core, "waiting for votes")
+        _cannot(context, "waiting for votes")
 
 
-def _stand_down(core: Core) -> None:
+def _stand_down(context: Context) -> None:
     """Drop an attempt, but remember one that has asked for votes until voters may vote about us again."""
-    if not core.election.requested or core.now_ms >= retry_at_ms(core):
-        core.election = Election()
+    if not context.election.requested or context.now_ms >= retry_at_ms(context):
+        context.election = Election()
 
 
-def _reason_not_to_stand(core: Core) -> str | None:
-    if core.settings.replica_no_failover:
+def _reason_not_to_stand(context: Context) -> str | None:
+    if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
-    if not core.has_copy:
+    if not context.has_copy:
         return "this replica does not have its primary's data yet"
-    if _data_too_old(core):
+    if _data_too_old(context):
         return "disconnected from the primary for longer than allowed"
     return None
 
 
-def vote_wait_ms(core: Core) -> int:
+def vote_wait_ms(context: Context) -> int:
     """How long votes are awaited; twice that must pass from one attempt to the next."""
-    return max(2 * core.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
+    return max(2 * context.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
 
 
-def start_at_ms(core: Core) -> int:
+def start_at_ms(context: Context) -> int:
     """When this replica asks for votes, if its rank stays what it is now.
 
     How it arises: all replicas of a failed primary learn of the failure within moments, and more than one
@@ -97,107 +97,109 @@ def start_at_ms(core: Core) -> int:
 
     Source: Redis Cluster specification, "Replica election and promotion"; Valkey 8.1 and 9.0.
     """
-    election = core.election
-    if core.manual.active and core.manual.can_start:
+    election = context.election
+    if context.manual.active and context.manual.can_start:
         return election.started_ms
     return (
         election.started_ms
         + election.jitter_ms
         + election.rank * RANK_DELAY_MS
-        + _shard_rank(core) * SHARD_RANK_DELAY_MS
+        + _shard_rank(context) * SHARD_RANK_DELAY_MS
     )
 
 
-def retry_at_ms(core: Core) -> float:
+def retry_at_ms(context: Context) -> float:
     """When a fresh attempt may begin: now if there is none, else when voters may vote about us again."""
-    election = core.election
+    election = context.election
     if not election.started_ms:
         return 0
-    return election.requested_ms + RETRY_FACTOR * vote_wait_ms(core) if election.requested else inf
+    return election.requested_ms + RETRY_FACTOR * vote_wait_ms(context) if election.requested else inf
 
 
-def deadline_ms(core: Core) -> float:
+def deadline_ms(context: Context) -> float:
     """When `check` has something to do again, if only time passes."""
-    if not core.election.started_ms or core.myself.primary is None:
+    if not context.election.started_ms or context.myself.primary is None:
         return inf
-    return retry_at_ms(core) if core.election.requested else start_at_ms(core)
+    return retry_at_ms(context) if context.election.requested else start_at_ms(context)
 
 
-def _schedule(core: Core, planned: bool) -> None:
-    siblings = _living_siblings(core)
-    core.election = Election(started_ms=core.now_ms)
+def _schedule(context: Context, planned: bool) -> None:
+    siblings = _living_siblings(context)
+    context.election = Election(started_ms=context.now_ms)
     if planned:
         return
     if siblings:
-        base = min(MAXIMUM_BASE_DELAY_MS, core.settings.node_timeout_ms // BASE_DELAY_DIVISOR)
-        core.election.jitter_ms = base + core.rng.randrange(base + 1)
-    core.election.rank = _rank(core)
-    delay = start_at_ms(core) - core.now_ms
-    core.note(
+        base = min(MAXIMUM_BASE_DELAY_MS, context.settings.node_timeout_ms // BASE_DELAY_DIVISOR)
+        context.election.jitter_ms = base + context.rng.randrange(base + 1)
+    context.election.rank = _rank(context)
+    delay = start_at_ms(context) - context.now_ms
+    context.note(
         Level.NOTICE,
         f"Start of election delayed for {delay} milliseconds "
-        f"(rank #{core.election.rank}, offset {core.offset}).",
+        f"(rank #{context.election.rank}, offset {context.offset}).",
     )
     for sibling in siblings:
-        gossip.send_ping(core, sibling, MessageType.PONG)
+        gossip.send_ping(context, sibling, MessageType.PONG)
 
 
-def siblings_changed(core: Core) -> None:
+def siblings_changed(context: Context) -> None:
     """A sibling's offset came in: our rank may have got worse while we wait."""
-    election = core.election
-    if election.started_ms and not election.requested and not core.manual.can_start:
-        election.rank = max(election.rank, _rank(core))
+    election = context.election
+    if election.started_ms and not election.requested and not context.manual.can_start:
+        election.rank = max(election.rank, _rank(context))
 
 
-def _living_siblings(core: Core) -> list[Node]:
-    primary = core.myself.primary
+def _living_siblings(context: Context) -> list[Node]:
+    primary = context.myself.primary
     replicas = primary.replicas if primary is not None else []
     return [node for node in replicas if not node.is_myself and not node.is_failing]
 
 
-def _rank(core: Core) -> int:
+def _rank(context: Context) -> int:
     """How many siblings should go first: those with more data, ties going to the smaller id."""
-    mine = (-core.offset, core.myself.id)
+    mine = (-context.offset, context.myself.id)
     return sum(
-        (-node.replication_offset, node.id) < mine for node in _living_siblings(core) if not node.nofailover
+        (-node.replication_offset, node.id) < mine
+        for node in _living_siblings(context)
+        if not node.nofailover
     )
 
 
-def _shard_rank(core: Core) -> int:
+def _shard_rank(context: Context) -> int:
     """How many other failing shards, with a replica to save them, come before ours."""
-    mine = core.myself.primary
+    mine = context.myself.primary
     return sum(
         node.votes and node.is_failing and node.id < mine.id and any(not r.is_failing for r in node.replicas)
-        for node in core.view.nodes.values()
+        for node in context.view.nodes.values()
         if mine is not None and node is not mine
     )
 
 
-def _data_too_old(core: Core) -> bool:
+def _data_too_old(context: Context) -> bool:
     """Whether this replica was out of touch for so long that its data should not win.
 
     The node timeout itself is forgiven: that much silence is what makes a primary FAIL.
     """
-    factor = core.settings.replica_validity_factor
+    factor = context.settings.replica_validity_factor
     if not factor:
         return False
-    if core.primary_last_seen_ms is None:
+    if context.primary_last_seen_ms is None:
         return True
-    timeout = core.settings.node_timeout_ms
-    age = core.now_ms - core.primary_last_seen_ms
+    timeout = context.settings.node_timeout_ms
+    age = context.now_ms - context.primary_last_seen_ms
     if age > timeout:
         age -= timeout
-    return age > core.settings.repl_ping_replica_period_s * 1000 + timeout * factor
+    return age > context.settings.repl_ping_replica_period_s * 1000 + timeout * factor
 
 
-def _cannot(core: Core, reason: str) -> None:
-    if core.reason_noted == reason and core.now_ms - core.reason_noted_ms < REPEAT_REASON_MS:
+def _cannot(context: Context, reason: str) -> None:
+    if context.reason_noted == reason and context.now_ms - context.reason_noted_ms < REPEAT_REASON_MS:
         return
-    core.reason_noted, core.reason_noted_ms = reason, core.now_ms
-    core.note(Level.NOTICE, f"Currently unable to failover: {reason}.")
+    context.reason_noted, context.reason_noted_ms = reason, context.now_ms
+    context.note(Level.NOTICE, f"Currently unable to failover: {reason}.")
 
 
-def _request_votes(core: Core, primary: Node, planned: bool) -> None:
+def _request_votes(context: Context, primary: Node, planned: bool) -> None:
     """Ask every node for its vote in a fresh epoch, which is on disk before anyone hears of it.
 
     A voter grants only if it holds the primary FAIL itself. The verdict may still be on its way to it by
@@ -206,44 +208,46 @@ def _request_votes(core: Core, primary: Node, planned: bool) -> None:
     Who stands in an epoch has voted in it. Else a winner, a primary by then, could help another replica to
     win the same epoch: in planned failovers the replaced primary votes too, so there are votes for two.
     """
-    epoch = core.view.last_vote_epoch = epochs.next_epoch(core)
-    core.election.epoch = epoch
-    core.election.requested_ms = core.now_ms
-    core.note(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
+    epoch = context.view.last_vote_epoch = epochs.next_epoch(context)
+    context.election.epoch = epoch
+    context.election.requested_ms = context.now_ms
+    context.note(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     if primary.fail:
-        core.broadcast(Fail(core.header(), primary.id))
-    core.broadcast(FailoverAuthRequest(core.header(MessageFlag.FORCE_ACK if planned else MessageFlag.NONE)))
+        context.broadcast(Fail(context.header(), primary.id))
+    context.broadcast(
+        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if planned else MessageFlag.NONE))
+    )
 
 
-def receive_vote(core: Core, sender: Node, header: Header) -> None:
+def receive_vote(context: Context, sender: Node, header: Header) -> None:
     """Count a vote: only from a primary with slots, only for this attempt, only once."""
-    if sender.votes and core.election.requested and header.current_epoch >= core.election.epoch:
-        core.election.votes.add(sender.id)
+    if sender.votes and context.election.requested and header.current_epoch >= context.election.epoch:
+        context.election.votes.add(sender.id)
 
 
-def _win(core: Core, primary: Node) -> None:
-    epoch = core.election.epoch
-    core.note(Level.NOTICE, "Failover election won: I'm the new master.")
-    core.note(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
-    epochs.set_own(core, epoch)
-    replace_primary(core, primary)
+def _win(context: Context, primary: Node) -> None:
+    epoch = context.election.epoch
+    context.note(Level.NOTICE, "Failover election won: I'm the new master.")
+    context.note(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
+    epochs.set_own(context, epoch)
+    replace_primary(context, primary)
 
 
-def replace_primary(core: Core, primary: Node) -> None:
+def replace_primary(context: Context, primary: Node) -> None:
     """Take the primary's slots and tell everybody. The caller has given me an epoch that makes it stick."""
-    core.election = Election()
-    core.promoted_epoch = core.myself.config_epoch
+    context.election = Election()
+    context.promoted_epoch = context.myself.config_epoch
     slots = primary.slot_bits
-    ownership.become_primary(core)
-    core.view.assign(slots, core.myself)
-    open_slots.drop_stale_marks(core)
-    gossip.broadcast_pong(core)
+    ownership.become_primary(context)
+    context.view.assign(slots, context.myself)
+    open_slots.drop_stale_marks(context)
+    gossip.broadcast_pong(context)
 
 
 # The voter
 
 
-def receive_request(core: Core, sender: Node, header: Header, arrived_on: Link | None) -> None:
+def receive_request(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
     """Grant at most one vote per epoch, and only to a replica whose claim would make things right.
 
     How it arises: any replica that believes its primary failed may ask, in any epoch, as often as it likes.
@@ -257,24 +261,24 @@ def receive_request(core: Core, sender: Node, header: Header, arrived_on: Link |
 
     Source: Redis Cluster specification, "Replica election and promotion".
     """
-    view, me = core.view, core.myself
+    view, me = context.view, context.myself
     if not me.votes or view.awaiting_failover:
         return
-    refusal = _reason_to_refuse(core, sender, header)
+    refusal = _reason_to_refuse(context, sender, header)
     if refusal:
-        core.note(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
+        context.note(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         return
     view.last_vote_epoch = view.current_epoch
     if sender.primary is not None:
-        sender.primary.voted_about_ms = core.now_ms
-    core.persist(fsync=True)
+        sender.primary.voted_about_ms = context.now_ms
+    context.persist(fsync=True)
     link = sender.link if sender.link is not None and sender.link.connected else arrived_on
-    core.send(link, FailoverAuthAck(core.header()))
-    core.note(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
+    context.send(link, FailoverAuthAck(context.header()))
+    context.note(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
 
 
-def _reason_to_refuse(core: Core, sender: Node, header: Header) -> str | None:
-    view, primary = core.view, sender.primary
+def _reason_to_refuse(context: Context, sender: Node, header: Header) -> str | None:
+    view, primary = context.view, sender.primary
     if header.current_epoch < view.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({view.current_epoch})"
     if view.last_vote_epoch == view.current_epoch:
@@ -285,22 +289,22 @@ def _reason_to_refuse(core: Core, sender: Node, header: Header) -> str | None:
         return "I don't know its master"
     if not primary.fail and not header.message_flags & MessageFlag.FORCE_ACK:
         return "its master is up"
-    wait = primary.voted_about_ms + REVOTE_FACTOR * core.settings.node_timeout_ms - core.now_ms
+    wait = primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms
     if primary.voted_about_ms and wait > 0:
         return f"can't vote about this master before {wait} milliseconds"
     claimed = bitmap_to_bits(header.slots)
     for owner in view.nodes.values():
-        if _defended_slots(core, owner) & claimed and owner.config_epoch > header.config_epoch:
+        if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
             return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
     return None
 
 
-def _defended_slots(core: Core, owner: Node) -> int:
+def _defended_slots(context: Context, owner: Node) -> int:
     """The slots of `owner` that a candidate with an older config epoch must not claim.
 
     A slot that its owner has stopped announcing must not block a failover for ever. It still counts for one
     node timeout: it may have moved, with its keys, to a third node whose claim has not arrived yet.
     """
-    if core.now_ms - owner.dropped_claim_ms < core.settings.node_timeout_ms:
+    if context.now_ms - owner.dropped_claim_ms < context.settings.node_timeout_ms:
         return owner.slot_bits
-    return owner.slot_bits & ~core.view.unclaimed_bits
+    return owner.slot_bits & ~context.view.unclaimed_bits

@@ -6,65 +6,65 @@ promise about who came later; it is on disk before anyone may hear of it.
 
 from __future__ import annotations
 
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import Header
 from shoal.cluster.view import Node
 
 
-def observe(core: Core, epoch: int) -> None:
+def observe(context: Context, epoch: int) -> None:
     """Somebody has seen `epoch`: we are not behind it."""
-    if epoch > core.view.current_epoch:
-        core.view.current_epoch = epoch
-        core.persist(fsync=True)
+    if epoch > context.view.current_epoch:
+        context.view.current_epoch = epoch
+        context.persist(fsync=True)
 
 
-def observe_header(core: Core, sender: Node, header: Header) -> None:
+def observe_header(context: Context, sender: Node, header: Header) -> None:
     """Take in the epochs a known node speaks with.
 
     A replica speaks with its primary's config epoch. From a node we still hold to be a primary, that epoch
     is not its own: taken for its own, it would defend the slots it has just lost.
     """
-    observe(core, max(header.current_epoch, header.config_epoch))
+    observe(context, max(header.current_epoch, header.config_epoch))
     if header.replica_of is not None and sender.is_primary:
         return
     if header.config_epoch > sender.config_epoch:
         sender.config_epoch = header.config_epoch
-        core.persist(fsync=True)
+        context.persist(fsync=True)
 
 
-def next_epoch(core: Core) -> int:
+def next_epoch(context: Context) -> int:
     """Raise the current epoch by one and return it."""
-    core.view.current_epoch += 1
-    core.persist(fsync=True)
-    return core.view.current_epoch
+    context.view.current_epoch += 1
+    context.persist(fsync=True)
+    return context.view.current_epoch
 
 
-def set_own(core: Core, epoch: int) -> None:
+def set_own(context: Context, epoch: int) -> None:
     """Give myself a config epoch, if it is an advance."""
-    if epoch > core.myself.config_epoch:
-        core.myself.config_epoch = epoch
-        core.persist(fsync=True)
-        core.changed(news=True)
+    if epoch > context.myself.config_epoch:
+        context.myself.config_epoch = epoch
+        context.persist(fsync=True)
+        context.changed(news=True)
 
 
-def bump_without_consensus(core: Core) -> bool:
+def bump_without_consensus(context: Context) -> bool:
     """Give myself an epoch greater than any known, asking nobody. False if mine is the greatest already.
 
     Used where an operator's word stands in for a vote: an import finished, a TAKEOVER, BUMPEPOCH. Two nodes
     may pick the same number; `resolve_collision` parts them.
     """
-    greatest = max(node.config_epoch for node in core.view.nodes.values())
-    greatest = max(greatest, core.view.current_epoch)
-    mine = core.myself.config_epoch
+    greatest = max(node.config_epoch for node in context.view.nodes.values())
+    greatest = max(greatest, context.view.current_epoch)
+    mine = context.myself.config_epoch
     if mine != 0 and mine == greatest:
         return False
-    set_own(core, next_epoch(core))
-    core.note(Level.NOTICE, f"New configEpoch set to {core.myself.config_epoch}")
+    set_own(context, next_epoch(context))
+    context.note(Level.NOTICE, f"New configEpoch set to {context.myself.config_epoch}")
     return True
 
 
-def resolve_collision(core: Core, sender: Node, config_epoch: int) -> None:
+def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None:
     """Give one of two primaries with the same config epoch a fresh one.
 
     How it arises: an import, a TAKEOVER or a manual bump moves a node's epoch without a vote, and nodes that
@@ -77,13 +77,13 @@ def resolve_collision(core: Core, sender: Node, config_epoch: int) -> None:
 
     Source: Redis Cluster specification, "hash slots configuration propagation".
     """
-    me = core.myself
+    me = context.myself
     if not (me.is_primary and sender.is_primary) or config_epoch != me.config_epoch:
         return
     if sender.id <= me.id:
         return
-    set_own(core, next_epoch(core))
-    core.note(
+    set_own(context, next_epoch(context))
+    context.note(
         Level.VERBOSE,
         f"WARNING: configEpoch collision with node {sender.id}. configEpoch set to {me.config_epoch}",
     )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster import gossip
-from shoal.cluster.context import Core, name_of
+from shoal.cluster.context import Context, name_of
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import Fail, GossipEntry, NodeFlag
 from shoal.cluster.view import Node
@@ -20,7 +20,7 @@ UNDO_FACTOR = 2
 SHORTEST_TIMEOUT_MS = 100
 
 
-def suspect_at_ms(core: Core, node: Node) -> int | None:
+def suspect_at_ms(context: Context, node: Node) -> int | None:
     """When `node` becomes PFAIL if it stays silent: one node timeout after the unanswered ping or the last
     data from it, whichever is later. None if it owes no answer or is suspected already.
 
@@ -29,52 +29,52 @@ def suspect_at_ms(core: Core, node: Node) -> int | None:
     """
     if not node.ping_sent_ms or node.is_failing or node.handshake or node.is_myself:
         return None
-    timeout_ms = max(core.settings.node_timeout_ms, SHORTEST_TIMEOUT_MS)
+    timeout_ms = max(context.settings.node_timeout_ms, SHORTEST_TIMEOUT_MS)
     return max(node.ping_sent_ms, node.data_received_ms) + timeout_ms
 
 
-def detect(core: Core) -> None:
+def detect(context: Context) -> None:
     """Mark every node PFAIL whose time has come."""
-    if core.view.awaiting_failover:
+    if context.view.awaiting_failover:
         return
     suspects = [
         node
-        for node in core.view.others()
-        if (due_ms := suspect_at_ms(core, node)) is not None and core.now_ms >= due_ms
+        for node in context.view.others()
+        if (due_ms := suspect_at_ms(context, node)) is not None and context.now_ms >= due_ms
     ]
     for node in suspects:
-        core.note(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
+        context.note(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
         node.pfail = True
     for node in suspects:
-        judge(core, node)
+        judge(context, node)
     if suspects:
-        core.changed()
-        _tell_other_voters(core)
+        context.changed()
+        _tell_other_voters(context)
 
 
-def _tell_other_voters(core: Core) -> None:
+def _tell_other_voters(context: Context) -> None:
     """Put a fresh suspicion before the other judges at once, instead of with the next routine ping.
 
     All voting primaries reach the same suspicion within moments of each other; with the words
     exchanged at once the last of them completes the majority one round trip later.
     """
-    if core.myself.votes:
-        for node in core.view.others():
+    if context.myself.votes:
+        for node in context.view.others():
             if node.votes and not node.is_failing:
-                gossip.send_ping(core, node)
+                gossip.send_ping(context, node)
 
 
-def receive_reports(core: Core, sender: Node, entries: Iterable[GossipEntry]) -> None:
+def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntry]) -> None:
     """Count what a voting primary says about others, and judge anew whom it suspects."""
     if not sender.votes:
         return
     for entry in entries:
-        node = core.view.nodes.get(entry.node)
+        node = context.view.nodes.get(entry.node)
         if node is None or node.is_myself:
             continue
         if entry.flags & (NodeFlag.PFAIL | NodeFlag.FAIL):
-            node.fail_reports[sender.id] = core.now_ms
-            judge(core, node)
+            node.fail_reports[sender.id] = context.now_ms
+            judge(context, node)
         else:
             node.fail_reports.pop(sender.id, None)
 
@@ -87,7 +87,7 @@ def count_reports(node: Node, now_ms: int, node_timeout_ms: int) -> int:
     return len(node.fail_reports)
 
 
-def judge(core: Core, node: Node) -> None:
+def judge(context: Context, node: Node) -> None:
     """Turn my suspicion into FAIL if a majority of the voting primaries shares it.
 
     How it arises: a node cannot tell a dead peer from a broken path to it.
@@ -102,42 +102,45 @@ def judge(core: Core, node: Node) -> None:
     """
     if not node.pfail or node.fail:
         return
-    if count_reports(node, core.now_ms, core.settings.node_timeout_ms) + core.myself.votes < core.view.quorum:
+    if (
+        count_reports(node, context.now_ms, context.settings.node_timeout_ms) + context.myself.votes
+        < context.view.quorum
+    ):
         return
-    core.note(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
-    _mark_failed(core, node)
-    core.broadcast(Fail(core.header(), node.id))
+    context.note(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
+    _mark_failed(context, node)
+    context.broadcast(Fail(context.header(), node.id))
 
 
-def receive_fail(core: Core, sender: Node, node_id: str) -> None:
+def receive_fail(context: Context, sender: Node, node_id: str) -> None:
     """Obey another's verdict, unless it is about us: we know better."""
-    node = core.view.nodes.get(node_id)
+    node = context.view.nodes.get(node_id)
     if node is None or node.is_myself or node.fail:
         return
-    core.note(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
-    _mark_failed(core, node)
+    context.note(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
+    _mark_failed(context, node)
 
 
-def _mark_failed(core: Core, node: Node) -> None:
+def _mark_failed(context: Context, node: Node) -> None:
     node.pfail, node.fail = False, True
-    node.failed_at_ms = core.now_ms
-    core.changed()
-    core.persist()
+    node.failed_at_ms = context.now_ms
+    context.changed()
+    context.persist()
 
 
-def answered(core: Core, node: Node) -> None:
+def answered(context: Context, node: Node) -> None:
     """`node` answered our ping. PFAIL was only our own view, so it ends here; FAIL ends by its own rule."""
-    node.pong_received_ms = core.now_ms
+    node.pong_received_ms = context.now_ms
     node.ping_sent_ms = 0
     if node.pfail:
         node.pfail = False
-        core.changed()
-        core.persist()
+        context.changed()
+        context.persist()
     elif node.fail:
-        _clear_failed(core, node)
+        _clear_failed(context, node)
 
 
-def _clear_failed(core: Core, node: Node) -> None:
+def _clear_failed(context: Context, node: Node) -> None:
     """Take FAIL back from a reachable node.
 
     A replica, or a primary without slots, has nothing a failover could be taking over. A voting primary's
@@ -148,9 +151,9 @@ def _clear_failed(core: Core, node: Node) -> None:
     """
     if not node.votes:
         what = "replica" if node.is_replica else "master without slots"
-        core.note(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
-    elif core.now_ms - node.failed_at_ms > UNDO_FACTOR * core.settings.node_timeout_ms:
-        core.note(
+        context.note(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
+    elif context.now_ms - node.failed_at_ms > UNDO_FACTOR * context.settings.node_timeout_ms:
+        context.note(
             Level.NOTICE,
             f"Clear FAIL state for node {name_of(node)}: "
             "is reachable again and nobody is serving its slots after some time.",
@@ -158,5 +161,5 @@ def _clear_failed(core: Core, node: Node) -> None:
     else:
         return
     node.fail = False
-    core.changed()
-    core.persist()
+    context.changed()
+    context.persist()

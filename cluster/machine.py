@@ -34,7 +34,7 @@ from shoal.cluster import (
     packets,
     replica_migration,
 )
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.effects import Effect, TopologyChanged
 from shoal.cluster.events import (
     DataLoaded,
@@ -75,7 +75,7 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms)
         if not view.myself.shard_id:
             view.myself.shard_id = f"{rng.getrandbits(160):040x}"
-        self._core = Core(view, settings, rng, dataset)
+        self._core = Context(view, settings, rng, dataset)
         self._fresh = saved is None
         self._started = False
         self._last_cron_ms = 0
@@ -109,110 +109,110 @@ class ClusterMachine:
 
     def next_deadline(self) -> int:
         """The millisecond by which the next `Tick` is wanted, at most a cron period away."""
-        core = self._core
+        context = self._core
         due: float = self._last_cron_ms + CRON_MS
-        for node in core.view.nodes.values():
-            suspect_ms = failure_detection.suspect_at_ms(core, node)
+        for node in context.view.nodes.values():
+            suspect_ms = failure_detection.suspect_at_ms(context, node)
             if suspect_ms is not None:
                 due = min(due, suspect_ms)
-        due = min(due, election.deadline_ms(core))
-        due = min(due, core.manual.until_ms or inf)
-        if core.has_news:
-            due = min(due, gossip.news_due_ms(core))
+        due = min(due, election.deadline_ms(context))
+        due = min(due, context.manual.until_ms or inf)
+        if context.has_news:
+            due = min(due, gossip.news_due_ms(context))
         return int(due)
 
     # Stepping
 
     def step(self, event: Event, now_ms: int, calendar_ms: int | None = None) -> list[Effect]:
         """Take in one event and say what to do about it, in order. `calendar_ms` is `now_ms` unless given."""
-        core = self._core
-        core.view.calendar_ahead_ms = 0 if calendar_ms is None else calendar_ms - now_ms
-        core.begin(now_ms)
+        context = self._core
+        context.view.calendar_ahead_ms = 0 if calendar_ms is None else calendar_ms - now_ms
+        context.begin(now_ms)
         if not self._started:
             self._start()
         match event:
             case Tick():
                 self._on_tick()
             case MessageReceived():
-                packets.receive(core, event)
+                packets.receive(context, event)
             case LinkConnected(link):
-                gossip.greet(core, link)
+                gossip.greet(context, link)
             case LinkClosed(link):
-                links.on_closed(core, link)
+                links.on_closed(context, link)
             case DataLoaded(slots):
-                ownership.answer_for_data(core, slots)
+                ownership.answer_for_data(context, slots)
             case ReplicationProgress():
-                _note_progress(core, event)
+                _note_progress(context, event)
             case WritesPaused(offset):
-                core.offset = offset
-                manual_failover.paused(core)
+                context.offset = offset
+                manual_failover.paused(context)
             case SlotChangedByPrimary(request):
-                open_slots.receive_from_primary(core, request)
+                open_slots.receive_from_primary(context, request)
             case OpenSlotsCopied():
-                open_slots.receive_copy(core, event)
+                open_slots.receive_copy(context, event)
             case PublishToCluster():
-                _publish(core, event)
+                _publish(context, event)
             case SettingsChanged():
-                if core.settings.announce_ip != core.announced_ip:
-                    links.warn_of_announced_ip(core)
-                _apply_settings(core)
-                core.changed(news=True)
-                core.persist()
+                if context.settings.announce_ip != context.announced_ip:
+                    links.warn_of_announced_ip(context)
+                _apply_settings(context)
+                context.changed(news=True)
+                context.persist()
             case _:
-                reply = admin.answer(core, event)
+                reply = admin.answer(context, event)
                 self._settle()
-                core.emit(reply)
-                return core.finish()
+                context.emit(reply)
+                return context.finish()
         self._settle()
-        return core.finish()
+        return context.finish()
 
     def _settle(self) -> None:
         """What any event may have made due."""
-        core = self._core
-        if core.myself.is_replica:
-            ownership.follow_grandparent(core)
-            election.check(core)
-        cluster_state.reconsider_silence(core)
-        cluster_state.update_state(core)
-        gossip.spread_news(core)
-        open_slots.replicate(core)
-        if core.topology_changed:
-            core.emit(TopologyChanged())
+        context = self._core
+        if context.myself.is_replica:
+            ownership.follow_grandparent(context)
+            election.check(context)
+        cluster_state.reconsider_silence(context)
+        cluster_state.update_state(context)
+        gossip.spread_news(context)
+        open_slots.replicate(context)
+        if context.topology_changed:
+            context.emit(TopologyChanged())
 
     def _on_tick(self) -> None:
-        core = self._core
-        failure_detection.detect(core)
-        manual_failover.expire(core)
-        if core.now_ms - self._last_cron_ms < CRON_MS:
+        context = self._core
+        failure_detection.detect(context)
+        manual_failover.expire(context)
+        if context.now_ms - self._last_cron_ms < CRON_MS:
             return
-        self._last_cron_ms = core.now_ms
-        links.expire_handshakes(core)
-        links.recycle_stalled(core)
-        links.connect_missing(core)
-        if core.now_ms - self._last_random_ping_ms >= gossip.RANDOM_PING_EVERY_MS:
-            self._last_random_ping_ms = core.now_ms
-            gossip.ping_random_node(core)
-        gossip.ping_quiet_nodes(core)
-        gossip.repeat_meet(core)
-        manual_failover.announce(core)
-        replica_migration.watch_orphans(core)
-        replica_migration.migrate(core)
+        self._last_cron_ms = context.now_ms
+        links.expire_handshakes(context)
+        links.recycle_stalled(context)
+        links.connect_missing(context)
+        if context.now_ms - self._last_random_ping_ms >= gossip.RANDOM_PING_EVERY_MS:
+            self._last_random_ping_ms = context.now_ms
+            gossip.ping_random_node(context)
+        gossip.ping_quiet_nodes(context)
+        gossip.repeat_meet(context)
+        manual_failover.announce(context)
+        replica_migration.watch_orphans(context)
+        replica_migration.migrate(context)
 
     def _start(self) -> None:
-        core = self._core
+        context = self._core
         self._started = True
         if self._fresh:
-            core.persist(fsync=True)
-        links.warn_of_announced_ip(core)
-        cluster_state.prepare_start(core)
-        if core.myself.primary is not None:
+            context.persist(fsync=True)
+        links.warn_of_announced_ip(context)
+        cluster_state.prepare_start(context)
+        if context.myself.primary is not None:
             # A replica that changed its shard and stopped before its first copy has the old shard's keys.
-            slots = chain(core.myself.primary.slots(), core.view.importing)
-            core.has_copy = any(map(core.dataset.count_keys_in_slot, slots))
-            links.follow(core, core.myself.primary)
+            slots = chain(context.myself.primary.slots(), context.view.importing)
+            context.has_copy = any(map(context.dataset.count_keys_in_slot, slots))
+            links.follow(context, context.myself.primary)
 
 
-def _note_progress(core: Core, event: ReplicationProgress) -> None:
+def _note_progress(context: Context, event: ReplicationProgress) -> None:
     """Take in how far the data are.
 
     How it arises: a node that has just joined a shard still has the data, and the offset, of its old one.
@@ -220,41 +220,41 @@ def _note_progress(core: Core, event: ReplicationProgress) -> None:
     true replicas. When the primary dies it stands first, wins, and they delete their copies of the data.
     The rule: until it has been in touch with its new primary, its offset is 0 and it does not stand.
     """
-    primary = core.myself.primary
+    primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return
-    core.has_copy = core.has_copy or primary is None or event.primary_last_seen_ms is not None
-    core.offset = event.offset if core.has_copy else 0
-    core.primary_link_up = event.primary_link_up
-    core.primary_last_seen_ms = event.primary_last_seen_ms
-    core.myself.replication_offset = core.offset
-    election.siblings_changed(core)
-    manual_failover.progressed(core)
+    context.has_copy = context.has_copy or primary is None or event.primary_last_seen_ms is not None
+    context.offset = event.offset if context.has_copy else 0
+    context.primary_link_up = event.primary_link_up
+    context.primary_last_seen_ms = event.primary_last_seen_ms
+    context.myself.replication_offset = context.offset
+    election.siblings_changed(context)
+    manual_failover.progressed(context)
 
 
-def _publish(core: Core, event: PublishToCluster) -> None:
+def _publish(context: Context, event: PublishToCluster) -> None:
     """Carry a publish to every member, or to those of our shard.
 
     To whoever can read it it goes behind a light header, 16 bytes instead of 2,256. That one does not say who
     speaks: the receiver must know already whose link it is, and closes the link if it does not. So a node
     gets it only once it has shown that it knows us; the PING that opened our link told the rest.
     """
-    full = Publish(core.header(), event.channel, event.payload, event.sharded)
+    full = Publish(context.header(), event.channel, event.payload, event.sharded)
     light = Publish(None, event.channel, event.payload, event.sharded)
-    primary = core.myself.shard_primary
-    members = (primary, *primary.replicas) if event.sharded else core.view.nodes.values()
+    primary = context.myself.shard_primary
+    members = (primary, *primary.replicas) if event.sharded else context.view.nodes.values()
     for node in members:
         if not node.is_myself and not node.handshake:
-            core.send(node.link, light if node.light_header_publish and node.heard_inbound else full)
+            context.send(node.link, light if node.light_header_publish and node.heard_inbound else full)
 
 
-def _apply_settings(core: Core) -> None:
-    me, settings = core.myself, core.settings
+def _apply_settings(context: Context) -> None:
+    me, settings = context.myself, context.settings
     me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
     me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name
     me.nofailover = settings.replica_no_failover
     me.light_header_publish = True
-    links.apply_announced_ip(core)
+    links.apply_announced_ip(context)
 
 
 def _fresh_view(rng: Random, now_ms: int) -> ClusterView:

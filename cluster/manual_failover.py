@@ -9,7 +9,7 @@ voters too.
 from __future__ import annotations
 
 from shoal.cluster import gossip
-from shoal.cluster.context import Core, Election, ManualFailover, name_of
+from shoal.cluster.context import Context, Election, ManualFailover, name_of
 from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
 from shoal.cluster.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.view import Node
@@ -17,86 +17,86 @@ from shoal.cluster.view import Node
 PAUSE_FACTOR = 2
 
 
-def request(core: Core, *, force: bool) -> None:
+def request(context: Context, *, force: bool) -> None:
     """On the replica: begin. A second request replaces the first."""
-    end(core)
-    core.manual = ManualFailover(
-        until_ms=core.now_ms + core.settings.manual_failover_timeout_ms, can_start=force
+    end(context)
+    context.manual = ManualFailover(
+        until_ms=context.now_ms + context.settings.manual_failover_timeout_ms, can_start=force
     )
-    primary = core.myself.primary
+    primary = context.myself.primary
     if force or primary is None:
-        core.note(Level.WARNING, "Forced failover user request accepted.")
+        context.note(Level.WARNING, "Forced failover user request accepted.")
         return
-    core.note(Level.WARNING, "Manual failover user request accepted.")
-    core.send(primary.link, ManualFailoverStart(core.header()))
+    context.note(Level.WARNING, "Manual failover user request accepted.")
+    context.send(primary.link, ManualFailoverStart(context.header()))
 
 
-def receive_start(core: Core, sender: Node) -> None:
+def receive_start(context: Context, sender: Node) -> None:
     """On the primary: hold writes back, well beyond the time the replica has.
 
     The offset is not announced in this step: until the shell says that the pause took hold, commands may
     still move it, and a replica that stopped at the earlier number would lose them.
     """
-    if sender.primary is not core.myself:
+    if sender.primary is not context.myself:
         return
-    end(core)
-    timeout = core.settings.manual_failover_timeout_ms
-    core.manual = ManualFailover(until_ms=core.now_ms + timeout, replica=sender)
-    core.note(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")
-    core.emit(PauseWrites(core.now_ms + PAUSE_FACTOR * timeout))
+    end(context)
+    timeout = context.settings.manual_failover_timeout_ms
+    context.manual = ManualFailover(until_ms=context.now_ms + timeout, replica=sender)
+    context.note(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")
+    context.emit(PauseWrites(context.now_ms + PAUSE_FACTOR * timeout))
 
 
-def paused(core: Core) -> None:
+def paused(context: Context) -> None:
     """On the primary: the pause took hold and our offset is final."""
-    if core.manual.replica is not None:
-        core.manual.offset_is_final = True
-        announce(core)
+    if context.manual.replica is not None:
+        context.manual.offset_is_final = True
+        announce(context)
 
 
-def progressed(core: Core) -> None:
+def progressed(context: Context) -> None:
     """On the replica: our offset moved, and may have caught up."""
-    if core.manual.active:
-        _start_when_caught_up(core)
+    if context.manual.active:
+        _start_when_caught_up(context)
 
 
-def announce(core: Core) -> None:
+def announce(context: Context) -> None:
     """On the paused primary: tell the replica where the stream stands still. Repeated with each cron."""
-    if core.manual.offset_is_final and core.manual.replica is not None:
-        gossip.send_ping(core, core.manual.replica)
+    if context.manual.offset_is_final and context.manual.replica is not None:
+        gossip.send_ping(context, context.manual.replica)
 
 
-def receive_offset(core: Core, sender: Node, header: Header) -> None:
+def receive_offset(context: Context, sender: Node, header: Header) -> None:
     """On the replica: the paused primary's offset. The first one counts."""
-    manual = core.manual
-    if not manual.active or manual.replica is not None or sender is not core.myself.primary:
+    manual = context.manual
+    if not manual.active or manual.replica is not None or sender is not context.myself.primary:
         return
     if manual.primary_offset is None and header.message_flags & MessageFlag.PAUSED:
         manual.primary_offset = header.replication_offset
-        core.note(
+        context.note(
             Level.WARNING,
             f"Received replication offset for paused master manual failover: {manual.primary_offset}",
         )
-        _start_when_caught_up(core)
+        _start_when_caught_up(context)
 
 
-def _start_when_caught_up(core: Core) -> None:
-    manual = core.manual
-    if manual.can_start or manual.primary_offset is None or manual.primary_offset != core.offset:
+def _start_when_caught_up(context: Context) -> None:
+    manual = context.manual
+    if manual.can_start or manual.primary_offset is None or manual.primary_offset != context.offset:
         return
     manual.can_start = True
-    core.election = Election()
-    core.note(Level.WARNING, "All master replication stream processed, manual failover can start.")
+    context.election = Election()
+    context.note(Level.WARNING, "All master replication stream processed, manual failover can start.")
 
 
-def expire(core: Core) -> None:
-    if core.manual.active and core.now_ms >= core.manual.until_ms:
-        core.note(Level.WARNING, "Manual failover timed out.")
-        end(core)
+def expire(context: Context) -> None:
+    if context.manual.active and context.now_ms >= context.manual.until_ms:
+        context.note(Level.WARNING, "Manual failover timed out.")
+        end(context)
 
 
-def end(core: Core) -> None:
+def end(context: Context) -> None:
     """Forget the manual failover, letting writes go on if they were held back."""
-    paused = core.manual.replica is not None
-    core.manual = ManualFailover()
+    paused = context.manual.replica is not None
+    context.manual = ManualFailover()
     if paused:
-        core.emit(ResumeWrites())
+        context.emit(ResumeWrites())

@@ -16,7 +16,7 @@ Source: Valkey 8.0 replicates SETSLOT and has open slots follow failovers; Redis
 from __future__ import annotations
 
 from shoal.cluster import epochs
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.effects import Level, ReplicateOpenSlots
 from shoal.cluster.events import (
     OpenSlotsCopied,
@@ -32,22 +32,22 @@ from shoal.cluster.view import Node
 # The marks of a shard, on its primary and its replicas
 
 
-def replicate(core: Core) -> None:
+def replicate(context: Context) -> None:
     """Put the marks that this step changed into the replication stream."""
-    changed = core.view.reopened_slots
+    changed = context.view.reopened_slots
     if changed:
-        if core.myself.is_primary:
-            core.emit(ReplicateOpenSlots(tuple(_request_for(core, slot) for slot in sorted(changed))))
+        if context.myself.is_primary:
+            context.emit(ReplicateOpenSlots(tuple(_request_for(context, slot) for slot in sorted(changed))))
         changed.clear()
 
 
-def _request_for(core: Core, slot: int) -> SetSlot:
+def _request_for(context: Context, slot: int) -> SetSlot:
     """The SETSLOT that gives a replica the mark this slot has now.
 
     A slot that went to another node is closed by NODE, never by STABLE. A replica that promoted itself with
     a STABLE slot, before it had heard of the new owner, would serve the slot as if its keys did not exist.
     """
-    view = core.view
+    view = context.view
     if slot in view.migrating:
         return SetSlotMigrating(slot, view.migrating[slot].id)
     if slot in view.importing:
@@ -56,15 +56,15 @@ def _request_for(core: Core, slot: int) -> SetSlot:
     return SetSlotStable(slot) if owner is None else SetSlotNode(slot, owner.id)
 
 
-def receive_from_primary(core: Core, request: SetSlot) -> None:
+def receive_from_primary(context: Context, request: SetSlot) -> None:
     """The primary's stream changes a mark.
 
     Who owns a slot is known from the bus alone, with the epoch that makes it stick. So a mark that NODE
     closes stays until the new owner is heard (`settle_marks`): until then it leads to the keys.
     """
-    if core.myself.is_primary:
+    if context.myself.is_primary:
         return
-    view = core.view
+    view = context.view
     match request:
         case SetSlotMigrating(slot, node_id):
             view.mark_migrating(slot, view.nodes.get(node_id))
@@ -73,52 +73,52 @@ def receive_from_primary(core: Core, request: SetSlot) -> None:
         case SetSlotStable(slot):
             view.close_slot(slot)
         case SetSlotNode(slot, node_id):
-            named, mine = view.nodes.get(node_id), core.myself.shard_primary
+            named, mine = view.nodes.get(node_id), context.myself.shard_primary
             if named is mine or view.slot_owner[slot] is not mine:
                 view.mark_migrating(slot, None)
             if named is not mine or view.slot_owner[slot] is mine:
                 view.mark_importing(slot, None)
-    core.changed()
-    core.persist()
+    context.changed()
+    context.persist()
 
 
-def receive_copy(core: Core, copied: OpenSlotsCopied) -> None:
+def receive_copy(context: Context, copied: OpenSlotsCopied) -> None:
     """A full synchronisation ended: the primary's marks take the place of ours, as its keys do."""
-    if core.myself.is_primary:
+    if context.myself.is_primary:
         return
-    view = core.view
+    view = context.view
     view.close_all_slots()
     for slot, node_id in copied.migrating:
         view.mark_migrating(slot, view.nodes.get(node_id))
     for slot, node_id in copied.importing:
         view.mark_importing(slot, view.nodes.get(node_id))
-    core.changed()
-    core.persist()
+    context.changed()
+    context.persist()
 
 
 # Slots that change hands
 
 
-def settle_marks(core: Core, claimant: Node, won: int) -> None:
+def settle_marks(context: Context, claimant: Node, won: int) -> None:
     """Bring the marks of slots in line with their new owner.
 
     If the claimant took over from another node of its shard, the move goes on with it. If it is of a
     third shard, an operator decided so, and the move is over. Keys that are still here then are marked.
     """
-    view, shard = core.view, core.myself.shard_primary
+    view, shard = context.view, context.myself.shard_primary
     for slot in slots_of(won & view.migrating_bits):
-        if not claimant.is_in_shard_of(core.myself):
+        if not claimant.is_in_shard_of(context.myself):
             view.mark_migrating(slot, None)
     for slot in slots_of(won & view.importing_bits):
         source = view.importing[slot]
         if claimant is shard:
             view.mark_importing(slot, None)
         elif source is not claimant:
-            is_wanted = source.is_in_shard_of(claimant) or core.dataset.count_keys_in_slot(slot)
+            is_wanted = source.is_in_shard_of(claimant) or context.dataset.count_keys_in_slot(slot)
             view.mark_importing(slot, claimant if is_wanted else None)
 
 
-def keep_lost_keys(core: Core, owner: Node, lost: int) -> None:
+def keep_lost_keys(context: Context, owner: Node, lost: int) -> None:
     """Mark the slots that went to `owner` while keys of theirs are still here.
 
     How it arises: a slot was given away before all its keys had moved, by a tool in a hurry or two tools at
@@ -126,36 +126,36 @@ def keep_lost_keys(core: Core, owner: Node, lost: int) -> None:
     What goes wrong if the keys are deleted: they may be the only copy.
     A replica leaves the marks to its primary, whose stream brings them.
     """
-    if not core.myself.is_primary:
+    if not context.myself.is_primary:
         return
-    drop_stale_marks(core)
-    left = _with_keys(core, lost & ~core.view.importing_bits)
+    drop_stale_marks(context)
+    left = _with_keys(context, lost & ~context.view.importing_bits)
     for slot in left:
-        core.view.mark_importing(slot, owner)
+        context.view.mark_importing(slot, owner)
     if left:
-        core.note(
+        context.note(
             Level.WARNING,
             f"{len(left)} slots that belong to {owner.id} now still have keys here. They are kept, and the "
             "slots set to importing state, so that the cluster can be fixed.",
         )
 
 
-def holds_keys_of_others(core: Core, lost: int) -> bool:
+def holds_keys_of_others(context: Context, lost: int) -> bool:
     """Whether there are keys here of slots just lost or being imported: maybe the only copies."""
-    return bool(_with_keys(core, lost | core.view.importing_bits))
+    return bool(_with_keys(context, lost | context.view.importing_bits))
 
 
-def _with_keys(core: Core, slots: int) -> list[int]:
-    return [slot for slot in slots_of(slots) if core.dataset.count_keys_in_slot(slot)]
+def _with_keys(context: Context, slots: int) -> list[int]:
+    return [slot for slot in slots_of(slots) if context.dataset.count_keys_in_slot(slot)]
 
 
-def follow_failover(core: Core, successor: Node, predecessor: Node | None = None) -> None:
+def follow_failover(context: Context, successor: Node, predecessor: Node | None = None) -> None:
     """`successor` is its shard's primary now: marks that name another node of the shard name it.
 
     The primary that it followed counts whatever the shard ids say, because Redis 7.0 sends none.
     """
-    view = core.view
-    if successor.is_in_shard_of(core.myself):
+    view = context.view
+    if successor.is_in_shard_of(context.myself):
         return
     for marks, mark in ((view.migrating, view.mark_migrating), (view.importing, view.mark_importing)):
         moved = [
@@ -166,17 +166,17 @@ def follow_failover(core: Core, successor: Node, predecessor: Node | None = None
         for slot in moved:
             mark(slot, successor)
         if moved:
-            core.note(
+            context.note(
                 Level.NOTICE,
                 f"Failover occurred at the other end of {len(moved)} open slots: it is {successor.id} now.",
             )
-            core.changed()
-            core.persist()
+            context.changed()
+            context.persist()
 
 
-def drop_stale_marks(core: Core) -> None:
+def drop_stale_marks(context: Context) -> None:
     """On a primary: a mark of a slot that has moved on meanwhile is of no use."""
-    view = core.view
+    view = context.view
     for slot in slots_of(view.migrating_bits & ~view.myself.slot_bits):
         view.mark_migrating(slot, None)
     for slot in slots_of(view.importing_bits & view.myself.slot_bits):
@@ -186,30 +186,30 @@ def drop_stale_marks(core: Core) -> None:
 # Two claims to one slot while a migration is being closed
 
 
-def note_import(core: Core, slot: int, source: Node | None) -> None:
+def note_import(context: Context, slot: int, source: Node | None) -> None:
     """We closed the import of a slot; `source` may not know yet."""
     if source is not None:
-        core.imported_bits[source] = core.imported_bits.get(source, 0) | 1 << slot
+        context.imported_bits[source] = context.imported_bits.get(source, 0) | 1 << slot
 
 
-def forget_import(core: Core, slot: int) -> None:
+def forget_import(context: Context, slot: int) -> None:
     """An operator moves the slot on: a claim to it, also its old owner's, counts like any other again."""
-    for source in core.imported_bits:
-        core.imported_bits[source] &= ~(1 << slot)
+    for source in context.imported_bits:
+        context.imported_bits[source] &= ~(1 << slot)
 
 
-def note_claims(core: Core, claimant: Node, claimed: int) -> None:
+def note_claims(context: Context, claimant: Node, claimed: int) -> None:
     """What a source does not claim any more it has let go of; a replica has no claim of its own."""
     if claimant.is_replica:
-        core.imported_bits.pop(claimant, None)
+        context.imported_bits.pop(claimant, None)
         return
-    for source in [source for source in core.imported_bits if source.is_in_shard_of(claimant)]:
-        core.imported_bits[source] &= claimed
-        if not core.imported_bits[source]:
-            del core.imported_bits[source]
+    for source in [source for source in context.imported_bits if source.is_in_shard_of(claimant)]:
+        context.imported_bits[source] &= claimed
+        if not context.imported_bits[source]:
+            del context.imported_bits[source]
 
 
-def weigh_by_migration(core: Core, claimant: Node, contested: int, won: int) -> int:
+def weigh_by_migration(context: Context, claimant: Node, contested: int, won: int) -> int:
     """Correct who wins contested slots where one side is about to learn that their migration has ended.
 
     How it arises: the target closes a migration and claims the slot. Before the source hears that, it takes a
@@ -222,15 +222,15 @@ def weigh_by_migration(core: Core, claimant: Node, contested: int, won: int) -> 
     has no key of any more, to the node it is migrating it to, whatever the epochs.
     Why it ends: the source hears the greater epoch, or the target's plain claim, and stops claiming.
     """
-    given = contested & core.view.migrating_bits & core.myself.slot_bits & ~won
+    given = contested & context.view.migrating_bits & context.myself.slot_bits & ~won
     for slot in slots_of(given):
-        if core.view.migrating[slot] is claimant and not core.dataset.count_keys_in_slot(slot):
+        if context.view.migrating[slot] is claimant and not context.dataset.count_keys_in_slot(slot):
             won |= 1 << slot
     kept = 0
-    for source, bits in core.imported_bits.items():
+    for source, bits in context.imported_bits.items():
         if source.is_in_shard_of(claimant):
-            kept |= bits & won & core.myself.slot_bits
+            kept |= bits & won & context.myself.slot_bits
     if kept:
-        epochs.bump_without_consensus(core)
-        core.changed(news=True)
+        epochs.bump_without_consensus(context)
+        context.changed(news=True)
     return won & ~kept

@@ -9,30 +9,30 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster import epochs, gossip, links, manual_failover, open_slots
-from shoal.cluster.context import Core, Election
+from shoal.cluster.context import Context, Election
 from shoal.cluster.effects import BecomePrimary, Level
 from shoal.cluster.messages import Header, Update
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.view import Link, Node
 
 
-def receive_claim(core: Core, sender: Node, header: Header, link: Link) -> None:
+def receive_claim(context: Context, sender: Node, header: Header, link: Link) -> None:
     """Weigh the slots a packet claims, and tell its sender if it is behind."""
     claimant = sender.shard_primary
-    if core.imported_bits:
-        open_slots.note_claims(core, sender, bitmap_to_bits(header.slots))
-    if header.slots == claimant.bitmap and not claimant.slot_bits & core.view.unclaimed_bits:
+    if context.imported_bits:
+        open_slots.note_claims(context, sender, bitmap_to_bits(header.slots))
+    if header.slots == claimant.bitmap and not claimant.slot_bits & context.view.unclaimed_bits:
         return
     claimed = bitmap_to_bits(header.slots)
     if sender.is_primary:
-        _note_silence(core, sender, header.config_epoch, claimed, link)
-        settle_claim(core, sender, header.config_epoch, claimed)
-        if core.promoted_epoch > header.config_epoch and sender.slot_bits:
-            _succeed(core, sender)
-    inform_outdated(core, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
+        _note_silence(context, sender, header.config_epoch, claimed, link)
+        settle_claim(context, sender, header.config_epoch, claimed)
+        if context.promoted_epoch > header.config_epoch and sender.slot_bits:
+            _succeed(context, sender)
+    inform_outdated(context, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
 
 
-def _succeed(core: Core, predecessor: Node) -> None:
+def _succeed(context: Context, predecessor: Node) -> None:
     """Take the slots too that the primary we replaced had got shortly before.
 
     How it arises: a primary closes the import of a slot. Its replica is promoted before it has heard of
@@ -43,15 +43,15 @@ def _succeed(core: Core, predecessor: Node) -> None:
     Why it ends: the old primary hears the claim, and follows. What it is given from then on has a greater
     epoch.
     """
-    me = core.myself
+    me = context.myself
     if me.is_primary and predecessor.is_in_shard_of(me):
-        core.view.assign(predecessor.slot_bits, me)
-        open_slots.drop_stale_marks(core)
-        core.changed(news=True)
-        core.persist(fsync=True)
+        context.view.assign(predecessor.slot_bits, me)
+        open_slots.drop_stale_marks(context)
+        context.changed(news=True)
+        context.persist(fsync=True)
 
 
-def _note_silence(core: Core, owner: Node, config_epoch: int, claimed: int, link: Link) -> None:
+def _note_silence(context: Context, owner: Node, config_epoch: int, claimed: int, link: Link) -> None:
     """Note which slots their owner announces no more: anybody's claim wins them, whatever its epoch.
 
     How it arises: two links join us to each node, its own and ours, and packets keep their order on each
@@ -61,22 +61,22 @@ def _note_silence(core: Core, owner: Node, config_epoch: int, claimed: int, link
     The rule: silence counts on the link on which the owner last announced slots that were new to us.
     Why it ends: there are packets on both links all the time, and a link that is closed does not count.
     """
-    view = core.view
+    view = context.view
     if claimed & ~owner.slot_bits:
         owner.claimed_on = link.id
     is_latest = owner.claimed_on == link.id or owner.claimed_on not in view.links
     if is_latest and config_epoch >= owner.config_epoch:
-        _mark_unclaimed(core, owner, claimed)
+        _mark_unclaimed(context, owner, claimed)
 
 
-def _mark_unclaimed(core: Core, owner: Node, claimed: int) -> None:
-    dropped = owner.slot_bits & ~claimed & ~core.view.unclaimed_bits
+def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
+    dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
     if dropped:
-        core.view.unclaimed_bits |= dropped
-        owner.dropped_claim_ms = core.now_ms
+        context.view.unclaimed_bits |= dropped
+        owner.dropped_claim_ms = context.now_ms
 
 
-def settle_claim(core: Core, claimant: Node, config_epoch: int, claimed: int) -> None:
+def settle_claim(context: Context, claimant: Node, config_epoch: int, claimed: int) -> None:
     """Bind to `claimant` the slots of a claim that prevail.
 
     How it arises: after a failover or a migration two nodes announce the same slot, the old owner because it
@@ -90,10 +90,10 @@ def settle_claim(core: Core, claimant: Node, config_epoch: int, claimed: int) ->
 
     Source: Redis Cluster specification, "UPDATE messages" and "hash slots configuration propagation".
     """
-    me = core.myself
+    me = context.myself
     if claimant is me:
         return
-    view = core.view
+    view = context.view
     view.unclaimed_bits &= ~(claimant.slot_bits & claimed)
     contested = claimed & ~claimant.slot_bits
     if not contested:
@@ -102,12 +102,12 @@ def settle_claim(core: Core, claimant: Node, config_epoch: int, claimed: int) ->
     for owner in view.nodes.values():
         if owner.slot_bits & contested and owner.config_epoch < config_epoch:
             won |= owner.slot_bits & contested
-    won = open_slots.weigh_by_migration(core, claimant, contested, won)
+    won = open_slots.weigh_by_migration(context, claimant, contested, won)
     if won:
-        _hand_over(core, claimant, won)
+        _hand_over(context, claimant, won)
 
 
-def _hand_over(core: Core, claimant: Node, won: int) -> None:
+def _hand_over(context: Context, claimant: Node, won: int) -> None:
     """Rebind slots, then look at what that makes of us.
 
     With its last slot gone to one node, a shard has been failed over or moved away: its members follow
@@ -118,62 +118,64 @@ def _hand_over(core: Core, claimant: Node, won: int) -> None:
     slot. That is so when the source of a migration was replaced: its successor and the target share its
     slots, and either may be heard first.
     """
-    me = core.myself
+    me = context.myself
     shard_primary = me.shard_primary
     lost = shard_primary.slot_bits & won
-    core.view.assign(won, claimant)
-    open_slots.settle_marks(core, claimant, won)
-    core.changed()
-    core.persist(fsync=True)
+    context.view.assign(won, claimant)
+    open_slots.settle_marks(context, claimant, won)
+    context.changed()
+    context.persist(fsync=True)
     if not lost:
         return
-    successor = None if shard_primary.slot_count else _successor(core, claimant)
+    successor = None if shard_primary.slot_count else _successor(context, claimant)
     if successor is None:
-        open_slots.keep_lost_keys(core, claimant, lost)
-        if open_slots.holds_keys_of_others(core, lost):
+        open_slots.keep_lost_keys(context, claimant, lost)
+        if open_slots.holds_keys_of_others(context, lost):
             return
-        moves_on = core.settings.allow_replica_migration or lost == claimant.slot_bits
+        moves_on = context.settings.allow_replica_migration or lost == claimant.slot_bits
         if shard_primary.slot_count or not moves_on:
             return
     primary = successor or claimant
-    core.note(
+    context.note(
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
     )
-    become_replica(core, primary)
+    become_replica(context, primary)
 
 
-def _successor(core: Core, claimant: Node) -> Node | None:
+def _successor(context: Context, claimant: Node) -> Node | None:
     """The primary of our shard, now that the one we know has no slot any more."""
     members = [
-        node for node in core.view.nodes.values() if node.slot_count and node.is_in_shard_of(core.myself)
+        node
+        for node in context.view.nodes.values()
+        if node.slot_count and node.is_in_shard_of(context.myself)
     ]
     return claimant if claimant in members else max(members, key=lambda node: node.config_epoch, default=None)
 
 
-def inform_outdated(core: Core, sender: Node, config_epoch: int, outdated: int) -> None:
+def inform_outdated(context: Context, sender: Node, config_epoch: int, outdated: int) -> None:
     """Send one UPDATE to a node that claims a slot somebody else holds with a greater epoch.
 
     A primary that was away while its replica took over comes back with its old claim. Its claim loses
     everywhere, but it would learn so only when the new owner happens to ping it; we need not wait. One
     owner per packet is enough: the corrected sender's next packet is weighed again.
     """
-    outdated &= ~core.view.unclaimed_bits
+    outdated &= ~context.view.unclaimed_bits
     if not outdated or sender.link is None:
         return
-    for owner in core.view.nodes.values():
+    for owner in context.view.nodes.values():
         if owner is not sender and owner.slot_bits & outdated and owner.config_epoch > config_epoch:
-            core.send(sender.link, Update(core.header(), owner.config_epoch, owner.id, owner.bitmap))
+            context.send(sender.link, Update(context.header(), owner.config_epoch, owner.id, owner.bitmap))
             return
 
 
-def receive_update(core: Core, message: Update) -> None:
+def receive_update(context: Context, message: Update) -> None:
     """A third party tells of an owner whose epoch is beyond what we know of it."""
-    node = core.view.nodes.get(message.node)
+    node = context.view.nodes.get(message.node)
     if node is not None:
-        accept_news_of(core, node, message.config_epoch, message.slots)
+        accept_news_of(context, node, message.config_epoch, message.slots)
 
 
-def accept_news_of(core: Core, node: Node, config_epoch: int, slots: bytes) -> None:
+def accept_news_of(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
     """Believe a claim made on `node`'s behalf if it is newer than anything we know of the node.
 
     What is said about ourselves is not news: our role, slots and epoch are our own decisions.
@@ -181,20 +183,20 @@ def accept_news_of(core: Core, node: Node, config_epoch: int, slots: bytes) -> N
     if node.is_myself or node.handshake or node.config_epoch >= config_epoch:
         return
     if node.is_replica:
-        _note_promotion(core, node, config_epoch, slots)
+        _note_promotion(context, node, config_epoch, slots)
     node.config_epoch = config_epoch
-    epochs.observe(core, config_epoch)
-    core.changed()
-    core.persist(fsync=True)
+    epochs.observe(context, config_epoch)
+    context.changed()
+    context.persist(fsync=True)
     claimed = bitmap_to_bits(slots)
-    _mark_unclaimed(core, node, claimed)
-    settle_claim(core, node, config_epoch, claimed)
+    _mark_unclaimed(context, node, claimed)
+    settle_claim(context, node, config_epoch, claimed)
 
 
 # Roles
 
 
-def receive_role(core: Core, sender: Node, header: Header) -> None:
+def receive_role(context: Context, sender: Node, header: Header) -> None:
     """A node's own word about being a primary or a replica is final.
 
     A primary that turned replica says in the same packet which slots its new primary owns. Weighing that
@@ -202,84 +204,84 @@ def receive_role(core: Core, sender: Node, header: Header) -> None:
     """
     if header.replica_of is None:
         if not sender.is_primary:
-            _note_promotion(core, sender, header.config_epoch, header.slots)
-            core.changed()
-            core.persist()
+            _note_promotion(context, sender, header.config_epoch, header.slots)
+            context.changed()
+            context.persist()
         return
-    primary = core.view.nodes.get(header.replica_of)
+    primary = context.view.nodes.get(header.replica_of)
     if sender.is_primary:
         if primary is not None:
-            accept_news_of(core, primary, header.config_epoch, header.slots)
-        core.view.unassign(sender.slot_bits)
+            accept_news_of(context, primary, header.config_epoch, header.slots)
+        context.view.unassign(sender.slot_bits)
         sender.is_primary, sender.is_replica = False, True
         sender.migrate_to = False
-        core.view.count_voters()
-        core.changed()
-        core.persist()
+        context.view.count_voters()
+        context.changed()
+        context.persist()
     if primary is not None and primary is not sender and sender.primary is not primary:
-        core.view.make_replica(sender, primary)
+        context.view.make_replica(sender, primary)
         if primary.is_primary:
-            open_slots.follow_failover(core, primary)
-        core.changed()
-        core.persist()
+            open_slots.follow_failover(context, primary)
+        context.changed()
+        context.persist()
 
 
-def _note_promotion(core: Core, node: Node, config_epoch: int, slots: bytes) -> None:
+def _note_promotion(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
     """A replica is a primary now. Without slots or a newer epoch it was reset, and has replaced nobody."""
     predecessor = node.primary
-    core.view.make_primary(node)
+    context.view.make_primary(node)
     if predecessor is None or config_epoch > predecessor.config_epoch or any(slots):
-        open_slots.follow_failover(core, node, predecessor)
+        open_slots.follow_failover(context, node, predecessor)
 
 
-def follow_grandparent(core: Core) -> None:
+def follow_grandparent(context: Context) -> None:
     """If the primary we follow became a replica itself, follow whom it follows: chains do not replicate."""
-    primary = core.myself.primary
+    primary = context.myself.primary
     if primary is None or not primary.is_replica or primary.primary is None:
         return
     if primary.primary.is_primary and not primary.primary.is_myself:
-        become_replica(core, primary.primary)
+        become_replica(context, primary.primary)
 
 
-def become_replica(core: Core, primary: Node) -> None:
+def become_replica(context: Context, primary: Node) -> None:
     """Follow `primary`; a manual failover is over.
 
     Within a shard the data stay what they are, and open slots are part of them. Of another shard we have
     nothing before its first copy has arrived.
     """
-    me, view = core.myself, core.view
+    me, view = context.myself, context.view
     if me.is_primary:
         view.unassign(me.slot_bits)
         me.migrate_to = False
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
-        core.has_copy = False
-        core.offset = 0
+        context.has_copy = False
+        context.offset = 0
     view.make_replica(me, primary)
-    links.end_silence(core)
-    core.election = Election()
-    gossip.adopt_shard_id(core)
-    links.follow(core, primary)
-    core.changed(news=True)
-    core.persist(fsync=True)
-    manual_failover.end(core)
+    links.end_silence(context)
+    context.election = Election()
+    gossip.adopt_shard_id(context)
+    links.follow(context, primary)
+    context.changed(news=True)
+    context.persist(fsync=True)
+    manual_failover.end(context)
 
 
-def become_primary(core: Core) -> None:
+def become_primary(context: Context) -> None:
     """Stop following. Slots and epoch are the caller's business."""
-    core.view.make_primary(core.myself)
-    core.primary_link_up = False
-    core.primary_last_seen_ms = None
-    core.emit(BecomePrimary())
-    core.changed(news=True)
-    core.persist(fsync=True)
-    manual_failover.end(core)
+    context.view.make_primary(context.myself)
+    context.primary_link_up = False
+    context.primary_last_seen_ms = None
+    context.emit(BecomePrimary())
+    context.changed(news=True)
+    context.persist(fsync=True)
+    manual_failover.end(context)
 
 
 # At start
 
 
-def answer_for_data(core: Core, slots: Iterable[int]) -> None:
+def answer_for_data(context: Context, slots: Iterable[int]) -> None:
     """At the start: make what we own and what we hold agree.
 
     How it arises: the data come from another folder, or an older copy of it, than nodes.conf does.
@@ -290,24 +292,26 @@ def answer_for_data(core: Core, slots: Iterable[int]) -> None:
 
     Source: what redis-server does after loading ("I have keys for slot").
     """
-    view, changed = core.view, False
-    if core.myself.is_replica:
+    view, changed = context.view, False
+    if context.myself.is_replica:
         return
     for slot in slots:
         owner = view.slot_owner[slot]
-        if owner is core.myself or slot in view.importing:
+        if owner is context.myself or slot in view.importing:
             continue
         changed = True
         if owner is None:
-            core.note(Level.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it.")
-            view.assign(1 << slot, core.myself)
+            context.note(
+                Level.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it."
+            )
+            view.assign(1 << slot, context.myself)
         else:
-            core.note(
+            context.note(
                 Level.WARNING,
                 f"I have keys for slot {slot}, but the slot is assigned to another node."
                 " Setting it to importing state.",
             )
             view.mark_importing(slot, owner)
     if changed:
-        core.changed(news=True)
-        core.persist(fsync=True)
+        context.changed(news=True)
+        context.persist(fsync=True)

@@ -16,7 +16,7 @@ from shoal.cluster import (
     ownership,
     probes,
 )
-from shoal.cluster.context import Core, message_type
+from shoal.cluster.context import Context, message_type
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.messages import (
@@ -35,120 +35,122 @@ from shoal.cluster.messages import (
 from shoal.cluster.view import Link, Node
 
 
-def receive(core: Core, event: MessageReceived) -> None:
+def receive(context: Context, event: MessageReceived) -> None:
     """Take in one packet."""
     message = event.message
     kind = message_type(message)
     if kind is not None:
-        core.view.messages_received[kind] += 1
-    link = _link_of(core, event.link)
+        context.view.messages_received[kind] += 1
+    link = _link_of(context, event.link)
     header = message.header
     if header is None:
-        _receive_light(core, event, link)
+        _receive_light(context, event, link)
         return
-    sender = _sender(core, link, header)
+    sender = _sender(context, link, header)
     if sender is not None:
-        _note_sender(core, sender, header)
+        _note_sender(context, sender, header)
     if isinstance(message, Ping):
-        _on_ping(core, event, message, link, sender)
+        _on_ping(context, event, message, link, sender)
     elif sender is not None:
-        _on_other(core, event, header, link, sender)
+        _on_other(context, event, header, link, sender)
 
 
-def _receive_light(core: Core, event: MessageReceived, link: Link) -> None:
+def _receive_light(context: Context, event: MessageReceived, link: Link) -> None:
     """A packet that names no sender is its link's, whose owner a full packet has named.
 
     That one may have come before we knew the owner: a node that joins says MEET first.
     """
-    message, sender = event.message, link.node or core.view.nodes.get(link.said_id)
+    message, sender = event.message, link.node or context.view.nodes.get(link.said_id)
     if isinstance(message, Publish) and sender is not None and not sender.handshake:
-        core.emit(DeliverPublish(message.channel, message.payload, message.sharded))
+        context.emit(DeliverPublish(message.channel, message.payload, message.sharded))
 
 
-def _on_other(core: Core, event: MessageReceived, header: Header, link: Link, sender: Node) -> None:
+def _on_other(context: Context, event: MessageReceived, header: Header, link: Link, sender: Node) -> None:
     match event.message:
         case Fail(_, node_id):
-            failure_detection.receive_fail(core, sender, node_id)
+            failure_detection.receive_fail(context, sender, node_id)
         case Publish(_, channel, payload, sharded):
-            core.emit(DeliverPublish(channel, payload, sharded))
+            context.emit(DeliverPublish(channel, payload, sharded))
         case FailoverAuthRequest():
-            election.receive_request(core, sender, header, link)
+            election.receive_request(context, sender, header, link)
         case FailoverAuthAck():
-            election.receive_vote(core, sender, header)
+            election.receive_vote(context, sender, header)
         case Update() as update:
-            ownership.receive_update(core, update)
+            ownership.receive_update(context, update)
         case ManualFailoverStart():
-            manual_failover.receive_start(core, sender)
+            manual_failover.receive_start(context, sender)
 
 
-def _on_ping(core: Core, event: MessageReceived, message: Ping, link: Link, sender: Node | None) -> None:
+def _on_ping(
+    context: Context, event: MessageReceived, message: Ping, link: Link, sender: Node | None
+) -> None:
     """PING, PONG and MEET: the sender's state, its view of others, and proof of life both ways."""
     header = message.header
-    if message.kind is MessageType.MEET or not core.myself.ip:
-        links.learn_own_ip(core, event.local_ip)
+    if message.kind is MessageType.MEET or not context.myself.ip:
+        links.learn_own_ip(context, event.local_ip)
     if message.kind is MessageType.MEET:
-        _on_meet(core, header, link, sender, event.peer_ip)
+        _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
-        core.send(link, gossip.ping_for(core, sender, MessageType.PONG))
+        context.send(link, gossip.ping_for(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
-        if core.view.awaiting_failover:
-            probes.receive_answer(core, link.node, sender, message)
+        if context.view.awaiting_failover:
+            probes.receive_answer(context, link.node, sender, message)
             return
-        sender = _on_answer(core, link.node, header)
+        sender = _on_answer(context, link.node, header)
     if sender is None:
         return
     if not link.is_outbound:
-        gossip.note_inbound(core, sender, message.kind)
+        gossip.note_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
-        links.learn_address(core, sender, header, link, event.peer_ip)
-    ownership.receive_role(core, sender, header)
-    ownership.receive_claim(core, sender, header, link)
-    epochs.resolve_collision(core, sender, header.config_epoch)
-    failure_detection.receive_reports(core, sender, message.gossip)
-    gossip.receive(core, sender, message)
-    election.siblings_changed(core)
+        links.learn_address(context, sender, header, link, event.peer_ip)
+    ownership.receive_role(context, sender, header)
+    ownership.receive_claim(context, sender, header, link)
+    epochs.resolve_collision(context, sender, header.config_epoch)
+    failure_detection.receive_reports(context, sender, message.gossip)
+    gossip.receive(context, sender, message)
+    election.siblings_changed(context)
 
 
-def _on_meet(core: Core, header: Header, link: Link, sender: Node | None, peer_ip: str) -> None:
+def _on_meet(context: Context, header: Header, link: Link, sender: Node | None, peer_ip: str) -> None:
     """Connect back to the address that the sender announces, which may be a host name."""
-    core.probing = core.view.awaiting_failover
+    context.probing = context.view.awaiting_failover
     if sender is not None:
-        links.learn_address(core, sender, header, link, peer_ip)
-    elif not links.start_handshake(core, header.ip or peer_ip, header.port, header.bus_port, meet=False):
-        core.note(
+        links.learn_address(context, sender, header, link, peer_ip)
+    elif not links.start_handshake(context, header.ip or peer_ip, header.port, header.bus_port, meet=False):
+        context.note(
             Level.WARNING,
             f"Handshake with {peer_ip} dropped: it announces port {header.port} and bus port "
             f"{header.bus_port}. Check port, cluster-announce-port and cluster-announce-bus-port there.",
         )
 
 
-def _on_answer(core: Core, node: Node, header: Header) -> Node | None:
+def _on_answer(context: Context, node: Node, header: Header) -> Node | None:
     """A PONG on our link to `node`. Returns who sent it, None if it was not who we took it for."""
     if node.handshake:
-        if not links.complete_handshake(core, node, header):
+        if not links.complete_handshake(context, node, header):
             return None
-        _note_sender(core, node, header)
+        _note_sender(context, node, header)
     elif node.id != header.sender:
-        links.lose_address(core, node)
+        links.lose_address(context, node)
         return None
     node.meet = False
-    failure_detection.answered(core, node)
+    failure_detection.answered(context, node)
     return node
 
 
-def _link_of(core: Core, link_id: int) -> Link:
+def _link_of(context: Context, link_id: int) -> Link:
     """The link a message came on. An accepted connection is known from its first message on."""
-    link = core.view.links.get(link_id)
+    link = context.view.links.get(link_id)
     if link is None:
-        link = core.view.links[link_id] = Link(link_id, None, core.now_ms, connected=True)
+        link = context.view.links[link_id] = Link(link_id, None, context.now_ms, connected=True)
     return link
 
 
-def _sender(core: Core, link: Link, header: Header) -> Node | None:
+def _sender(context: Context, link: Link, header: Header) -> Node | None:
     """The member that sent this, if it is one. What it says about itself counts only then."""
     if not link.is_outbound:
         link.said_id = header.sender
-    node = core.view.nodes.get(header.sender)
+    node = context.view.nodes.get(header.sender)
     if node is None or node.handshake or node.is_myself:
         return None
     if not link.is_outbound:
@@ -156,12 +158,12 @@ def _sender(core: Core, link: Link, header: Header) -> Node | None:
     return node
 
 
-def _note_sender(core: Core, sender: Node, header: Header) -> None:
+def _note_sender(context: Context, sender: Node, header: Header) -> None:
     """What every packet of a member tells: it lives, its epochs, its offset, what it can do."""
-    sender.data_received_ms = core.now_ms
+    sender.data_received_ms = context.now_ms
     sender.replication_offset = header.replication_offset
     sender.nofailover = bool(header.flags & NodeFlag.NOFAILOVER)
     sender.light_header_publish = bool(header.flags & NodeFlag.LIGHT_HEADER_PUBLISH)
     sender.extensions_supported |= bool(header.message_flags & MessageFlag.EXT_DATA)
-    epochs.observe_header(core, sender, header)
-    manual_failover.receive_offset(core, sender, header)
+    epochs.observe_header(context, sender, header)
+    manual_failover.receive_offset(context, sender, header)

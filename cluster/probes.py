@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.cluster import links
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.effects import Send
 from shoal.cluster.messages import GossipEntry, MessageType, NodeFlag, Ping
 from shoal.cluster.slot_sets import NO_SLOTS
@@ -24,31 +24,33 @@ from shoal.cluster.view import Node
 _UNREACHABLE = NodeFlag.PFAIL | NodeFlag.FAIL | NodeFlag.NOADDR
 
 
-def send(core: Core, node: Node) -> None:
+def send(context: Context, node: Node) -> None:
     """Send a probe in the place of a PING or a MEET."""
-    if core.probing and node.link is not None:
-        header = replace(core.header(), sender=core.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE)
-        node.ping_sent_ms = core.now_ms
-        core.view.messages_sent[MessageType.PING] += 1
-        core.emit(Send(node.link.id, Ping(MessageType.PING, header, ())))
+    if context.probing and node.link is not None:
+        header = replace(
+            context.header(), sender=context.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE
+        )
+        node.ping_sent_ms = context.now_ms
+        context.view.messages_sent[MessageType.PING] += 1
+        context.emit(Send(node.link.id, Ping(MessageType.PING, header, ())))
 
 
-def receive_answer(core: Core, asked: Node, sender: Node | None, answer: Ping) -> None:
+def receive_answer(context: Context, asked: Node, sender: Node | None, answer: Ping) -> None:
     """Learn addresses from the answer to a probe. The caller has noted the offset of a known `sender`."""
     if sender is None:
         return
     if sender is asked:
-        asked.ping_sent_ms, asked.pong_received_ms = 0, core.now_ms
+        asked.ping_sent_ms, asked.pong_received_ms = 0, context.now_ms
     elif asked.handshake:
-        links.complete_handshake(core, asked, answer.header)
+        links.complete_handshake(context, asked, answer.header)
     else:
         ip = answer.header.ip or asked.ip
-        links.lose_address(core, asked)
-        links.set_address(core, sender, ip, answer.header.port, answer.header.bus_port)
+        links.lose_address(context, asked)
+        links.set_address(context, sender, ip, answer.header.port, answer.header.bus_port)
     for entry in filter(_is_reached, answer.gossip):
-        node = core.view.nodes.get(entry.node)
+        node = context.view.nodes.get(entry.node)
         if node is not None and not node.is_myself and not node.data_received_ms:
-            links.set_address(core, node, entry.ip, entry.port, entry.bus_port)
+            links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
 
 
 def _is_reached(entry: GossipEntry) -> bool:

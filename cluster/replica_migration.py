@@ -7,23 +7,23 @@ losing its slots, while another may have spares.
 from __future__ import annotations
 
 from shoal.cluster import ownership
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.effects import Level
 from shoal.cluster.view import Node
 
 ORPHAN_WAIT_MS = 5000
 
 
-def watch_orphans(core: Core) -> None:
+def watch_orphans(context: Context) -> None:
     """Note since when each primary that once had replicas has had no living one."""
-    for node in core.view.nodes.values():
+    for node in context.view.nodes.values():
         if not (node.votes and node.migrate_to and not node.fail) or _living_replicas(node):
             node.orphaned_since_ms = 0
         elif not node.orphaned_since_ms:
-            node.orphaned_since_ms = core.now_ms
+            node.orphaned_since_ms = context.now_ms
 
 
-def migrate(core: Core) -> None:
+def migrate(context: Context) -> None:
     """Move to an orphaned primary, if this replica is the one that should.
 
     What goes wrong without a rule: every spare replica of the cluster would rush to the same orphan.
@@ -34,13 +34,13 @@ def migrate(core: Core) -> None:
 
     Source: Redis Cluster specification, "Replica migration".
     """
-    me, view = core.myself, core.view
-    if me.primary is None or not core.settings.allow_replica_migration or not view.state_ok:
+    me, view = context.myself, context.view
+    if me.primary is None or not context.settings.allow_replica_migration or not view.state_ok:
         return
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
-    if me.primary.fail or len(_living_replicas(me.primary)) <= max(1, core.settings.migration_barrier):
+    if me.primary.fail or len(_living_replicas(me.primary)) <= max(1, context.settings.migration_barrier):
         return
-    orphans = [node for node in view.nodes.values() if _is_orphan(core, node)]
+    orphans = [node for node in view.nodes.values() if _is_orphan(context, node)]
     if not orphans:
         return
     counts = {node.id: len(_living_replicas(node)) for node in view.nodes.values() if node.is_primary}
@@ -53,12 +53,12 @@ def migrate(core: Core) -> None:
     ]
     if me.id == min(candidates):
         target = min(orphans, key=_id)
-        core.note(Level.NOTICE, f"Migrating to orphaned master {target.id}")
-        ownership.become_replica(core, target)
+        context.note(Level.NOTICE, f"Migrating to orphaned master {target.id}")
+        ownership.become_replica(context, target)
 
 
-def _is_orphan(core: Core, node: Node) -> bool:
-    return bool(node.orphaned_since_ms) and core.now_ms - node.orphaned_since_ms > ORPHAN_WAIT_MS
+def _is_orphan(context: Context, node: Node) -> bool:
+    return bool(node.orphaned_since_ms) and context.now_ms - node.orphaned_since_ms > ORPHAN_WAIT_MS
 
 
 def _living_replicas(node: Node) -> list[Node]:

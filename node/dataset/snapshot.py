@@ -105,7 +105,7 @@ class _Picture:
         return sum(len(key) + len(value) for key, value in self.ahead.items() if type(value) is bytes)
 
 
-class SlotWalk:
+class SnapshotIterator:
     """A walk over all slots, or over the given ones. It sees changes from its creation until it is done."""
 
     def __init__(self, keyspace: Keyspace, sink: Sink, slots: Iterable[int] | None = None) -> None:

@@ -7,7 +7,7 @@ from itertools import chain, islice
 
 from shoal.node.dataset.eviction.last_access import Usage
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import SlotWalk
+from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -33,7 +33,7 @@ class AofSave:
         self._parts = [head]
         self._parts += [encode_command((b"FUNCTION", b"LOAD", code)) for code in keyspace.functions]
         self._database = _NO_DATABASE
-        self._walk = SlotWalk(keyspace, self)
+        self._walk = SnapshotIterator(keyspace, self)
 
     def step(self, budget: int) -> bytes:
         """The next bytes: about `budget`, and besides all that changes made it necessary to write since."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import SlotWalk
+from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.rdb_writer import RdbWriter, lowest_version
 
 
@@ -31,7 +31,7 @@ class RdbSave:
         self._writer.header(auxiliary, lowest_version(keyspace, for_valkey=for_valkey))
         for code in keyspace.functions:
             self._writer.function(code)
-        self._walk = SlotWalk(keyspace, self._writer, slots)
+        self._walk = SnapshotIterator(keyspace, self._writer, slots)
 
     def step(self, budget: int) -> bytes:
         """The next bytes: about `budget`, and besides all that changes made it necessary to write since."""

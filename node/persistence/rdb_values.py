@@ -12,7 +12,7 @@ from math import isnan
 from struct import unpack
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_integer
-from shoal.node.dataset.structures.score_index import Ranking
+from shoal.node.dataset.structures.score_index import ScoreIndex
 from shoal.node.dataset.types.hashes import HashValue, hash_of
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -229,7 +229,7 @@ def _scored(members: list[bytes], scores: Sequence[float]) -> SortedSet:
     value.scores.put_all(zip(members, scores, strict=True))
     if len(value) != len(members):
         raise DuplicateElementError("a sorted set holds a member twice")
-    value.order = Ranking(zip(scores, members, strict=True))
+    value.order = ScoreIndex(zip(scores, members, strict=True))
     return value
 
 

@@ -106,7 +106,7 @@ LinkEvent: TypeAlias = (
 )
 
 
-class ReplicaLink:
+class PsyncClient:
     """One connection, from its opening on."""
 
     def __init__(self, introduction: Introduction) -> None:

@@ -166,7 +166,7 @@ def build_server(config: Config, log: Log) -> Server:
     crash_report.follow_config()
     server.host = RealHost(crash_report)
     server.keyspace.unix_us = unix_us
-    server.memory.startup_bytes = server.host.heap_bytes()
+    server.eviction.startup_bytes = server.host.heap_bytes()
     return server
 
 

@@ -23,7 +23,7 @@ from shoal.node.runtime.apply_config import follow_directives
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.full_sync_files import SyncFiles
 from shoal.node.runtime.disk.nodes_file import NodesFile
-from shoal.node.runtime.disk.nodes_file_saves import ConfigSaves
+from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.rdb_file import SnapshotFile
 from shoal.node.runtime.disk.rdb_saves import Snapshots
 from shoal.node.runtime.disk.startup_loading import StartupLoading
@@ -32,7 +32,7 @@ from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
 from shoal.node.runtime.network.heartbeat import Heartbeat
 from shoal.node.runtime.network.listener import accept_forever
 from shoal.node.runtime.network.migrate_connections import Migrations
-from shoal.node.runtime.network.primary_connection import PrimaryLinks
+from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.resolver import Resolver
 from shoal.node.runtime.network.sockets import Sockets
@@ -40,32 +40,32 @@ from shoal.node.runtime.process import systemd
 from shoal.node.runtime.process.clock import note_time, steady_ms
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
-from shoal.node.runtime.shutdown import Ending
-from shoal.node.server.cluster.cluster_mode import ClusterBridge
+from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.migrate import MigrateKeys
 from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.effects import (
     AbortShutdown,
-    AppendToLog,
+    AppendToAof,
     ClosePrimaryLink,
     CloseSession,
     CloseSnapshot,
+    FsyncAof,
     GiveUpSnapshot,
-    LoadLog,
+    LoadAof,
     LoadSnapshot,
     OpenPrimaryLink,
     ReadSnapshot,
     ReplaceSnapshot,
-    RestartLog,
-    RewriteLog,
+    RestartAof,
+    RewriteAof,
     RoleChanged,
     SaveForReplicas,
     SaveSnapshot,
     SendToPrimary,
     ServerEffect,
     Shutdown,
-    SyncLog,
 )
 from shoal.node.server.persistence.rdb_state import can_be_pictured
 from shoal.node.server.server import Server
@@ -82,7 +82,7 @@ class Node:
     reactor: Reactor
     listeners: ClientListeners
     bus: Bus
-    primary_links: PrimaryLinks
+    primary_links: PrimaryConnection
     nursery: trio.Nursery
 
     def __init__(
@@ -94,7 +94,7 @@ class Node:
         self.append_only = append_only
         self.snapshots = Snapshots(server, log, append_only.files.disk)
         self.sync_files = SyncFiles(server, log, self.snapshots, append_only.files.disk, self._start_turn)
-        self.ending = Ending(server, log, self.snapshots, self.leave, self._start_turn)
+        self.ending = ShutdownSequence(server, log, self.snapshots, self.leave, self._start_turn)
         self.migrations = Migrations(self)
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
@@ -104,7 +104,7 @@ class Node:
         """When the cluster's clock will look at the machine again, unless it is told to look sooner."""
         self._saves_put_off: deque[Session] = deque()
         """Whose SAVE waits for the end of a script."""
-        self.config_saves: ConfigSaves | None = None
+        self.config_saves: NodesFileSaves | None = None
         self.heartbeat: Heartbeat | None = None
         """Both in a cluster only."""
 
@@ -119,7 +119,7 @@ class Node:
             self.nursery = nursery
             self.reactor = Reactor(self.server, self, nursery)
             self.bus = Bus(self, nursery)
-            self.primary_links = PrimaryLinks(self.server, self, nursery)
+            self.primary_links = PrimaryConnection(self.server, self, nursery)
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
             follow_directives(self)
@@ -146,10 +146,10 @@ class Node:
         """All data are there: from now on others may rely on this node."""
         server = self.server
         settings = apply_config(server.config, ClusterSettings())
-        cluster = ClusterBridge(server, settings, server.rng, saved, steady_ms())
+        cluster = ClusterMode(server, settings, server.rng, saved, steady_ms())
         server.cluster = cluster
         assert self.nodes_file is not None
-        self.save_config_by(ConfigSaves(cluster, self.nodes_file, self.log, is_saved=saved is not None))
+        self.save_config_by(NodesFileSaves(cluster, self.nodes_file, self.log, is_saved=saved is not None))
         cluster.data_loaded()
         known = "No cluster configuration found" if saved is None else "Node configuration loaded"
         self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
@@ -158,7 +158,7 @@ class Node:
             self.nursery.start_soon(accept_forever, sock, self.bus.accept)
         self.nursery.start_soon(self._run_cluster_clock)
 
-    def save_config_by(self, saves: ConfigSaves) -> None:
+    def save_config_by(self, saves: NodesFileSaves) -> None:
         """From now on these decide when nodes.conf is written."""
         self.config_saves = saves
         self.append_only.writer.sync_first = self.snapshots.sync_first = saves.sync_before_data
@@ -214,17 +214,17 @@ class Node:
                 self.bus.close(effect)
             case MigrateKeys():
                 self.migrations.begin(effect)
-            case AppendToLog(data):
+            case AppendToAof(data):
                 self.append_only.writer.append(data)
-            case SyncLog():
+            case FsyncAof():
                 self.append_only.writer.sync()
-            case RewriteLog(waiting):
+            case RewriteAof(waiting):
                 self.append_only.begin_rewrite(waiting)
             case LoadSnapshot():
                 self._load_again(partial(self.snapshots.load_again, effect))
-            case LoadLog(waiting):
+            case LoadAof(waiting):
                 self._load_again(partial(self.append_only.load_again, waiting))
-            case RestartLog():
+            case RestartAof():
                 self.append_only.restart()
             case SaveSnapshot(waiting):
                 self._save(waiting)
@@ -324,7 +324,7 @@ class Node:
         """
         if not can_be_pictured(self.server):
             if waiting is None:
-                self.server.persistence.save_scheduled = True
+                self.server.rdb.save_scheduled = True
             else:
                 self._saves_put_off.append(waiting)
             return

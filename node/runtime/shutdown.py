@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.effects import Shutdown
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.persistence.rdb_state import can_be_pictured
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.rdb_saves import Snapshots
     from shoal.node.runtime.process.log import Log
-    from shoal.node.server.replication.replica import AttachedReplica
+    from shoal.node.server.replication.replica import Replica
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 
 FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 
 
-class Ending:
+class ShutdownSequence:
     """At most one shutdown: it waits for replicas, then for the last snapshot.
 
     How it arises: a primary acknowledges a write before its replicas have it. If it then ends in good
@@ -121,7 +121,7 @@ class Ending:
     def _end(self, request: Shutdown) -> None:
         aof = self.server.aof
         self._tell_of_replicas()
-        if aof.state is AofState.WAITING and aof.rewriting_since is not None:
+        if aof.state is AofMode.WAITING and aof.rewriting_since is not None:
             if not request.force:
                 self._fail("Writing initial AOF, can't exit.")
                 return
@@ -172,7 +172,7 @@ class Ending:
                 self.server.blocked.end_wait(session, CommandError(FAILED))
         self.server.resume_paused()
 
-    def _replicas_behind(self) -> list[AttachedReplica]:
+    def _replicas_behind(self) -> list[Replica]:
         """The replicas that lack something, if this is where the stream begins."""
         replication = self.server.replication
         if not self.server.is_primary:

@@ -46,7 +46,7 @@ class ActiveExpiry:
             server.propagation.propagate_each()
         if keyspace.expiry_mode is not ExpiryMode.DELETE:
             return
-        began_ns = server.stopwatch.clock_ns()
+        began_ns = server.timer.clock_ns()
         for database in keyspace.databases:
             if database.expires.count and database.expire_due(EXPIRED_KEYS_PER_TURN) == EXPIRED_KEYS_PER_TURN:
                 self.next_ms = steady_ms
@@ -54,4 +54,4 @@ class ActiveExpiry:
             if hashes.count and expire_due_fields(database, EXPIRED_KEYS_PER_TURN) >= EXPIRED_KEYS_PER_TURN:
                 self.next_ms = steady_ms
         server.propagation.propagate_each()
-        server.stopwatch.note_spike("expire-cycle", began_ns)
+        server.timer.note_spike("expire-cycle", began_ns)

@@ -8,7 +8,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.spec import CommandSpec, Flag, Handler, KeyUse
 
 NO_SINGLE_KEY = -1
-"""`Entry.key_position` of a command that names several keys, or finds them by its other arguments."""
+"""`CommandEntry.key_position` of a command that names several keys, or finds them by its other arguments."""
 
 HISTOGRAM_BUCKETS = 64
 
@@ -34,7 +34,7 @@ def nothing_served() -> bytearray:
     return served
 
 
-class Entry:
+class CommandEntry:
     """A command in one server's table: its declaration, unpacked for speed, and what was counted of it."""
 
     __slots__ = (
@@ -71,7 +71,7 @@ class Entry:
         self.min_args = spec.min_args
         self.max_args = spec.max_args
         self.shares_clock = True
-        """See `Stopwatch.settle`."""
+        """See `CommandTimer.settle`."""
         self.is_light = False
         """Whether its client simply goes on after it: it is quick, and changes nothing but its key."""
         self.is_write = bool(spec.flags & (Flag.WRITE | Flag.MAY_REPLICATE))
@@ -172,5 +172,5 @@ def _single_key_position(spec: CommandSpec) -> int:
     return first.begin if is_single else NO_SINGLE_KEY
 
 
-UNKNOWN = Entry(CommandSpec("UNKNOWN", -(1 << 31), Flag(0), "", "", "", ""), lambda: None)
+UNKNOWN = CommandEntry(CommandSpec("UNKNOWN", -(1 << 31), Flag(0), "", "", "", ""), lambda: None)
 """Stands for a name that no command has, or only with another word. No number of words is enough for it."""

@@ -9,7 +9,7 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec, Handler
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, quoted
-from shoal.node.server.command_entry import Entry
+from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.config.config import Renaming
 
 _LONGEST_QUOTED = 128
@@ -27,14 +27,16 @@ class CommandTable:
     """The commands of one server, renamed as its configuration says."""
 
     def __init__(self, renamings: Iterable[Renaming]) -> None:
-        self.entries: dict[bytes, Entry] = {}
+        self.entries: dict[bytes, CommandEntry] = {}
         """By the name as clients spell it: lower case, upper case, and any mixture once seen."""
-        self.subcommands: dict[bytes, dict[bytes, Entry]] = {}
-        self._bare_containers: dict[bytes, Entry] = {}
+        self.subcommands: dict[bytes, dict[bytes, CommandEntry]] = {}
+        self._bare_containers: dict[bytes, CommandEntry] = {}
         """Containers that also do something by themselves: COMMAND."""
-        self.all_entries: list[Entry] = []
+        self.all_entries: list[CommandEntry] = []
         self._foreign = {
-            spec.full_name.encode(): Entry(spec, spec.handler) for spec in FOREIGN_COMMANDS if spec.handler
+            spec.full_name.encode(): CommandEntry(spec, spec.handler)
+            for spec in FOREIGN_COMMANDS
+            if spec.handler
         }
         self._add(COMMANDS.values())
         for renaming in renamings:
@@ -48,7 +50,7 @@ class CommandTable:
         """Whether a primary or an append-only file may have this command, whatever its arguments."""
         return self.look_up(argv) is not None or argv[0].lower() in self._foreign
 
-    def find_replayed(self, argv: Arguments) -> tuple[Entry, Arguments]:
+    def find_replayed(self, argv: Arguments) -> tuple[CommandEntry, Arguments]:
         """`find` for a command of a primary or an append-only file; also returns the words to run it with."""
         try:
             entry = self.find(argv)
@@ -60,7 +62,7 @@ class CommandTable:
         reword = REWORDINGS.get(entry.spec.name)
         return entry, argv if reword is None else reword(argv)
 
-    def look_up(self, words: Sequence[bytes]) -> Entry | None:
+    def look_up(self, words: Sequence[bytes]) -> CommandEntry | None:
         """The entry of a command line, whatever its arity; None if there is no such command."""
         name = words[0].lower()
         children = self.subcommands.get(name)
@@ -68,7 +70,7 @@ class CommandTable:
             return self.entries.get(name)
         return children.get(words[1].lower()) if len(words) > 1 else self._bare_containers.get(name)
 
-    def find(self, argv: Arguments) -> Entry:
+    def find(self, argv: Arguments) -> CommandEntry:
         """The entry of a command line, its arity checked."""
         name = argv[0].lower()
         entry = self.entries.get(name)
@@ -105,8 +107,8 @@ class CommandTable:
             elif spec.handler is not None:
                 self.entries[name] = self.entries[name.upper()] = self._entry(spec, spec.handler)
 
-    def _entry(self, spec: CommandSpec, handler: Handler) -> Entry:
-        entry = Entry(spec, handler)
+    def _entry(self, spec: CommandSpec, handler: Handler) -> CommandEntry:
+        entry = CommandEntry(spec, handler)
         self.all_entries.append(entry)
         return entry
 

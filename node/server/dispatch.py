@@ -20,7 +20,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Pushes, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server import gates
-from shoal.node.server.command_entry import RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, Entry
+from shoal.node.server.command_entry import RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.effects import CloseSession
 from shoal.node.server.monitoring.command_timing import CALLS_TIMED_TOGETHER
@@ -45,14 +45,14 @@ class Dispatcher:
     def __init__(self, server: Server) -> None:
         self.server = server
         self.keyspace = server.keyspace
-        self.stopwatch = server.stopwatch
+        self.timer = server.timer
         self.table = CommandTable(server.config.renamed_commands)
         self.entries = self.table.entries
 
     @property
-    def all_entries(self) -> list[Entry]:
+    def all_entries(self) -> list[CommandEntry]:
         """Every command and what was counted of it, up to now."""
-        self.stopwatch.settle()
+        self.timer.settle()
         return self.table.all_entries
 
     @property
@@ -78,13 +78,17 @@ class Dispatcher:
         return stopped
 
     def _run_all(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> list[Session]:
-        entries, server, keyspace, watch = self.entries, self.server, self.keyspace, self.stopwatch
+        entries, server, keyspace, watch = self.entries, self.server, self.keyspace, self.timer
         propagation, is_open, stopped = server.propagation, server.open_for, []
-        served, ready_keys, credit = server.served, server.key_waits.ready, server.client_care.credit_bytes
+        served, ready_keys, credit = (
+            server.served,
+            server.blocked_on_keys.ready,
+            server.client_limits.credit_bytes,
+        )
         watch.started_ns = now_ns = watch.clock_ns()
         for session, commands in batch:
             out, unsent, waiting = session.out, session.out_bytes, iter(() if session.closing else commands)
-            room = server.client_care.room(session) if unsent else credit
+            room = server.client_limits.room(session) if unsent else credit
             for argv in waiting:
                 entry, count = entries.get(argv[0], UNKNOWN), len(argv)
                 is_plain = session.plain and is_open[entry.gate] and entry.min_args <= count <= entry.max_args
@@ -122,7 +126,7 @@ class Dispatcher:
                         propagation.propagate_recorded(session, entry)
                     watch.calls += 1
                     if ready_keys:
-                        server.key_waits.serve(session)
+                        server.blocked_on_keys.serve(session)
                     if type(reply) is bytes and (size := len(reply)) < 512:
                         data = BULK_HEADERS[size] + reply + b"\r\n"
                     elif type(reply) is int:
@@ -153,7 +157,7 @@ class Dispatcher:
         session.out_bytes = unsent
         if not (session.only_queues and self._queue_at_once(session, argv)):
             self.execute_carefully(session, argv)
-        self.stopwatch.shared_by = None
+        self.timer.shared_by = None
         return session.out_bytes
 
     def _queue_at_once(self, session: Session, argv: Arguments) -> bool:
@@ -166,13 +170,13 @@ class Dispatcher:
             or (server.served is not None and server.served[entry.slot(argv)] != SERVED)
         ):
             return False
-        if self.stopwatch.calls:
-            self.stopwatch.settle()  # MULTI has ended, and took less than all that follows
+        if self.timer.calls:
+            self.timer.settle()  # MULTI has ended, and took less than all that follows
         if self._queue(session, entry, argv, entry.flag_bits) is QUEUED:
             session.send_bytes(b"+QUEUED\r\n")
         return True
 
-    def _queue(self, session: Session, entry: Entry, argv: Arguments, flags: int) -> Reply:
+    def _queue(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> Reply:
         transaction = session.transaction
         assert transaction is not None
         transaction.queue(entry, argv, flags)
@@ -193,13 +197,13 @@ class Dispatcher:
         session.out_bytes = unsent
         session.pending.extendleft(reversed([*left]))
         if not session.closing:
-            self.server.client_care.check_output(session)
+            self.server.client_limits.check_output(session)
         if session.blocked is not None:
             session.blocked.words = argv
             self.server.scripts.suspension.spell(session, argv)
         return session
 
-    def failed(self, entry: Entry, error: Exception) -> CommandError:
+    def failed(self, entry: CommandEntry, error: Exception) -> CommandError:
         """Count an error. One no handler should raise goes to the log; its client is told, others go on."""
         if not isinstance(error, CommandError):
             told = CommandError(f"ERR internal error in '{entry.spec.full_name}' command, see the log")
@@ -213,12 +217,12 @@ class Dispatcher:
             self.server.count_error(error)
         return error
 
-    def run(self, session: Session, entry: Entry, argv: Arguments) -> Reply:
+    def run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Run a command that has passed every gate. An error it raises is its reply."""
         keyspace = self.keyspace
         changes = keyspace.changes
         reply: Reply
-        self.stopwatch.settle()
+        self.timer.settle()
         session.last_entry = entry
         try:
             reply = entry.handler(session, *argv[entry.skip :])
@@ -229,7 +233,7 @@ class Dispatcher:
         if session.tracker is not None:
             self.server.tracking.command_ran(session.tracker, entry, argv)
         session.last_entry = entry  # again, if it ran others
-        self.stopwatch.time_call(session, entry, argv)
+        self.timer.time_call(session, entry, argv)
         return reply
 
     def go_on(self, session: Session, command: Callable[[], Reply]) -> Reply:
@@ -240,7 +244,7 @@ class Dispatcher:
         """
         entry = session.last_entry
         assert entry is not None
-        self.stopwatch.settle()
+        self.timer.settle()
         changes = self.keyspace.changes
         self.server.tracking.running = session
         try:
@@ -256,17 +260,17 @@ class Dispatcher:
         words = blocked.words if reply is not NO_REPLY and blocked is not None else None
         if words and session.tracker is not None:
             self.server.tracking.command_ran(session.tracker, entry, words)
-        self.stopwatch.add_to_call(session, entry, words, self.stopwatch.started_ns)
+        self.timer.add_to_call(session, entry, words, self.timer.started_ns)
         return reply
 
     # --- the careful way ---------------------------------------------------------------------------
 
     def execute_carefully(self, session: Session, argv: Arguments) -> None:
         """Run or queue one command of a client, or refuse it at the first gate that is closed."""
-        if self.stopwatch.calls:  # what ran before
-            self.stopwatch.settle()
+        if self.timer.calls:  # what ran before
+            self.timer.settle()
         self.server.propagation.settle()
-        entry: Entry | None = None
+        entry: CommandEntry | None = None
         try:
             entry = self.table.find(argv)
             self.server.tracking.running = session
@@ -286,8 +290,8 @@ class Dispatcher:
         self._answer(session, entry, argv, reply)
         if self.server.pubsub.held:
             self.server.pubsub.send_held()
-        if self.server.key_waits.ready:
-            self.server.key_waits.serve()
+        if self.server.blocked_on_keys.ready:
+            self.server.blocked_on_keys.serve()
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run or queue one command of a stream that passed every gate where it was made: our primary's.
@@ -302,11 +306,11 @@ class Dispatcher:
             session.transaction.queue(entry, argv, entry.flag_bits)
             return QUEUED
         reply = self.run(session, entry, argv)
-        if self.server.key_waits.ready:
-            self.server.key_waits.serve()
+        if self.server.blocked_on_keys.ready:
+            self.server.blocked_on_keys.serve()
         return reply
 
-    def _pass_gates(self, session: Session, entry: Entry, argv: Arguments) -> Reply:
+    def _pass_gates(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         flags = gates.check(session, entry, argv)
         is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
         if gates.hold(session, entry, argv, flags, is_queued=is_queued):
@@ -316,7 +320,7 @@ class Dispatcher:
         self.server.pubsub.running = session
         return self.perform(session, entry, argv)
 
-    def perform(self, session: Session, entry: Entry, argv: Arguments) -> Reply:
+    def perform(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """`run`, shown to those who MONITOR, and without a trace for a client that wants to leave none."""
         if entry.script_at and self.server.monitors:
             self.server.show_to_monitors(session, argv)
@@ -328,7 +332,7 @@ class Dispatcher:
             if self.server.monitors and not entry.spec.flags & (Flag.ADMIN | Flag.SKIP_MONITOR):
                 self.server.show_to_monitors(session, argv)
 
-    def _run_without_touching(self, session: Session, entry: Entry, argv: Arguments) -> Reply:
+    def _run_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Run a command that reads, and let its keys look as long unread as before: CLIENT NO-TOUCH."""
         times_of_use = session.db.times_of_use
         before = [(key, times_of_use(key).get(key)) for key in gates.keys_of(session, entry, argv)]
@@ -343,7 +347,7 @@ class Dispatcher:
         """Queue the reply of the command that a client has waited for."""
         self._answer(session, session.last_entry, argv, reply)
 
-    def _answer(self, session: Session, entry: Entry | None, argv: Arguments, reply: Reply) -> None:
+    def _answer(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
         """Queue a reply as CLIENT REPLY says, and let the one-shot ASKING lapse."""
         if session.blocked is not None:
             return  # its command is not over
@@ -372,12 +376,12 @@ class Dispatcher:
             session.server.tracking.tell_pending(tracker)
 
 
-def _ends_caching(session: Session, entry: Entry | None) -> bool:
+def _ends_caching(session: Session, entry: CommandEntry | None) -> bool:
     """Whether CLIENT CACHING lapses with this command: with the next, or with the next transaction's EXEC."""
     return session.transaction is None and (entry is None or not entry.spec.name.startswith("CLIENT|"))
 
 
-def _spoil_transaction(session: Session, entry: Entry | None, error: CommandError) -> CommandError:
+def _spoil_transaction(session: Session, entry: CommandEntry | None, error: CommandError) -> CommandError:
     """What a refusal inside MULTI leads to: EXEC will run nothing. Returns what the client is told.
 
     If EXEC itself is refused, the transaction is over. Its client takes it for over in any case, and what it

@@ -10,7 +10,7 @@ from shoal.cluster.effects import Effect
 if TYPE_CHECKING:
     from shoal.node.server.cluster.migrate import MigrateKeys
     from shoal.node.server.replication.disk_transfer import SavedSnapshot
-    from shoal.node.server.replication.replica import AttachedReplica
+    from shoal.node.server.replication.replica import Replica
     from shoal.node.server.session import Session
 
 
@@ -22,19 +22,19 @@ class SaveSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class AppendToLog:
+class AppendToAof:
     """Append what the turn changed to the append-only file, in one write. First in its list."""
 
     data: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class SyncLog:
+class FsyncAof:
     """Make what was appended durable before anything behind this is done."""
 
 
 @dataclass(frozen=True, slots=True)
-class RewriteLog:
+class RewriteAof:
     """Rewrite the append-only file from the data there is now; `waiting` is told once that has begun."""
 
     waiting: Session | None
@@ -55,14 +55,14 @@ class LoadSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class LoadLog:
+class LoadAof:
     """Replace all data by those of the append-only file; `waiting` is told when that is done."""
 
     waiting: Session
 
 
 @dataclass(frozen=True, slots=True)
-class RestartLog:
+class RestartAof:
     """All data were replaced by a primary's: what the append-only file holds is a past that is over."""
 
 
@@ -89,7 +89,7 @@ class ReadSnapshot:
     """Read a part of a snapshot's file for a replica, without anybody waiting for the disk."""
 
     snapshot: SavedSnapshot
-    replica: AttachedReplica
+    replica: Replica
     offset: int
     size: int
 
@@ -161,7 +161,7 @@ class ClosePrimaryLink:
 
 ServerEffect: TypeAlias = (
     "Effect"
-    " | AppendToLog | SyncLog | RewriteLog | LoadLog | LoadSnapshot | RestartLog"
+    " | AppendToAof | FsyncAof | RewriteAof | LoadAof | LoadSnapshot | RestartAof"
     " | SaveSnapshot | ReplaceSnapshot | SaveForReplicas | GiveUpSnapshot | ReadSnapshot | CloseSnapshot"
     " | Shutdown | AbortShutdown"
     " | CloseSession | RoleChanged | OpenPrimaryLink | SendToPrimary | ClosePrimaryLink | MigrateKeys"

@@ -30,12 +30,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.lfu import CountingRules
-from shoal.node.dataset.eviction.pool import Victims
+from shoal.node.dataset.eviction.pool import EvictionPool
 from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.server.clients.client_eviction import output_bytes
 
 if TYPE_CHECKING:
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
 
 EMPTY_SERVER_BYTES = 64 << 10
@@ -93,7 +93,7 @@ class Measured(NamedTuple):
     keys: int
 
 
-class MemoryLimit:
+class Eviction:
     """Memory as one server counts and bounds it."""
 
     def __init__(self, server: Server) -> None:
@@ -116,7 +116,7 @@ class MemoryLimit:
         self._changes_seen = -1
         self._opened_seen = 0
         self._remembered = Measured(0, 0, 0, 0)
-        self._victims = Victims(server.keyspace, server.rng)
+        self._victims = EvictionPool(server.keyspace, server.rng)
 
     def follow_config(self) -> None:
         """The limit or the policy was set: what follows from it, follows with the next command or turn."""
@@ -183,7 +183,7 @@ class MemoryLimit:
         )
 
     def _measure(self) -> None:
-        clock_ns = self.server.stopwatch.clock_ns
+        clock_ns = self.server.timer.clock_ns
         began_ns = clock_ns()
         self._headroom = self.limit - self.used_bytes() + self.uncounted_bytes()
         cost_ms = (clock_ns() - began_ns) // 1_000_000
@@ -203,7 +203,7 @@ class MemoryLimit:
         if self._headroom < 0 or steady_ms >= self._measure_at_ms:
             self.make_room()
 
-    def before_command(self, entry: Entry, argv: Sequence[bytes]) -> None:
+    def before_command(self, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Near the limit: make room if there is none, and count what the command may add."""
         keyspace = self.server.keyspace
         if keyspace.opened != self._opened_seen:
@@ -257,7 +257,7 @@ class MemoryLimit:
         if config.maxmemory_policy == "noeviction":
             return
         reserve = min(max(self.limit // RESERVE_SHARE, LEAST_RESERVE_BYTES), MOST_RESERVE_BYTES)
-        clock_ns = server.stopwatch.clock_ns
+        clock_ns = server.timer.clock_ns
         began_ns, evicted = clock_ns(), 0
         while self._headroom < reserve:
             victim = self._victims.choose(config.maxmemory_policy, config.maxmemory_samples)
@@ -269,7 +269,7 @@ class MemoryLimit:
                 self.is_evicting = self._headroom < 0
                 break
         server.propagation.propagate_each()
-        server.stopwatch.note_spike("eviction-cycle", began_ns)
+        server.timer.note_spike("eviction-cycle", began_ns)
 
     def _evict_key(self, database: Database, key: bytes) -> int:
         """Delete a key; returns about how many bytes it took."""

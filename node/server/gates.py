@@ -17,7 +17,7 @@ from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 
 if TYPE_CHECKING:
     from shoal.node.resp.parser import Arguments
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 
@@ -35,7 +35,7 @@ _NO_AUTH, _NO_MULTI, _WRITE, _ANY_WRITE = map(int, (Flag.NO_AUTH, Flag.NO_MULTI,
 """As plain numbers, which are quicker to test than an enumeration."""
 
 
-def check(session: Session, entry: Entry, argv: Arguments) -> int:
+def check(session: Session, entry: CommandEntry, argv: Arguments) -> int:
     """Refuse a command at the first gate that is closed; returns its flags, of a script those declared."""
     server, flags = session.server, entry.flag_bits
     if session.must_authenticate and not flags & _NO_AUTH:
@@ -52,8 +52,8 @@ def check(session: Session, entry: Entry, argv: Arguments) -> int:
     is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
     if server.cluster is not None and entry.names_keys:
         _check_slot(session, entry, argv, is_write)
-    if server.memory.is_near and server.scripts.busy is None:
-        server.memory.before_command(entry, argv)
+    if server.eviction.is_near and server.scripts.busy is None:
+        server.eviction.before_command(entry, argv)
         if session.tracker is not None and session.tracker.pending:
             server.tracking.tell_pending(session.tracker)  # it is about the past, not about this command
     if server.is_out_of_memory and _needs_memory(session, entry, flags):
@@ -73,7 +73,7 @@ def check(session: Session, entry: Entry, argv: Arguments) -> int:
     return flags
 
 
-def hold(session: Session, entry: Entry, argv: Arguments, flags: int, *, is_queued: bool) -> bool:
+def hold(session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool) -> bool:
     """Let a command wait that may run, but not during a pause or while its keys move; whether it has to.
 
     A pause also holds a command that is only to be queued in a transaction. Unlike in Redis, it never
@@ -112,10 +112,10 @@ def wants_replicas(server: Server) -> bool:
 def cannot_save(server: Server) -> bool:
     """Whether writes are to be refused because the last snapshot failed: they might never be saved."""
     config = server.config
-    return bool(config.stop_writes_on_bgsave_error and config.save and not server.persistence.last_save_ok)
+    return bool(config.stop_writes_on_bgsave_error and config.save and not server.rdb.last_save_ok)
 
 
-def keys_of(session: Session, entry: Entry, argv: Arguments) -> list[bytes]:
+def keys_of(session: Session, entry: CommandEntry, argv: Arguments) -> list[bytes]:
     """The keys (or shard channels) a command names; for EXEC also those of everything it is about to run."""
     keys = [argv[position] for position in entry.spec.routed_positions(argv)]
     if entry.spec.name == "EXEC" and session.transaction is not None:
@@ -127,7 +127,7 @@ def keys_of(session: Session, entry: Entry, argv: Arguments) -> list[bytes]:
     return keys
 
 
-def _check_slot(session: Session, entry: Entry, argv: Arguments, is_write: bool) -> None:
+def _check_slot(session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
     """Cluster mode: refuse a command whose keys this node does not serve, saying where to go."""
     cluster = session.server.cluster
     assert cluster is not None
@@ -150,7 +150,7 @@ def _check_slot(session: Session, entry: Entry, argv: Arguments, is_write: bool)
         raise CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
 
 
-def _names_only_shard_channels(session: Session, entry: Entry, argv: Arguments) -> bool:
+def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
     """Whether a command is routed by shard channels, which replicas serve too; for EXEC, all queued ones."""
     if entry.spec.name == "EXEC" and session.transaction is not None:
         has_conditions = len(argv) > 1
@@ -161,7 +161,7 @@ def _names_only_shard_channels(session: Session, entry: Entry, argv: Arguments) 
     return entry.spec.names_shard_channels
 
 
-def _touches_migrating_key(session: Session, entry: Entry, argv: Arguments) -> bool:
+def _touches_migrating_key(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
     """Whether a write has to wait for MIGRATE: it names a key on its way, or (FLUSHALL) every key."""
     if entry.spec.flags & (Flag.PUBSUB | Flag.ADMIN):
         return False
@@ -173,14 +173,14 @@ def _queued(session: Session, flags: Flag) -> bool:
     return session.transaction is not None and bool(session.transaction.flags_of_any & flags)
 
 
-def _allowed(session: Session, entry: Entry, flags: int, flag: Flag) -> bool:
+def _allowed(session: Session, entry: CommandEntry, flags: int, flag: Flag) -> bool:
     """Whether a command with these flags may run in a state such as LOADING; for EXEC, all queued ones."""
     if entry.spec.name == "EXEC" and session.transaction is not None:
         return bool(session.transaction.flags_of_all & flags & flag)
     return bool(flags & flag)
 
 
-def _check_runs_while_loading(session: Session, entry: Entry, flags: int) -> None:
+def _check_runs_while_loading(session: Session, entry: CommandEntry, flags: int) -> None:
     """Raise for a command that must wait for data on their way in, be it for itself or in a transaction."""
     if session.server.loading:
         is_refused = not _allowed(session, entry, flags, Flag.LOADING)
@@ -193,7 +193,7 @@ def _check_runs_while_loading(session: Session, entry: Entry, flags: int) -> Non
         raise CommandError("LOADING Redis is loading the dataset in memory")
 
 
-def _needs_memory(session: Session, entry: Entry, flags: int) -> bool:
+def _needs_memory(session: Session, entry: CommandEntry, flags: int) -> bool:
     """Whether a command is refused while memory has run out: what is queued takes memory, whatever it is."""
     name = entry.spec.name
     if name == "EXEC" and session.transaction is not None:

@@ -18,7 +18,7 @@ from shoal.node.replication.stream import Operations, render, render_each
 from shoal.node.resp.parser import Arguments
 
 if TYPE_CHECKING:
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 
@@ -104,7 +104,7 @@ class Propagation:
             for session in writers:
                 session.write_offset = offset
 
-    def propagate_recorded(self, session: Session | None = None, entry: Entry | None = None) -> None:
+    def propagate_recorded(self, session: Session | None = None, entry: CommandEntry | None = None) -> None:
         """Send what the last command changed, as a transaction if it is several.
 
         Keys whose time has come have nothing to do with each other where a command only came upon them.

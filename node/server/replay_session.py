@@ -20,7 +20,7 @@ def errors_in(reply: Reply) -> list[CommandError]:
     return [reply] if isinstance(reply, CommandError) else []
 
 
-class StreamSession(Session):
+class ReplaySession(Session):
     """A client that nothing is sent to. `on_end` is given the reply of a command that was suspended."""
 
     __slots__ = ("_on_end",)

@@ -26,27 +26,27 @@ from shoal.node.server import gates
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
 from shoal.node.server.clients.blocked_clients import BlockedClients, BlockReason
-from shoal.node.server.clients.blocked_on_keys import KeyWaits
-from shoal.node.server.clients.client_eviction import ClientMemory
-from shoal.node.server.clients.client_limits import ClientCare
+from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.clients.client_eviction import ClientEviction
+from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.client_pause import Pause
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.cluster.imported_keys import Arrivals
+from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.command_entry import nothing_served
 from shoal.node.server.config.apply_config import follow_config
 from shoal.node.server.config.config import Config
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.effects import CloseSession, ReplaceSnapshot, ServerEffect
-from shoal.node.server.eviction import MemoryLimit
+from shoal.node.server.eviction import Eviction
 from shoal.node.server.host import Host, NoHost
 from shoal.node.server.monitoring.command_logs import CommandLogs
-from shoal.node.server.monitoring.command_timing import Stopwatch
+from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.monitor import monitor_line
 from shoal.node.server.monitoring.statistics import Statistics
-from shoal.node.server.persistence.aof_state import AppendOnly
-from shoal.node.server.persistence.rdb_state import Loading, PersistenceState
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.rdb_state import Loading, RdbState
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replication import roles
 from shoal.node.server.replication.replication import Replication
@@ -54,11 +54,11 @@ from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
-    from shoal.node.server.cluster.cluster_mode import ClusterBridge
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
 
 COMMANDS_PER_CLIENT_PER_TURN = 1000
 """After so many commands a client waits for the next turn, so that a long pipeline starves nobody. It waits
-sooner if they take longer than `stopwatch.SHARE_NS`."""
+sooner if they take longer than `timer.SHARE_NS`."""
 
 PARSED_AT_ONCE = 64 * 1024
 """How many bytes of what was read ahead become commands at a time: about a share of a turn."""
@@ -95,7 +95,7 @@ class Server:
 
         # The dataset, and who is told how it changes
         self.propagation = Propagation(self)
-        self.aof = AppendOnly(self)
+        self.aof = AofState(self)
         self.encoding_limits = EncodingLimits()
         self.keyspace = Keyspace(1 if config.cluster_enabled else config.databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
@@ -103,42 +103,42 @@ class Server:
         self.keyspace.on_fields_expired = self.propagation.record_field_deletion
         self.keyspace.on_flushed = self._replace_snapshot
         self.active_expiry = ActiveExpiry(self)
-        self.memory = MemoryLimit(self)
-        self.persistence = PersistenceState()
+        self.eviction = Eviction(self)
+        self.rdb = RdbState()
 
         # Clients: who they are, what they wait for, listen to and are owed
         self.sessions: dict[int, Session] = {}
         self.next_session_id = 1
         self.acl = AccessControl(self)
         self.blocked = BlockedClients(self)
-        self.key_waits = KeyWaits(self)
-        self.client_care = ClientCare(self)
-        self.client_memory = ClientMemory(self)
-        self.pubsub = PubSub(self.client_memory)
+        self.blocked_on_keys = BlockedOnKeys(self)
+        self.client_limits = ClientLimits(self)
+        self.client_eviction = ClientEviction(self)
+        self.pubsub = PubSub(self.client_eviction)
         self.tracking = Tracking(self)
         self.monitors: list[Session] = []
         """Clients that watch every command, see MONITOR."""
 
         # The cluster; without one, None
-        self.cluster: ClusterBridge | None = None
+        self.cluster: ClusterMode | None = None
         self.served: bytearray | None = nothing_served() if config.cluster_enabled else None
         """For each slot one of the levels of `entries`, from NOT_SERVED to SERVED."""
         self.migrating_keys: set[bytes] = set()
-        self.arrivals = Arrivals(self)
+        self.imported_keys = ImportedKeys(self)
         self.link_buffer: Callable[[int], LinkBuffer] = lambda link: LinkBuffer()
         """The send buffer of a bus link, as the runtime sees it."""
 
         # Gates: what may run now
         self.is_primary, self.pause = True, Pause()
         self.loading = self.is_stale_replica = self.is_out_of_memory = False
-        self.open_for = [True, True]  # the short way: for commands by their `Entry.gate`
+        self.open_for = [True, True]  # the short way: for commands by their `CommandEntry.gate`
         self.is_open_for_busy_script = True  # for all commands of the one that keeps others from it
         self.cron_is_paused = False  # on while a test looks at what the cron would do: DEBUG PAUSE-CRON
 
         # What is counted and measured
         self.statistics = Statistics()
         self.error_counts: Counter[str] = Counter()
-        self.stopwatch = Stopwatch(self, clock_ns)
+        self.timer = CommandTimer(self, clock_ns)
         self.latency, self.command_logs = LatencyMonitor(), CommandLogs(self)
 
         # What runs commands, and where they come from besides clients
@@ -168,23 +168,23 @@ class Server:
         elif not self.scripts.suspension.is_suspended:
             if steady_ms >= self.active_expiry.next_ms:
                 self.active_expiry.run(steady_ms)
-            if self.memory.limit:
-                self.memory.begin_turn(steady_ms)
+            if self.eviction.limit:
+                self.eviction.begin_turn(steady_ms)
         if self.pause.until_ms and self.pause.expire(steady_ms):
             self.resume_paused()
         self.replication.begin_turn(steady_ms)
         self.blocked.wake_due(steady_ms)
-        if self.key_waits.retries:
-            self.key_waits.retry_due()
-        if self.key_waits.ready:
-            self.key_waits.serve()
+        if self.blocked_on_keys.retries:
+            self.blocked_on_keys.retry_due()
+        if self.blocked_on_keys.ready:
+            self.blocked_on_keys.serve()
         if self.runnable or self.busy:
             self._go_on()
 
     def _go_on(self) -> None:
         """Give everybody with commands left over a share of this turn, as far as there is time for it."""
         self.busy = set(self.runnable)
-        clock_ns = self.stopwatch.clock_ns
+        clock_ns = self.timer.clock_ns
         until_ns = clock_ns() + LEFT_OVER_NS
         for _ in range(len(self.runnable)):
             self.run_pending(self.runnable.popitem(last=False)[0])
@@ -195,7 +195,7 @@ class Server:
     def wants_turn(self) -> bool:
         """Whether there is work that waits for no client: the next turn need not wait either."""
         return (
-            bool(self.runnable or self.key_waits.ready or self.memory.is_evicting)
+            bool(self.runnable or self.blocked_on_keys.ready or self.eviction.is_evicting)
             or self.replication.wants_turn
             or self.scripts.suspension.wants_turn
             or self.active_expiry.is_behind
@@ -204,7 +204,7 @@ class Server:
     @property
     def is_saving(self) -> bool:
         """Whether all data are being written to disk, a slice whenever this server has had its turns."""
-        return self.persistence.in_progress_since is not None or self.aof.rewriting_since is not None
+        return self.rdb.in_progress_since is not None or self.aof.rewriting_since is not None
 
     def receive(self, session: Session, data: bytes) -> None:
         """Bytes came from a client: run the commands they complete, up to the client's share of the turn."""
@@ -219,9 +219,9 @@ class Server:
         statistics, steady_ms, credit = (
             self.statistics,
             self.keyspace.steady_ms,
-            self.client_care.credit_bytes,
+            self.client_limits.credit_bytes,
         )
-        is_limited, reads, input_bytes = bool(self.client_memory.limit), 0, 0
+        is_limited, reads, input_bytes = bool(self.client_eviction.limit), 0, 0
         large_bytes, short_bytes = self.command_logs.request_bytes, self.command_logs.short_read_bytes
         batch: list[tuple[Session, Sequence[Arguments]]] = []
         for session, data in received:
@@ -238,7 +238,7 @@ class Server:
                 or session.out_bytes > credit
                 or is_limited
             ) and self._must_wait(session, data):
-                self.memory.kept_bytes += size
+                self.eviction.kept_bytes += size
                 continue
             parser = session.parser
             if size <= short_bytes and parser.at_boundary and (command := parse_short(data)) is not None:
@@ -249,7 +249,7 @@ class Server:
                 if length >= large_bytes:
                     self.command_logs.note_requests(session, commands)
                 if not parser.at_boundary:
-                    self.memory.kept_bytes += size
+                    self.eviction.kept_bytes += size
                 if (
                     len(commands) > COMMANDS_PER_CLIENT_PER_TURN
                     or parser.has_more
@@ -273,17 +273,17 @@ class Server:
 
     def _must_wait(self, session: Session, data: bytes) -> bool:
         """Put aside what a client sends while earlier commands of it wait; whether that is so."""
-        if self.client_memory.limit:
-            self.client_memory.arrived(session, data)
+        if self.client_eviction.limit:
+            self.client_eviction.arrived(session, data)
             if session.closing:
                 return True
         if session.pending or session.read_ahead or session.blocked is not None:
             session.read_ahead += data
-            self.client_care.put_aside.append(session)
+            self.client_limits.put_aside.append(session)
             if session.debugs_scripts:
                 self.scripts.debugger_input(session)
             return True
-        if session.out_bytes > self.client_care.credit_bytes and not self.client_care.may_go_on(session):
+        if session.out_bytes > self.client_limits.credit_bytes and not self.client_limits.may_go_on(session):
             session.read_ahead += data
             self.go_on_later(session)
             return True
@@ -292,10 +292,10 @@ class Server:
     def run_pending(self, session: Session) -> None:
         """Go on with a client's waiting commands, up to its share of a turn."""
         pending = session.pending
-        if not self.client_care.may_go_on(session):
+        if not self.client_limits.may_go_on(session):
             return  # whoever ends the wait, or sends the rest, calls again
-        if self.client_memory.limit:
-            self.client_memory.touched.add(session)
+        if self.client_eviction.limit:
+            self.client_eviction.touched.add(session)
         if _may_read_on(session):
             part = _next_part(session)
             length = len(part) + session.parser.buffered
@@ -348,10 +348,10 @@ class Server:
         """A few times a second: how fast counters rise, how much memory is used."""
         steady_ms = self.keyspace.steady_ms
         self.statistics.sample(steady_ms, self.dispatcher.commands_processed)
-        if steady_ms >= self.client_care.next_ms:
-            self.client_care.look(steady_ms)
+        if steady_ms >= self.client_limits.next_ms:
+            self.client_limits.look(steady_ms)
         self.tracking.limit_table()
-        self.arrivals.tidy()
+        self.imported_keys.tidy()
 
     def _replace_snapshot(self) -> None:
         """Everything was deleted: no snapshot under way is of use any more."""
@@ -384,8 +384,8 @@ class Server:
         self.tracking.end(session)
         self.replication.forget(session)
         self.stop_monitoring(session)
-        self.client_care.forget(session)
-        self.client_memory.forget(session)
+        self.client_limits.forget(session)
+        self.client_eviction.forget(session)
         session.closing = True
         session.forget_input()
 
@@ -412,7 +412,7 @@ class Server:
             and not gates.cannot_save(self)
             and self.aof.error is None
             and not self.is_out_of_memory
-            and not self.memory.is_near
+            and not self.eviction.is_near
         )
         is_free = self.scripts.busy is None
         self.open_for[:] = reads and is_free, self.is_open_for_busy_script and is_free
@@ -420,18 +420,18 @@ class Server:
     def begin_loading(self, total_bytes: int = 0) -> None:
         """All data are about to come from files: until `end_loading` few commands may run."""
         self.loading = True
-        self.persistence.loading = Loading(self.keyspace.now_ms // 1000, total_bytes)
+        self.rdb.loading = Loading(self.keyspace.now_ms // 1000, total_bytes)
         self.refresh_gates()
 
     def note_loaded(self, size: int) -> None:
         """So many bytes more of the files are loaded."""
-        if self.persistence.loading is not None:
-            self.persistence.loading.loaded_bytes += size
+        if self.rdb.loading is not None:
+            self.rdb.loading.loaded_bytes += size
 
     def end_loading(self) -> None:
         """The data are there, or will not be."""
         self.loading = False
-        self.persistence.loading = None
+        self.rdb.loading = None
         self.suspension_ended()
 
     def resume_paused(self) -> None:
@@ -443,8 +443,8 @@ class Server:
     def suspension_ended(self) -> None:
         """What held everybody up is over: a command, or loading."""
         self.refresh_gates()
-        if self.replication.following is not None:
-            self.replication.following.catch_up()
+        if self.replication.primary_link is not None:
+            self.replication.primary_link.catch_up()
 
     def count_error(self, error: CommandError) -> None:
         """For INFO errorstats. Scripts can make up any number of codes, so theirs are limited."""

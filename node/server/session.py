@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from shoal.node.server.acl.users import User
     from shoal.node.server.clients.pubsub import Subscriptions
     from shoal.node.server.clients.tracking import Tracker
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
 
 
@@ -47,7 +47,7 @@ class ReplyMode(Enum):
 class Transaction:
     """The commands queued since MULTI."""
 
-    queued: list[tuple[Entry, Arguments]] = field(default_factory=list)
+    queued: list[tuple[CommandEntry, Arguments]] = field(default_factory=list)
     queued_bytes: int = 0
     flags_of_any: int = 0
     flags_of_all: int = -1
@@ -55,7 +55,7 @@ class Transaction:
     broken: bool = False
     """A command was refused while queueing: EXEC answers EXECABORT."""
 
-    def queue(self, entry: Entry, argv: Arguments, flags: int) -> None:
+    def queue(self, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         """Add a command, of these flags. After an error none is kept: it must not decide EXEC's reply."""
         if self.broken:
             return
@@ -151,7 +151,7 @@ class Session(Call):
         """Commands of a transaction are running: none of them may wait."""
         self.time_us: int | None = None
         """What TIME said first in the transaction or script that runs; it says so until that ends."""
-        self.last_entry: Entry | None = None
+        self.last_entry: CommandEntry | None = None
         """The command that ran last."""
         self.name = b""
         self.lib_name = b""
@@ -227,8 +227,8 @@ class Session(Call):
             self.server.outgoing.append(self)
         self.out.append(data)
         self.out_bytes += len(data)
-        if self.out_bytes > self.server.client_care.credit_bytes:
-            self.server.client_care.check_output(self)
+        if self.out_bytes > self.server.client_limits.credit_bytes:
+            self.server.client_limits.check_output(self)
 
     def close_after_reply(self) -> None:
         """Say what is queued, then hang up."""
@@ -306,7 +306,7 @@ class Session(Call):
 
     def may_answer_with(self, elements: int) -> bool:
         """See `Call`; what is made within a transaction is looked at with the whole of it."""
-        return not self.server.client_care.would_exceed(self, elements * LEAST_ELEMENT_BYTES)
+        return not self.server.client_limits.would_exceed(self, elements * LEAST_ELEMENT_BYTES)
 
     def may_read_every_key(self, *words: bytes) -> bool:
         if not self.restricted:
@@ -347,11 +347,11 @@ class Session(Call):
         """See `Call`; the command's reply is sent once the wait is over."""
         if self.in_exec or self.is_primary_link:
             return wait.no_wait_reply
-        self.server.key_waits.begin(self, wait)
+        self.server.blocked_on_keys.begin(self, wait)
         return NO_REPLY
 
     def wake_waiters(self, key: bytes) -> None:
-        self.server.key_waits.wake(self.db, key)
+        self.server.blocked_on_keys.wake(self.db, key)
 
     def begin_suspension(self) -> None:
         """Its command takes long and goes on in later turns, see `Suspension`."""

@@ -13,9 +13,9 @@ from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.config.directive_types import (
     Choice,
     ChoiceSet,
+    Directive,
     Integer,
     Memory,
-    Parameter,
     Text,
     YesNo,
 )
@@ -119,7 +119,7 @@ VALUES = {
 }
 
 
-def another_value(parameter: Parameter[Any]) -> Any:
+def another_value(parameter: Directive[Any]) -> Any:
     """One that is not the default."""
     if parameter.name in VALUES:
         return VALUES[parameter.name]

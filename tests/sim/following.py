@@ -29,7 +29,7 @@ class Copy:
         self.whole_at = whole_at
 
 
-class Following:
+class PrimaryLink:
     """From `FollowPrimary` on, until this node follows another or nobody."""
 
     def __init__(self, process: Process, node: str, host: str, rng: Random) -> None:

@@ -36,12 +36,12 @@ from shoal.cluster.messages import NodeFlag
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import ClusterView
 from shoal.node.runtime.disk.nodes_file import NodesFile
-from shoal.node.runtime.disk.nodes_file_saves import ConfigSaves
+from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.cluster.cluster_mode import NEED_A_SAVE, ClusterBridge
+from shoal.node.server.cluster.cluster_mode import NEED_A_SAVE, ClusterMode
 from tests.sim.data import Data, Persistence, Version
 from tests.sim.disk import Disk
-from tests.sim.following import Following
+from tests.sim.following import PrimaryLink
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -51,7 +51,7 @@ PORT = 7000
 
 
 class _SavingLog:
-    """Where `ConfigSaves` speaks of failures."""
+    """Where `NodesFileSaves` speaks of failures."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -71,7 +71,7 @@ class Process:
         self.settings = settings
         self.disk = Disk()
         self.data = Data()
-        self.saves: ConfigSaves
+        self.saves: NodesFileSaves
         self.save_now: Callable[[], str]
         self.save_error = ""
         self.life = 0
@@ -82,7 +82,7 @@ class Process:
         self._inbox: deque[Event] = deque()
         self._last_inbound_link = 0
         self._tick_at: int | None = None
-        self.following: Following | None = None
+        self.following: PrimaryLink | None = None
         self.held_keys: set[bytes] = set()
         """Keys on their way to another node, which nobody may write to (`node/server/cluster/migrate.py`)."""
         self._writes_paused_until = 0
@@ -124,10 +124,10 @@ class Process:
         self._tick_at = self.world.scheduler.now
         self.world.scheduler.after(0, partial(self._join, self.life))
 
-    def _begin_saving(self) -> ConfigSaves:
+    def _begin_saving(self) -> NodesFileSaves:
         """The real code decides when nodes.conf is saved, and what may leave while it cannot be."""
-        return ConfigSaves(
-            cast(ClusterBridge, self),
+        return NodesFileSaves(
+            cast(ClusterMode, self),
             cast(NodesFile, self.disk),
             cast(Log, _SavingLog(self)),
             is_saved=True,
@@ -244,7 +244,7 @@ class Process:
         return answer
 
     def apply(self, effect: Effect) -> None:
-        """Carry out an effect, as `Node` and `ClusterBridge` do."""
+        """Carry out an effect, as `Node` and `ClusterMode` do."""
         match effect:
             case Send(link, message):
                 self.world.sending(self, link, message)
@@ -331,7 +331,7 @@ class Process:
             return
         self.held_keys.clear()
         rng = Random(f"{self.world.seed} node {self.number} copies at {self.world.scheduler.now}")
-        self.following = Following(self, node, host, rng)
+        self.following = PrimaryLink(self, node, host, rng)
 
     def _replicate(self, life: int) -> None:
         """Some time passes for the data: a replica takes in what has come."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from shoal.cluster import election, epochs, failure_detection, manual_failover
-from shoal.cluster.context import Core
+from shoal.cluster.context import Context
 from shoal.cluster.messages import Header
 from shoal.cluster.view import Node, SavedConfig
 from tests.sim.__main__ import run_seed
@@ -77,7 +77,7 @@ def forget_votes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A voter that does not mind having voted in this epoch."""
     genuine = election._reason_to_refuse
 
-    def lax(core: Core, sender: Node, header: Header) -> str | None:
+    def lax(core: Context, sender: Node, header: Header) -> str | None:
         remembered, core.view.last_vote_epoch = core.view.last_vote_epoch, 0
         for node in core.view.nodes.values():
             node.voted_about_ms = 0
@@ -117,7 +117,7 @@ def never_forgive(monkeypatch: pytest.MonkeyPatch) -> None:
 def start_early(monkeypatch: pytest.MonkeyPatch) -> None:
     """A planned failover that does not wait until the replica has everything."""
 
-    def at_once(core: Core) -> None:
+    def at_once(core: Context) -> None:
         core.manual.can_start = core.manual.primary_offset is not None
 
     monkeypatch.setattr(manual_failover, "_start_when_caught_up", at_once)

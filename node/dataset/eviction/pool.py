@@ -22,7 +22,7 @@ POOL_SIZE = 16
 Victim = tuple[Database, bytes]
 
 
-class Victims:
+class EvictionPool:
     """Chooses keys of one keyspace."""
 
     def __init__(self, keyspace: Keyspace, rng: Random) -> None:

@@ -13,7 +13,7 @@ from math import inf
 from random import Random
 
 from shoal.node.dataset.slot_tables import NEVER, TIMES_GROUPS, TIMES_SHIFT
-from shoal.node.dataset.structures.expiry_heap import Deadlines
+from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 
 ORDER_LIMIT = 4 * TIMES_GROUPS
@@ -26,7 +26,7 @@ class Expiries:
 
     def __init__(self) -> None:
         self.count = 0
-        self._groups: list[Deadlines | None] = [None] * TIMES_GROUPS
+        self._groups: list[ExpiryHeap | None] = [None] * TIMES_GROUPS
         self._order: list[tuple[int, int]] = []
         """Moments and groups. Of each group one that is no later than its soonest."""
 
@@ -44,7 +44,7 @@ class Expiries:
         group = slot >> TIMES_SHIFT
         deadlines = self._groups[group]
         if deadlines is None:
-            deadlines = self._groups[group] = Deadlines()
+            deadlines = self._groups[group] = ExpiryHeap()
         self.count += key not in deadlines.at
         if deadlines.set(key, at_ms):
             heappush(self._order, (at_ms, group))
@@ -127,5 +127,5 @@ class Expiries:
         ensure(count == self.count, "the keys with a moment are counted")
 
 
-def _next_of(deadlines: Deadlines | None) -> tuple[int, bytes] | None:
+def _next_of(deadlines: ExpiryHeap | None) -> tuple[int, bytes] | None:
     return None if deadlines is None else deadlines.next()

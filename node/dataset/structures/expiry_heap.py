@@ -13,7 +13,7 @@ SLACK = 100
 DRAWS_PER_NAME = 16
 
 
-class Deadlines:
+class ExpiryHeap:
     """Setting and removing cost O(log n), asking for the next O(1) but for what has become of no use."""
 
     __slots__ = ("_heap", "at")
@@ -85,9 +85,9 @@ class Deadlines:
         known = {name for at_ms, name in heap if self.at.get(name) == at_ms}
         ensure(len(known) == len(self.at), "the heap holds the moment of every name")
 
-    def copy(self) -> Deadlines:
+    def copy(self) -> ExpiryHeap:
         """The same names and moments."""
-        made = Deadlines()
+        made = ExpiryHeap()
         made.at = dict(self.at)
         made._heap = list(self._heap)
         return made

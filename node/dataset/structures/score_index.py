@@ -28,7 +28,7 @@ To move so many pointers costs less than calling a function does."""
 Chunk = TypeVar("Chunk", "list[bytes]", "array[float]")
 
 
-class Ranking:
+class ScoreIndex:
     """Pairs of score and member in order. No member is here twice; that is the owner's business."""
 
     __slots__ = ("_lasts", "_limit", "_members", "_scores", "_sizes")
@@ -47,9 +47,9 @@ class Ranking:
         """The greatest score of each chunk."""
         self._sizes: Sizes | None = None
 
-    def copied(self) -> Ranking:
+    def copied(self) -> ScoreIndex:
         """Another of the same pairs. Nothing is sorted for it."""
-        made = Ranking()
+        made = ScoreIndex()
         made._limit, made._lasts = self._limit, self._lasts.copy()
         made._scores = [scores[:] for scores in self._scores]
         made._members = [members[:] for members in self._members]

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
-from shoal.node.dataset.structures.expiry_heap import Deadlines
+from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.table import Table, WideTable
 from shoal.node.dataset.types.hash_shapes import NO_FIELDS, Fields, Shape, shape_of
@@ -61,7 +61,7 @@ class HashValue(Table[bytes]):
         """This very hash, from now on one whose fields may expire. Costs nothing, whatever it holds."""
         self.__class__ = self.with_deadlines
         assert isinstance(self, ExpiringHash)
-        self.deadlines = Deadlines()
+        self.deadlines = ExpiryHeap()
         return self
 
 
@@ -72,7 +72,7 @@ class ExpiringHash(HashValue):
     """
 
     __slots__ = ()
-    deadlines: Deadlines
+    deadlines: ExpiryHeap
 
     def put(self, key: bytes, value: bytes) -> bool:
         """Add or replace a field, which has no time to live then."""

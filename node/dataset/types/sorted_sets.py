@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from shoal.node.dataset.structures.invariants import ensure
-from shoal.node.dataset.structures.score_index import Ranking
+from shoal.node.dataset.structures.score_index import ScoreIndex
 from shoal.node.dataset.structures.table import Table
 
 
@@ -48,14 +48,14 @@ class SortedSet:
 
     def __init__(self) -> None:
         self.scores: Table[float] = Table()
-        self.order = Ranking()
+        self.order = ScoreIndex()
 
     @classmethod
     def of(cls, scores: Mapping[bytes, float]) -> SortedSet:
         """A sorted set with these members, built at once in O(n log n), or faster if nearly in order."""
         made = cls()
         made.scores.put_all((member, score + 0.0) for member, score in scores.items())
-        made.order = Ranking((score + 0.0, member) for member, score in scores.items())
+        made.order = ScoreIndex((score + 0.0, member) for member, score in scores.items())
         return made
 
     def copied(self) -> SortedSet:

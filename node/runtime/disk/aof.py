@@ -18,7 +18,7 @@ from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.config.portability import data_hint
-from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED, REWRITE_STARTED, AofState
+from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED, REWRITE_STARTED, AofMode
 
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
@@ -55,9 +55,9 @@ class AppendOnlyFile:
         """After loading: go on with the last increment; a node without data makes an empty base. OSError."""
         server, files = self.server, self.files
         files.make_folder()
-        server.aof.record(AofState.ON, recording=True)
+        server.aof.record(AofMode.ON, recording=True)
         if files.manifest.is_empty:
-            server.aof.state = AofState.WAITING
+            server.aof.state = AofMode.WAITING
             Rewrite(server, files, self.writer).run_now()
             assert files.manifest.base is not None
             self.log.notice(f"Creating AOF base file {files.manifest.base.name} on server start")
@@ -88,7 +88,7 @@ class AppendOnlyFile:
 
     def follow_directive(self) -> None:
         """CONFIG SET appendonly. DirectiveError if it cannot be turned on."""
-        is_on = self.server.aof.state is not AofState.OFF
+        is_on = self.server.aof.state is not AofMode.OFF
         if self.server.config.appendonly and not is_on:
             self._turn_on()
         elif is_on and not self.server.config.appendonly:
@@ -96,7 +96,7 @@ class AppendOnlyFile:
 
     def _turn_on(self) -> None:
         aof = self.server.aof
-        aof.record(AofState.WAITING, recording=False)
+        aof.record(AofMode.WAITING, recording=False)
         aof.write_error = aof.sync_error = None
         if self._rewrite is not None:
             self.log.warning(
@@ -111,7 +111,7 @@ class AppendOnlyFile:
                 " An AOF background was scheduled to start when possible."
             )
         elif not self._begin():
-            aof.record(AofState.OFF, recording=False)
+            aof.record(AofMode.OFF, recording=False)
             raise DirectiveError(CANNOT_TURN_ON)
 
     def _turn_off(self) -> None:
@@ -121,7 +121,7 @@ class AppendOnlyFile:
         self._give_up()
         self.writer.switch(None)
         self.writer.forget_unwritten()
-        aof.record(AofState.OFF, recording=False)
+        aof.record(AofMode.OFF, recording=False)
         aof.rewrite_scheduled = False
         aof.write_error = aof.sync_error = None
         self.server.refresh_gates()
@@ -152,7 +152,7 @@ class AppendOnlyFile:
 
     def finish(self) -> None:
         """The process ends: everything is written and durable."""
-        if self.server.aof.state is not AofState.OFF:
+        if self.server.aof.state is not AofMode.OFF:
             self.log.notice("Calling fsync() on the AOF file.")
             self._append_pending()
             self.writer.finish()
@@ -176,7 +176,7 @@ class AppendOnlyFile:
         What a suspended script has changed so far would be in the base, and come again in the increment.
         """
         server = self.server
-        return server.persistence.in_progress_since is not None or server.scripts.suspension.is_suspended
+        return server.rdb.in_progress_since is not None or server.scripts.suspension.is_suspended
 
     def _begin(self) -> bool:
         aof = self.server.aof
@@ -197,7 +197,7 @@ class AppendOnlyFile:
             self.log.warning(f"Can't rewrite append only file in background: {error}")
             aof.last_rewrite_ok = False
             aof.failed_rewrites += 1
-            aof.rewrite_scheduled = aof.state is AofState.WAITING
+            aof.rewrite_scheduled = aof.state is AofMode.WAITING
             return False
         score_writer(self.server, file.writer_pid, self.log)
         aof.rewrites += 1
@@ -251,11 +251,11 @@ class AppendOnlyFile:
     def _drop_first_increment(self) -> None:
         """A first rewrite came to nothing: there is no set that what was appended belongs to."""
         aof = self.server.aof
-        if aof.state is AofState.WAITING:
+        if aof.state is AofMode.WAITING:
             self.writer.switch(None)
             self.writer.forget_unwritten()
             aof.pending.clear()
-            aof.record(AofState.WAITING, recording=False)
+            aof.record(AofMode.WAITING, recording=False)
             aof.rewrite_scheduled = True
             increment = self.files.temporary_increment
             self.log.notice(f"Removing the temp incr aof file {increment.name}")
@@ -290,7 +290,7 @@ class AppendOnlyFile:
         """Whether the files are so much larger than after the last rewrite that it is time for one."""
         aof, config = self.server.aof, self.server.config
         percentage = config.auto_aof_rewrite_percentage
-        if aof.state is not AofState.ON or aof.rewriting_since is not None or not percentage:
+        if aof.state is not AofMode.ON or aof.rewriting_since is not None or not percentage:
             return False
         if aof.current_size <= config.auto_aof_rewrite_min_size or self._must_wait():
             return False

@@ -202,7 +202,7 @@ class AppendOnlyLog:
     def _spares_disk(self) -> bool:
         """Whether a snapshot or a rewrite has the disk for itself: `no-appendfsync-on-rewrite`."""
         server = self.server
-        is_busy = server.aof.rewriting_since is not None or server.persistence.in_progress_since is not None
+        is_busy = server.aof.rewriting_since is not None or server.rdb.in_progress_since is not None
         return is_busy and server.config.no_appendfsync_on_rewrite
 
     def look(self) -> None:

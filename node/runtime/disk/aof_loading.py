@@ -75,7 +75,7 @@ class AppendOnlyLoading:
             server.propagation.listeners_changed()
             server.end_loading()
         keyspace.changes = 0
-        server.persistence.keys_loaded = len(keyspace)
+        server.rdb.keys_loaded = len(keyspace)
 
     def _load(self, file: LogFile, *, is_last: bool) -> Slices[None]:
         started = time.monotonic()

@@ -23,7 +23,7 @@ from shoal.node.persistence.aof_writer import AofSave
 from shoal.node.persistence.rdb_saver import RdbSave
 from shoal.node.runtime.disk.aof_appender import AppendOnlyLog, Increment
 from shoal.node.runtime.disk.background_file import BackgroundFile, Picture, fill_at_once
-from shoal.node.server.persistence.aof_state import AofState, timestamp
+from shoal.node.server.persistence.aof_state import AofMode, timestamp
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -45,7 +45,7 @@ class Rewrite:
         self._files = files
         self._log = log
         self._replaced = len(files.manifest.increments)
-        self._is_first = server.aof.state is AofState.WAITING
+        self._is_first = server.aof.state is AofMode.WAITING
         self._is_given_up = False
         self._suffix = "rdb" if server.config.aof_use_rdb_preamble else "aof"
         self._file = file
@@ -56,10 +56,10 @@ class Rewrite:
             self._close()
             raise
 
-    def _open_increment(self, state: AofState) -> None:
+    def _open_increment(self, state: AofMode) -> None:
         """Step 1. The base's moment and the increment's first command are the same turn."""
         files, disk = self._files, self._files.disk
-        if state is AofState.OFF:
+        if state is AofMode.OFF:
             return
         if self._is_first:
             fd = disk.create(files.temporary_increment)
@@ -116,9 +116,9 @@ class Rewrite:
             disk.rename(files.temporary_increment, files.path(manifest.increments[-1].name))
         files.save(manifest)
         if self._is_first:
-            self._server.aof.state = AofState.ON
+            self._server.aof.state = AofMode.ON
         size = disk.size(base_path)
-        if self._server.aof.state is not AofState.OFF and log.increment is not None:
+        if self._server.aof.state is not AofMode.OFF and log.increment is not None:
             self._server.aof.current_size = self._server.aof.base_size = size + log.increment.size
 
 

@@ -17,11 +17,11 @@ from shoal.cluster.effects import (
 from shoal.cluster.messages import Header
 from shoal.cluster.unsaved import SavedWord, Unsaved
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
-from shoal.node.server.effects import AppendToLog, SyncLog
+from shoal.node.server.effects import AppendToAof, FsyncAof
 
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
-    from shoal.node.server.cluster.cluster_mode import ClusterBridge
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
     from shoal.node.server.effects import ServerEffect
 
 APART_SECONDS = 0.05
@@ -30,19 +30,19 @@ RETRY_SECONDS = 0.5
 """A save that failed is tried again after so long."""
 
 INDEPENDENT = (
-    AppendToLog,
+    AppendToAof,
     CloseLink,
     ClusterStateChanged,
     Connect,
     Note,
     PersistConfig,
-    SyncLog,
+    FsyncAof,
     TopologyChanged,
 )
 """Effects that tell nobody anything and delete nothing: a save may come after them."""
 
 
-class ConfigSaves:
+class NodesFileSaves:
     """Carries out PersistConfig.
 
     A tool that moves five thousand slots asks for five thousand saves. Each save writes the state as it is by
@@ -52,7 +52,7 @@ class ConfigSaves:
 
     def __init__(
         self,
-        cluster: ClusterBridge,
+        cluster: ClusterMode,
         file: NodesFile,
         log: Log,
         *,

@@ -45,7 +45,7 @@ class Snapshots:
         self._failed_at = 0
         """Seconds of the steady clock."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """What has to be durable no later than the data: see `ConfigSaves.sync_before_data`."""
+        """What has to be durable no later than the data: see `NodesFileSaves.sync_before_data`."""
 
     @property
     def path(self) -> Path:
@@ -58,11 +58,11 @@ class Snapshots:
         The last one before the process ends goes by way of the file that `save_now` uses.
         """
         self.server.statistics.snapshots_begun += 1
-        if self.server.persistence.in_progress_since is not None:
+        if self.server.rdb.in_progress_since is not None:
             self._answer(waiting, CommandError("ERR Background save already in progress"))
             return None
         server = self.server
-        self.server.persistence.in_progress_since = steady_ms() // 1000
+        self.server.rdb.in_progress_since = steady_ms() // 1000
         facts = server.replication.snapshot_facts()
         try:
             self._running = SnapshotFile(
@@ -129,7 +129,7 @@ class Snapshots:
         if self._running is not None:
             self._running.abandon()
             self._running = None
-            self.server.persistence.in_progress_since = None
+            self.server.rdb.in_progress_since = None
 
     async def load_again(self, asked: LoadSnapshot) -> None:
         """DEBUG RELOAD: what the file holds instead of all there is, or beside it."""
@@ -144,7 +144,7 @@ class Snapshots:
                 await load_in_slices(load_rdb(server, self.path, keep_expired=False), server)
             else:
                 self._load_beside(replace=asked.merge)
-            server.persistence.changes_saved = server.keyspace.changes
+            server.rdb.changes_saved = server.keyspace.changes
         except (RdbError, CommandError, OSError) as error:
             self.log.warning(f"Cannot load {self.path}: {error}")
             reply = CommandError("ERR Error trying to load the RDB dump, check server logs")
@@ -175,7 +175,7 @@ class Snapshots:
         """Write a snapshot without letting anything else run; False if that failed."""
         self.give_up()
         server = self.server
-        server.persistence.in_progress_since = steady_ms() // 1000
+        server.rdb.in_progress_since = steady_ms() // 1000
         changes, facts = server.keyspace.changes, server.replication.snapshot_facts()
         if first := self.sync_first():
             with suppress(OSError):
@@ -191,7 +191,7 @@ class Snapshots:
 
     def _succeeded(self, changes: int, copied: int) -> None:
         """This many changes are in the file; so many bytes were copied because they were to change."""
-        state = self.server.persistence
+        state = self.server.rdb
         now = steady_ms() // 1000
         started = now if state.in_progress_since is None else state.in_progress_since
         state.in_progress_since = None
@@ -204,7 +204,7 @@ class Snapshots:
         self.log.notice("DB saved on disk")
 
     def _failed(self, error: OSError) -> None:
-        state = self.server.persistence
+        state = self.server.rdb
         state.in_progress_since = None
         state.last_save_ok = False
         self._failed_at = steady_ms() // 1000
@@ -213,7 +213,7 @@ class Snapshots:
 
     def is_due(self) -> bool:
         """Whether a save point is reached, or a save was asked for, and nothing else writes all the data."""
-        state, server = self.server.persistence, self.server
+        state, server = self.server.rdb, self.server
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None
         if not is_free or not can_be_pictured(server):

@@ -66,7 +66,7 @@ async def load_in_slices(loading: Slices[Result], server: Server) -> Result:
         except StopIteration as end:
             result: Result = end.value
             return result
-        progress = server.persistence.loading
+        progress = server.rdb.loading
         is_little = (
             progress is not None and progress.loaded_bytes < config.loading_process_events_interval_bytes
         )

@@ -37,7 +37,7 @@ class StartupLoading:
     async def run(self) -> None:
         """Load what there is. LoadingFailed or RdbError if it cannot be trusted."""
         server, append_only, config = self._server, self._append_only, self._server.config
-        server.persistence.note_saved(server.keyspace)  # what is there counts as saved
+        server.rdb.note_saved(server.keyspace)  # what is there counts as saved
         if config.appendonly:
             loading = AppendOnlyLoading(server, append_only.files, self._log)
             await load_in_slices(loading.run(), server)
@@ -71,7 +71,7 @@ class StartupLoading:
                 dropped = [(index, (b"DEL", key))]
                 server.replication.append(dropped, render(dropped))
         expired = len(loader.expired)
-        server.persistence.note_loaded(loader.loaded, expired)
+        server.rdb.note_loaded(loader.loaded, expired)
         counts = f"keys loaded: {loader.loaded}, keys expired: {expired}"
         if loader.empty_keys:
             for key in loader.empty_keys:

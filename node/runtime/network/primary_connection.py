@@ -13,7 +13,7 @@ import trio
 from shoal.node.runtime.disk.slices import after_loading
 from shoal.node.runtime.process.clock import note_time
 from shoal.node.server.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
-from shoal.node.server.replication.primary_link import Following
+from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.server import Server
 
 READ_SIZE = 64 * 1024
@@ -27,7 +27,7 @@ class ReplicaShell(Protocol):
         """Carry out everything that has gathered, then send what is owed."""
 
 
-class PrimaryLinks:
+class PrimaryConnection:
     """The connection to the primary, and those being given up."""
 
     def __init__(self, server: Server, shell: ReplicaShell, nursery: trio.Nursery) -> None:
@@ -71,7 +71,7 @@ class PrimaryLinks:
             try:
                 await trio.sleep(effect.delay_ms / 1000)
                 sock = self._sockets[link] = await self._connect(effect.host, effect.port)
-                self._turn(link, Following.opened)
+                self._turn(link, PrimaryLink.opened)
                 await self._read(link, sock)
             except (OSError, UnicodeError) as error:  # UnicodeError: a name that cannot even be looked up
                 reason = _reason(error)
@@ -81,7 +81,7 @@ class PrimaryLinks:
         if sock_or_none is not None:
             sock_or_none.close()
         if self._scopes.pop(link, None) is not None:
-            self._turn(link, lambda following: following.closed(reason))
+            self._turn(link, lambda primary_link: primary_link.closed(reason))
 
     async def _connect(self, host: str, port: int) -> socket.socket:
         """A non-blocking socket connected to the first address of the host that answers. OSError."""
@@ -109,20 +109,20 @@ class PrimaryLinks:
     def _received(self, link: int, data: bytes) -> int:
         """Take bytes in; returns how many keys of a snapshot were in them."""
         before = self._keys_loaded()
-        self._turn(link, lambda following: following.received(data))
+        self._turn(link, lambda primary_link: primary_link.received(data))
         return max(self._keys_loaded() - before, 0)
 
     def _keys_loaded(self) -> int:
-        following = self.server.replication.following
-        incoming = following.incoming if following is not None else None
+        primary_link = self.server.replication.primary_link
+        incoming = primary_link.incoming if primary_link is not None else None
         return incoming.loader.loaded if incoming is not None else 0
 
-    def _turn(self, link: int, step: Callable[[Following], None]) -> None:
+    def _turn(self, link: int, step: Callable[[PrimaryLink], None]) -> None:
         """Run a step of the link's owner as a turn of the node."""
         note_time(self.server.keyspace)
-        following = self.server.replication.followed_over(link)
-        if following is not None:
-            step(following)
+        primary_link = self.server.replication.followed_over(link)
+        if primary_link is not None:
+            step(primary_link)
             self.shell.finish_turn()
 
 

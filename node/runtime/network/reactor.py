@@ -8,9 +8,9 @@ waits for its own socket and runs the same turn with that one connection.
 A client whose commands wait for their turn is not read meanwhile: what it sends stays in the socket.
 
 A client whose answers pile up runs no more commands until it has taken some of them, unless a limit says what
-becomes of it (`client_care`). It is read on for a while, since many a client sends all it has before it reads
-anything, and would wait for ever otherwise; then it is not even read. So its memory is bounded, and it is
-slowed down rather than cut off.
+becomes of it (`client_limits`). It is read on for a while, since many a client sends all it has before it
+reads anything, and would wait for ever otherwise; then it is not even read. So its memory is bounded, and it
+is slowed down rather than cut off.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class Reactor:
             else:
                 self._take_much(connection, data)
         server.receive_all(received)
-        if server.client_care.put_aside:
+        if server.client_limits.put_aside:
             self._mute_who_send_too_much()
         self.finish_turn()
 
@@ -187,8 +187,8 @@ class Reactor:
         while server.outgoing:
             outgoing, server.outgoing = server.outgoing, []
             server.statistics.writes += len(outgoing)
-            if server.client_memory.limit:
-                server.client_memory.touched.update(outgoing)
+            if server.client_eviction.limit:
+                server.client_eviction.touched.update(outgoing)
             for session in outgoing:
                 connection = by_session.get(session.id)
                 if connection is None:
@@ -210,8 +210,8 @@ class Reactor:
                     self._close(connection)
         if self.muted:
             self._unmute()
-        if server.client_memory.touched:
-            server.client_memory.settle()
+        if server.client_eviction.touched:
+            server.client_eviction.settle()
             self.node.carry_out_effects()
         if get_count()[0] > MOST_NEW_CONTAINERS:
             collect_what_is_new()
@@ -222,7 +222,7 @@ class Reactor:
         if is_owed_too_much(session):
             self._close(connection)
         elif not connection.waits_for_room:
-            self.server.memory.kept_bytes += session.out_bytes
+            self.server.eviction.kept_bytes += session.out_bytes
             self._watch(connection)
 
     def _send_more(self, connection: Connection) -> None:
@@ -281,7 +281,7 @@ class Reactor:
         self._watch(connection)
 
     def _mute_who_send_too_much(self) -> None:
-        put_aside, self.server.client_care.put_aside = self.server.client_care.put_aside, []
+        put_aside, self.server.client_limits.put_aside = self.server.client_limits.put_aside, []
         for session in put_aside:
             if len(session.read_ahead) > READ_AHEAD_BYTES and session.id in self.by_session:
                 self._mute(self.by_session[session.id])

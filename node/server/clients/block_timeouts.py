@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 _STALE_ENTRIES_MIN = 1000
 
 
-class Deadlines:
+class BlockTimeouts:
     """The deadlines of blocked clients. Those of waits that ended before stay until most of them are such."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.block_timeouts import Deadlines
+from shoal.node.server.clients.block_timeouts import BlockTimeouts
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -57,7 +57,7 @@ class BlockedClients:
         self._server = server
         self._sessions: dict[BlockReason, dict[int, Session]] = {reason: {} for reason in BlockReason}
         """By what they wait for, so that looking at some costs nothing for others."""
-        self.deadlines = Deadlines()
+        self.deadlines = BlockTimeouts()
 
     def __len__(self) -> int:
         return sum(map(len, self._sessions.values()))

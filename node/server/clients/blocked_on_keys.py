@@ -51,7 +51,7 @@ class Line:
 
     __slots__ = ("database", "if_gone", "is_ready", "key", "queues", "waits")
 
-    def __init__(self, waits: KeyWaits, database: Database, key: bytes) -> None:
+    def __init__(self, waits: BlockedOnKeys, database: Database, key: bytes) -> None:
         self.waits = waits
         self.database = database
         self.key = key
@@ -96,7 +96,7 @@ class WaitingForKeys(Blocked):
             line.leave(session, self.wait)
 
 
-class KeyWaits:
+class BlockedOnKeys:
     """All lines of a server."""
 
     def __init__(self, server: Server) -> None:
@@ -181,7 +181,7 @@ class KeyWaits:
         The time that the running client's command has taken is put down first.
         """
         if running is not None:
-            self.server.stopwatch.settle()
+            self.server.timer.settle()
         while self.ready and self.server.scripts.busy is None:
             batch = self.ready[:]
             self.ready.clear()

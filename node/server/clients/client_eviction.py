@@ -78,7 +78,7 @@ def client_bytes(session: Session) -> int:
     )
 
 
-class ClientMemory:
+class ClientEviction:
     """The clients of one server, as far as there is a limit."""
 
     def __init__(self, server: Server) -> None:

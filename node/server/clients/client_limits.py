@@ -51,7 +51,7 @@ def is_owed_too_much(session: Session) -> bool:
     return session.must_authenticate and session.out_bytes > UNAUTHENTICATED_MAX_UNSENT_BYTES
 
 
-class ClientCare:
+class ClientLimits:
     """Looks after all clients once a second, and after one that is owed much whenever it is owed more."""
 
     def __init__(self, server: Server) -> None:
@@ -107,7 +107,7 @@ class ClientCare:
     def room(self, session: Session) -> int:
         """How much a client that is owed something may be owed before it is looked at, or waits a turn."""
         owed, limit = session.out_bytes, self._limit_of(session)
-        shared = self.server.client_memory.limit
+        shared = self.server.client_eviction.limit
         most = owed + min(CREDIT_BYTES, shared // 16 or CREDIT_BYTES)
         return min([most, *(size - 1 for size in limit.sizes if size > owed)])
 
@@ -125,7 +125,7 @@ class ClientCare:
         return self.server.config.client_output_buffer_limit[client_class]
 
     def _is_limited(self, session: Session) -> bool:
-        is_evictable = bool(self.server.client_memory.limit) and not session.no_evict
+        is_evictable = bool(self.server.client_eviction.limit) and not session.no_evict
         return is_evictable or any(self._limit_of(session).sizes)
 
     def forget(self, session: Session) -> None:

@@ -24,8 +24,8 @@ SYNTAX_ERROR = "ERR syntax error"
 
 def all_clients(server: Server) -> list[Session]:
     """Everybody with a connection; the primary, whose stream a replica reads, counts as one."""
-    following = server.replication.following
-    primary = [following.session] if following is not None and following.is_connected else []
+    primary_link = server.replication.primary_link
+    primary = [primary_link.session] if primary_link is not None and primary_link.is_connected else []
     return [*server.sessions.values(), *primary]
 
 

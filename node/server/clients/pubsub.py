@@ -20,7 +20,7 @@ from shoal.node.resp.replies import CommandError, Push, Pushes, Reply
 from shoal.node.resp.writer import encode_command
 
 if TYPE_CHECKING:
-    from shoal.node.server.clients.client_eviction import ClientMemory
+    from shoal.node.server.clients.client_eviction import ClientEviction
     from shoal.node.server.session import Session
 
 
@@ -83,7 +83,7 @@ Listeners = dict[bytes, dict["Session", None]]
 class PubSub:
     """All subscriptions of one server."""
 
-    def __init__(self, memory: ClientMemory) -> None:
+    def __init__(self, memory: ClientEviction) -> None:
         self.memory = memory
         self.channels: Listeners = {}
         self.patterns: Listeners = {}

@@ -30,7 +30,7 @@ from shoal.node.resp.replies import Push
 from shoal.node.resp.writer import encode
 
 if TYPE_CHECKING:
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 
@@ -177,7 +177,7 @@ class Tracking:
 
     # --- what is read ------------------------------------------------------------------------------
 
-    def command_ran(self, tracker: Tracker, entry: Entry, argv: Sequence[bytes]) -> None:
+    def command_ran(self, tracker: Tracker, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """A command of a client or of its script ran: remember the keys that it read."""
         if not tracker.remembers or not entry.flag_bits & _READONLY:
             return
@@ -294,5 +294,5 @@ class Tracking:
             receiver.send_bytes(news.push)
         elif tracker.redirect and receiver.subscriptions is not None:
             receiver.send_bytes(news.message)
-        if self.server.client_memory.limit:
-            self.server.client_memory.touched.add(receiver)
+        if self.server.client_eviction.limit:
+            self.server.client_eviction.touched.add(receiver)

@@ -74,7 +74,7 @@ class _KeyCounts:
         return not len(self._database)
 
 
-class ClusterBridge:
+class ClusterMode:
     """The cluster side of a server."""
 
     def __init__(
@@ -197,7 +197,7 @@ class ClusterBridge:
                 self._is_topology_stale = False
                 self.refresh_served()
                 server.refresh_gates()
-                server.key_waits.send_away()
+                server.blocked_on_keys.send_away()
                 server.pubsub.leave_slots(self._is_ours)
             case DeliverPublish(channel, message, sharded):
                 if sharded:

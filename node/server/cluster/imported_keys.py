@@ -43,7 +43,7 @@ class _Arrival:
         self.is_changed = True
 
 
-class Arrivals:
+class ImportedKeys:
     """The latest arrivals in slots that are being imported, the earliest first."""
 
     def __init__(self, server: Server) -> None:

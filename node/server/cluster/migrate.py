@@ -75,7 +75,7 @@ def begin(server: Server, request: MigrateKeys) -> None:
 def give_up(server: Server) -> None:
     """The data are another's from now on: what is on its way is not ours to delete when it arrives."""
     server.migrating_keys.clear()
-    server.key_waits.release()
+    server.blocked_on_keys.release()
 
 
 def is_held(server: Server, request: MigrateKeys) -> bool:
@@ -111,7 +111,7 @@ def finish(server: Server, request: MigrateKeys, restored: Sequence[bytes], erro
             server.propagation.record_deletion(database.index, *gone)
             server.propagation.propagate_recorded()
     server.refresh_gates()
-    server.key_waits.release()
+    server.blocked_on_keys.release()
     server.blocked.end_wait(request.session, OK if error is None else CommandError(error))
     for session in server.blocked.waiting_for(BlockReason.MIGRATE):
         server.blocked.unblock(session)

@@ -176,13 +176,13 @@ def client_kill(session: Session, *words: bytes) -> Reply:
     is_old_style = len(words) == 1
     filters = (b"ADDR", words[0], b"SKIPME", b"no") if is_old_style else words
     wanted = parse_kill_filter(filters, session.server.acl.users)
-    following = session.server.replication.following
+    primary_link = session.server.replication.primary_link
     victims = [one for one in all_clients(session.server) if wanted.matches(one, session)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()
-        elif following is not None and victim is following.session:
-            following.reconnect()
+        elif primary_link is not None and victim is primary_link.session:
+            primary_link.reconnect()
         else:
             session.server.drop(victim)
     if not is_old_style:

@@ -10,7 +10,7 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
-from shoal.node.server.cluster.cluster_mode import ClusterBridge
+from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.migrate_ahead import note_listed
 from shoal.node.server.session import Session
 
@@ -27,7 +27,7 @@ container(
 help_command("CLUSTER", since="5.0.0")
 
 
-def cluster_of(session: Session) -> ClusterBridge:
+def cluster_of(session: Session) -> ClusterMode:
     """The cluster side of the session's server, or the error of a server that has none."""
     if session.server.cluster is None:
         raise CommandError(DISABLED)

@@ -13,7 +13,7 @@ from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, requir
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.digest import keyspace_digest, value_digest
 from shoal.node.dataset.eviction.last_access import idle_seconds
-from shoal.node.dataset.snapshot import SlotWalk
+from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.structures.invariants import InvariantError
 from shoal.node.dataset.types.encodings import encoding_of
 from shoal.node.persistence.dump_payload import dump
@@ -37,7 +37,7 @@ from shoal.node.resp.replies import (
 )
 from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
 from shoal.node.server.commands.config import rewrite_config
-from shoal.node.server.effects import LoadLog, LoadSnapshot, ReplaceSnapshot
+from shoal.node.server.effects import LoadAof, LoadSnapshot, ReplaceSnapshot
 from shoal.node.server.session import Session
 
 _DUMP_FOOTER_BYTES = 10
@@ -202,7 +202,7 @@ def _reload(session: Session, *options: bytes) -> Reply:
     keyspace = session.keyspace
     writer = RdbWriter()
     writer.header({})
-    walk = SlotWalk(keyspace, writer)
+    walk = SnapshotIterator(keyspace, writer)
     while not walk.step(_RELOAD_SLICE):
         pass
     writer.end()
@@ -223,7 +223,7 @@ def _wait_for_loading(session: Session) -> None:
 
 def _load_append_only(session: Session) -> Reply:
     _wait_for_loading(session)
-    session.server.effects.append(LoadLog(session))
+    session.server.effects.append(LoadAof(session))
     return NO_REPLY
 
 

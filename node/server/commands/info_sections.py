@@ -16,7 +16,7 @@ from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.eviction import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.latency import percentile_us
-from shoal.node.server.persistence.aof_state import AofState, AppendOnly
+from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.persistence.rdb_state import Loading
 from shoal.node.server.replication.replication_info import replication_fields
 from shoal.node.server.versions import REDIS_VERSION
@@ -123,8 +123,8 @@ def _clients(server: Server) -> Fields:
         ("watching_clients", sum(bool(session.watched) for session in sessions)),
         ("clients_in_timeout_table", _clients_with_deadline(server)),
         ("total_watched_keys", len({key for session in sessions for key in session.watched})),
-        ("total_blocking_keys", server.key_waits.keys),
-        ("total_blocking_keys_on_nokey", server.key_waits.keys_that_must_stay),
+        ("total_blocking_keys", server.blocked_on_keys.keys),
+        ("total_blocking_keys_on_nokey", server.blocked_on_keys.keys_that_must_stay),
     ]
 
 
@@ -161,12 +161,12 @@ def _script_memory(server: Server) -> Fields:
 
 def _memory(server: Server) -> Fields:
     facts, config = server.host.facts(), server.config
-    used = server.memory.reported_bytes()
-    peak = server.memory.peak_bytes
-    overhead = min(server.memory.overhead_bytes(), used)
+    used = server.eviction.reported_bytes()
+    peak = server.eviction.peak_bytes
+    overhead = min(server.eviction.overhead_bytes(), used)
     dataset = used - overhead
-    backlog_bytes = server.memory.backlog_bytes
-    held = used + server.memory.startup_bytes
+    backlog_bytes = server.eviction.backlog_bytes
+    held = used + server.eviction.startup_bytes
     return [
         ("used_memory", used),
         ("used_memory_human", human_bytes(used)),
@@ -177,7 +177,7 @@ def _memory(server: Server) -> Fields:
         ("used_memory_peak_perc", f"{used * 100 / peak if peak else 0:.2f}%"),
         ("used_memory_overhead", overhead),
         ("used_memory_startup", EMPTY_SERVER_BYTES),
-        ("used_memory_interpreter", server.memory.startup_bytes),
+        ("used_memory_interpreter", server.eviction.startup_bytes),
         ("used_memory_dataset", dataset),
         ("used_memory_dataset_perc", f"{dataset * 100 / used if used else 0:.2f}%"),
         ("total_system_memory", facts.system_memory_bytes),
@@ -188,7 +188,7 @@ def _memory(server: Server) -> Fields:
         *_script_memory(server),
         ("mem_fragmentation_ratio", f"{facts.resident_bytes / held if held else 1:.2f}"),
         ("mem_fragmentation_bytes", facts.resident_bytes - held),
-        ("mem_not_counted_for_evict", server.memory.uncounted_bytes()),
+        ("mem_not_counted_for_evict", server.eviction.uncounted_bytes()),
         ("mem_clients_normal", _unsent_bytes(server, to_replicas=False)),
         ("mem_clients_slaves", _unsent_bytes(server, to_replicas=True)),
         ("mem_replication_backlog", backlog_bytes),
@@ -208,7 +208,7 @@ def _unsent_bytes(server: Server, *, to_replicas: bool) -> int:
 
 
 def _persistence(server: Server) -> Fields:
-    state, now = server.persistence, server.keyspace.now_ms // 1000
+    state, now = server.rdb, server.keyspace.now_ms // 1000
     since = state.in_progress_since
     return [
         ("loading", int(server.loading)),
@@ -262,8 +262,8 @@ def _loading(loading: Loading | None, now: int) -> Fields:
     ]
 
 
-def _append_only(aof: AppendOnly, now: int) -> Fields:
-    since, is_on = aof.rewriting_since, aof.state is not AofState.OFF
+def _append_only(aof: AofState, now: int) -> Fields:
+    since, is_on = aof.rewriting_since, aof.state is not AofMode.OFF
     fields: Fields = [
         ("aof_enabled", int(is_on)),
         ("aof_rewrite_in_progress", int(since is not None)),
@@ -289,8 +289,8 @@ def _append_only(aof: AppendOnly, now: int) -> Fields:
 
 def _is_loading_beside(server: Server) -> bool:
     """Whether a primary's snapshot is on its way in, while what there was is still served."""
-    following = server.replication.following
-    return following is not None and following.incoming is not None and not server.loading
+    primary_link = server.replication.primary_link
+    return primary_link is not None and primary_link.incoming is not None and not server.loading
 
 
 def _stats(server: Server) -> Fields:

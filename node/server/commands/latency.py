@@ -8,7 +8,7 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import CommandError, Pairs, Reply, Verbatim, quoted
-from shoal.node.server.command_entry import Entry
+from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.monitoring.latency import LatencyEvent, cumulative
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
@@ -187,5 +187,5 @@ def _is_wanted(name: str, wanted: list[str]) -> bool:
     return name in wanted or name.partition("|")[0] in wanted
 
 
-def _distribution(entry: Entry) -> Reply:
+def _distribution(entry: CommandEntry) -> Reply:
     return {b"calls": entry.calls, b"histogram_usec": Pairs(list(cumulative(entry.histogram)))}

@@ -65,7 +65,7 @@ def memory_usage(session: Session, key: bytes, *options: bytes) -> Reply:
 )
 def memory_stats(session: Session) -> Reply:
     server = session.server
-    memory = server.memory
+    memory = server.eviction
     used, keys = memory.reported_bytes(), len(server.keyspace)
     overhead, peak = min(memory.overhead_bytes(), used), memory.peak_bytes
     dataset, resident = used - overhead, server.host.facts().resident_bytes

@@ -6,7 +6,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag, token
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
-from shoal.node.server.effects import RewriteLog, SaveSnapshot
+from shoal.node.server.effects import RewriteAof, SaveSnapshot
 from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
 from shoal.node.server.session import Session
 
@@ -28,7 +28,7 @@ REWRITING = (
     summary="Writes a snapshot to disk and answers when it is there.",
 )
 def save(session: Session) -> Reply:
-    if session.server.persistence.in_progress_since is not None:
+    if session.server.rdb.in_progress_since is not None:
         raise CommandError(IN_PROGRESS)
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     session.server.effects.append(SaveSnapshot(session))
@@ -50,12 +50,12 @@ def bgsave(session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].lower() != b"schedule"):
         raise CommandError("ERR syntax error")
     server = session.server
-    if server.persistence.in_progress_since is not None:
+    if server.rdb.in_progress_since is not None:
         raise CommandError(IN_PROGRESS)
     if server.aof.rewriting_since is not None or session.in_exec:
         if not options and not session.in_exec:
             raise CommandError(REWRITING)
-        server.persistence.save_scheduled = True
+        server.rdb.save_scheduled = True
         return Status(b"Background saving scheduled")
     server.effects.append(SaveSnapshot(None))
     return Status(b"Background saving started")
@@ -74,12 +74,12 @@ def bgrewriteaof(session: Session) -> Reply:
     server = session.server
     if server.aof.rewriting_since is not None:
         raise CommandError(REWRITE_IN_PROGRESS)
-    if server.persistence.in_progress_since is not None or session.in_exec:
+    if server.rdb.in_progress_since is not None or session.in_exec:
         server.aof.rewrite_scheduled = True
         server.aof.failed_rewrites = 0  # who asks by hand need not wait
         return REWRITE_SCHEDULED
     server.blocked.block(session, Blocked(BlockReason.RUNTIME))
-    server.effects.append(RewriteLog(session))
+    server.effects.append(RewriteAof(session))
     return NO_REPLY
 
 
@@ -95,4 +95,4 @@ def bgrewriteaof(session: Session) -> Reply:
     tips=("nondeterministic_output",),
 )
 def lastsave(session: Session) -> Reply:
-    return session.server.persistence.last_save_time
+    return session.server.rdb.last_save_time

@@ -10,9 +10,9 @@ from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.replication.psync_client import READS_REDIS_8
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_replicas import NO_LOCAL_AOF, wait_for_disks, wait_for_replicas
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.replication.failover import FailoverState
-from shoal.node.server.replication.replica import AttachedReplica
+from shoal.node.server.replication.replica import Replica
 from shoal.node.server.session import Session
 
 _NOT_AN_INTEGER = "ERR value is not an integer or out of range"
@@ -52,8 +52,8 @@ def replicaof(session: Session, host: bytes, port: bytes) -> Reply:
     if number is None or not 0 <= number <= 65535:
         raise CommandError("ERR Invalid master port")
     name = host.decode("utf-8", "surrogateescape")
-    following = server.replication.following
-    if following is not None and (following.host, following.port) == (name, number):
+    primary_link = server.replication.primary_link
+    if primary_link is not None and (primary_link.host, primary_link.port) == (name, number):
         return Status(b"OK Already connected to specified master")
     server.follow_primary(name, number)
     return OK
@@ -155,10 +155,16 @@ def _failover_options(words: list[bytes]) -> tuple[tuple[str, int] | None, int |
 )
 def role(session: Session) -> Reply:
     replication = session.server.replication
-    following, offset = replication.following, replication.history.offset
-    if following is not None:
-        shown = offset if following.is_connected else -1
-        return [b"slave", following.host.encode(), following.port, following.state.value.encode(), shown]
+    primary_link, offset = replication.primary_link, replication.history.offset
+    if primary_link is not None:
+        shown = offset if primary_link.is_connected else -1
+        return [
+            b"slave",
+            primary_link.host.encode(),
+            primary_link.port,
+            primary_link.state.value.encode(),
+            shown,
+        ]
     replicas: list[Reply] = [
         [replica.host.encode(), b"%d" % replica.port, b"%d" % replica.acked_offset]
         for replica in replication.attached
@@ -217,7 +223,7 @@ def waitaof(session: Session, numlocal: bytes, numreplicas: bytes, timeout: byte
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are"
             " just local and are not propagated."
         )
-    if here and server.aof.state is AofState.OFF:
+    if here and server.aof.state is AofMode.OFF:
         raise CommandError(NO_LOCAL_AOF)
     counts = wait_for_disks(session, here, replicas, timeout_ms)
     return NO_REPLY if counts is None else counts
@@ -282,8 +288,8 @@ def replconf(session: Session, *words: bytes) -> Reply:
     for option, value in zip(words[::2], words[1::2], strict=True):
         name = option.lower()
         if name == b"getack":
-            if session.is_primary_link and replication.following is not None:
-                replication.following.acknowledge()
+            if session.is_primary_link and replication.primary_link is not None:
+                replication.primary_link.acknowledge()
             return NO_REPLY
         replica = replication.introduce(session)
         if name == b"ack":
@@ -297,7 +303,7 @@ def replconf(session: Session, *words: bytes) -> Reply:
     return OK
 
 
-def _introduce(replica: AttachedReplica, name: bytes, value: bytes, option: bytes) -> None:
+def _introduce(replica: Replica, name: bytes, value: bytes, option: bytes) -> None:
     if name == b"listening-port":
         replica.port = require_integer(value)
     elif name == b"ip-address":

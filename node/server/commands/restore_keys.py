@@ -48,7 +48,7 @@ def restore_keys(session: Session, *words: bytes) -> Reply:
         for key in values:
             session.server.acl.check(session, COMMANDS[b"restore"], (b"RESTORE", key))
     there = [key for key in database.among(slot, values) if database.peek(key) is not None]
-    arrivals = session.server.arrivals
+    arrivals = session.server.imported_keys
     if there and not (arriving.replace or arrivals.are_unchanged(slot, there)):
         raise CommandError(BUSY_KEY)
     for key in there:

@@ -9,7 +9,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, Flag, KeySpec, KeyUse, all_keys, block, key_arg
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, OK, CommandError, Reply
-from shoal.node.server.command_entry import Entry
+from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.session import Session, Transaction
 
 _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY
@@ -132,7 +132,7 @@ def _run_queued(given: tuple[Session, Transaction]) -> Reply:
         session.propagated = []  # each command has been recorded on its own; EXEC itself is not
 
 
-def _run_one(session: Session, entry: Entry, argv: Arguments) -> Reply:
+def _run_one(session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
     server = session.server
     if session.restricted:
         try:

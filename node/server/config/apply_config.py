@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.server.clients.keyspace_notifications import notify_as_configured
-from shoal.node.server.effects import SyncLog
+from shoal.node.server.effects import FsyncAof
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -47,11 +47,11 @@ def _apply_command_logs(server: Server) -> None:
     server.command_logs.follow_config()
     slow_us = server.config.slowlog_log_slower_than
     spike_ms = server.config.latency_monitor_threshold
-    server.stopwatch.slow_after_ns = 1000 * min(
+    server.timer.slow_after_ns = 1000 * min(
         slow_us if slow_us >= 0 else NEVER_SLOW_US, spike_ms * 1000 if spike_ms else NEVER_SLOW_US
     )
-    are_shared = server.stopwatch.slow_after_ns >= NOTABLE_FOR_FAST_NS
-    server.stopwatch.share(server.dispatcher.table.all_entries, shared=are_shared)
+    are_shared = server.timer.slow_after_ns >= NOTABLE_FOR_FAST_NS
+    server.timer.share(server.dispatcher.table.all_entries, shared=are_shared)
     server.refresh_gates()
 
 
@@ -67,7 +67,7 @@ def _apply_stream_nodes(server: Server) -> None:
 
 
 def _apply_memory_limit(server: Server) -> None:
-    server.memory.follow_config()
+    server.eviction.follow_config()
 
 
 def _apply_query_limits(server: Server) -> None:
@@ -82,7 +82,7 @@ def _apply_form_of_files(server: Server) -> None:
 def _apply_fsync_policy(server: Server) -> None:
     """What was appended under a laxer policy is durable before the first reply under `always`."""
     if server.aof.is_recording and server.aof.syncs_always:
-        server.effects.append(SyncLog())
+        server.effects.append(FsyncAof())
 
 
 def _apply_save_points(server: Server) -> None:
@@ -90,7 +90,7 @@ def _apply_save_points(server: Server) -> None:
 
 
 def _apply_output_limits(server: Server) -> None:
-    server.client_care.note_limits()
+    server.client_limits.note_limits()
 
 
 def _apply_tracking_limit(server: Server) -> None:
@@ -98,7 +98,7 @@ def _apply_tracking_limit(server: Server) -> None:
 
 
 def _apply_clients_limit(server: Server) -> None:
-    server.client_memory.follow_config()
+    server.client_eviction.follow_config()
 
 
 NOTABLE_FOR_FAST_NS = 1_000_000

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from shoal.node.server.acl.lines import UserLine
-from shoal.node.server.config.directive_types import NO_EFFECT, DirectiveError, Parameter
+from shoal.node.server.config.directive_types import NO_EFFECT, Directive, DirectiveError
 from shoal.node.server.config.directives.cluster import ClusterDirectives
 from shoal.node.server.config.directives.dataset import DatasetDirectives
 from shoal.node.server.config.directives.network import NetworkDirectives
@@ -64,7 +64,7 @@ class Config(
                 raise TypeError(f"there is no directive {attribute!r}")
             self.__dict__[attribute] = value
 
-    def value(self, parameter: Parameter[Any]) -> Any:
+    def value(self, parameter: Directive[Any]) -> Any:
         """What a directive is set to."""
         return self.__dict__[parameter.attribute]
 
@@ -127,11 +127,11 @@ class Config(
             applied.append(hook)
 
 
-def _declared() -> dict[str, Parameter[Any]]:
-    directives: dict[str, Parameter[Any]] = {}
+def _declared() -> dict[str, Directive[Any]]:
+    directives: dict[str, Directive[Any]] = {}
     for room in reversed(Config.__mro__):
         for parameter in vars(room).values():
-            if isinstance(parameter, Parameter):
+            if isinstance(parameter, Directive):
                 directives.update(dict.fromkeys(parameter.names, parameter))
     return directives
 

@@ -9,8 +9,8 @@ from shoal.node.dataset.algorithms.numbers import parse_float, parse_integer
 from shoal.node.resp.floats import format_float
 from shoal.node.server.config.directive_types import (
     WRONG_COUNT,
+    Directive,
     DirectiveError,
-    Parameter,
     Words,
     in_units,
     memory_size,
@@ -35,7 +35,7 @@ SaveRules = tuple[tuple[int, int], ...]
 """(seconds, changes): save when so many changes are at least so old."""
 
 
-class SavePoints(Parameter[SaveRules]):
+class SavePoints(Directive[SaveRules]):
     """`save <seconds> <changes> …`; an empty word means never."""
 
     several = True
@@ -82,7 +82,7 @@ BufferLimits = dict[str, BufferLimit]
 """By class of client: normal, replica, pubsub."""
 
 
-class OutputBufferLimits(Parameter[BufferLimits]):
+class OutputBufferLimits(Directive[BufferLimits]):
     """`client-output-buffer-limit <class> <hard> <soft> <seconds> …`; classes not named keep theirs."""
 
     several = True
@@ -121,7 +121,7 @@ class OutputBufferLimits(Parameter[BufferLimits]):
 _CLIENT_CLASSES = {"normal": "normal", "slave": "replica", "replica": "replica", "pubsub": "pubsub"}
 
 
-class OomScores(Parameter[tuple[int, ...]]):
+class OomScores(Directive[tuple[int, ...]]):
     """`oom-score-adj-values <primary> <replica> <background child>`."""
 
     several = True
@@ -151,7 +151,7 @@ _OTHER_EVENT_CLASSES = "KEm"
 _NEW_KEY_CLASS = "n"
 
 
-class KeyspaceEvents(Parameter[str]):
+class KeyspaceEvents(Directive[str]):
     """`notify-keyspace-events`: classes of events, one letter each, held with `A` spelled out."""
 
     def parse(self, word: str) -> str:
@@ -170,7 +170,7 @@ class KeyspaceEvents(Parameter[str]):
 PrimaryAddress = tuple[str, int] | None
 
 
-class PrimaryOf(Parameter[PrimaryAddress]):
+class PrimaryOf(Directive[PrimaryAddress]):
     """`replicaof <host> <port>`, or `no one`."""
 
     several = True
@@ -192,7 +192,7 @@ class PrimaryOf(Parameter[PrimaryAddress]):
         return [] if value is None else [self.show(value)]
 
 
-class Percentiles(Parameter[tuple[float, ...]]):
+class Percentiles(Directive[tuple[float, ...]]):
     """`latency-tracking-info-percentiles`: which percentiles INFO latencystats prints."""
 
     several = True

@@ -55,7 +55,7 @@ class Options(TypedDict, total=False):
     and the log says so when it is set), or what else it does."""
 
 
-class Parameter(Generic[T]):
+class Directive(Generic[T]):
     """One directive. `several` marks one whose value is a list of words."""
 
     several = False
@@ -78,10 +78,10 @@ class Parameter(Generic[T]):
         self.name = self.name or attribute.replace("_", "-")
 
     @overload
-    def __get__(self, config: None, owner: type) -> Parameter[T]: ...
+    def __get__(self, config: None, owner: type) -> Directive[T]: ...
     @overload
     def __get__(self, config: object, owner: type) -> T: ...
-    def __get__(self, config: object | None, owner: type) -> Parameter[T] | T:
+    def __get__(self, config: object | None, owner: type) -> Directive[T] | T:
         return self if config is None else self.default
 
     @property
@@ -127,7 +127,7 @@ def in_quotes(text: str) -> str:
     return quote(text.encode("utf-8", "surrogateescape")).decode()
 
 
-class YesNo(Parameter[bool]):
+class YesNo(Directive[bool]):
     def parse(self, word: str) -> bool:
         if word.lower() not in ("yes", "no"):
             raise DirectiveError("argument must be 'yes' or 'no'")
@@ -137,7 +137,7 @@ class YesNo(Parameter[bool]):
         return "yes" if value else "no"
 
 
-class Text(Parameter[str]):
+class Text(Directive[str]):
     """Any text that passes `check`. Undecodable bytes come through unharmed (surrogateescape)."""
 
     def __init__(
@@ -152,7 +152,7 @@ class Text(Parameter[str]):
         return word
 
 
-class Choice(Parameter[str]):
+class Choice(Directive[str]):
     """One of some words, in any case."""
 
     def __init__(self, default: str, choices: tuple[str, ...], **options: Unpack[Options]) -> None:
@@ -166,7 +166,7 @@ class Choice(Parameter[str]):
         raise DirectiveError(f"argument(s) must be one of the following: {', '.join(self.choices)}")
 
 
-class Integer(Parameter[int]):
+class Integer(Directive[int]):
     """A decimal number in a range, both ends included."""
 
     unreadable = "argument couldn't be parsed into an integer"
@@ -283,7 +283,7 @@ _UNITS = {
 }
 
 
-class Words(Parameter[tuple[str, ...]]):
+class Words(Directive[tuple[str, ...]]):
     """Several words; a single empty one means none."""
 
     several = True
@@ -298,7 +298,7 @@ class Words(Parameter[tuple[str, ...]]):
         return [" ".join(map(quoted, value)) or '""']
 
 
-class ChoiceSet(Parameter[tuple[str, ...]]):
+class ChoiceSet(Directive[tuple[str, ...]]):
     """Some of a few words, kept in the order of declaration; the first stands for none of the others."""
 
     several = True

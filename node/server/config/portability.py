@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.persistence.rdb_writer import has_expiring_fields
-from shoal.node.server.config.directive_types import Parameter
+from shoal.node.server.config.directive_types import Directive
 
 _NEWER = """
     active-defrag-cycle-us aof-rewrite-cpulist availability-zone bgsave-cpulist bio-cpulist
@@ -36,7 +36,7 @@ OWN_DIRECTIVES = frozenset({"cluster-migrate-ahead", "load-commands", "rdb-field
 """Names that no other server has."""
 
 
-def best_known_name(parameter: Parameter[object]) -> str:
+def best_known_name(parameter: Directive[object]) -> str:
     """Of a directive's names the first one that Redis 7.0 has; its own if there is none."""
     return next((name for name in parameter.names if name not in NEWER_DIRECTIVES), parameter.name)
 

@@ -17,7 +17,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
 
 if TYPE_CHECKING:
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 
@@ -30,7 +30,7 @@ SHARE_NS = 1_000_000
 """When a client's commands have taken so long, others have their say before the next of them."""
 
 
-class Stopwatch:
+class CommandTimer:
     """The time since the clock was last read, and the calls that took it."""
 
     def __init__(self, server: Server, clock_ns: Callable[[], int]) -> None:
@@ -38,8 +38,8 @@ class Stopwatch:
         self.clock_ns = clock_ns
         self.started_ns = 0
         """When the clock was last read: at the end of a command, or at the start of the turn."""
-        self.entry: Entry | None = None
-        self.shared_by: Entry | None = None
+        self.entry: CommandEntry | None = None
+        self.shared_by: CommandEntry | None = None
         """`entry`, if more calls of it may follow before the clock is read."""
         self.latest: tuple[Session | None, Arguments] = None, []
         """Whose call of it was the latest, and its words."""
@@ -48,7 +48,7 @@ class Stopwatch:
         self.slow_after_ns = 10_000_000
         """From here on a command is worth a second look: the slow log's threshold, or the monitor's."""
 
-    def share(self, entries: Iterable[Entry], *, shared: bool) -> None:
+    def share(self, entries: Iterable[CommandEntry], *, shared: bool) -> None:
         """Whether runs of quick commands are timed as a whole: not when even they are to be noted."""
         for entry in entries:
             is_quick = bool(entry.spec.flags & Flag.FAST) or entry.spec.complexity == "O(1)"
@@ -56,7 +56,7 @@ class Stopwatch:
             entry.is_light = entry.shares_clock and entry.key_position != 0
         self.shared_by = None
 
-    def begin(self, entry: Entry) -> None:
+    def begin(self, entry: CommandEntry) -> None:
         """The calls that follow are of another command, or are to be timed alone."""
         if self.calls:
             self.settle_at(self.clock_ns())
@@ -86,7 +86,7 @@ class Stopwatch:
         self.settle()
         return self.started_ns - began_ns > SHARE_NS
 
-    def time_call(self, session: Session, entry: Entry, argv: Arguments) -> None:
+    def time_call(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
         """A call ends that was timed alone."""
         if self.calls:  # it ran others (EXEC): what they took was theirs, and the rest is its own
             self.settle()
@@ -95,7 +95,7 @@ class Stopwatch:
         self.settle()
 
     def add_to_call(
-        self, session: Session, entry: Entry, argv: Sequence[bytes] | None, began_ns: int
+        self, session: Session, entry: CommandEntry, argv: Sequence[bytes] | None, began_ns: int
     ) -> None:
         """A call that waited or was suspended has gone on; that there was one has been counted.
 
@@ -107,7 +107,7 @@ class Stopwatch:
         if argv is not None and elapsed_ns >= self.slow_after_ns:
             self.note_slow(session, entry, list(argv), elapsed_ns // 1000)
 
-    def note_slow(self, session: Session, entry: Entry, argv: Arguments, microseconds: int) -> None:
+    def note_slow(self, session: Session, entry: CommandEntry, argv: Arguments, microseconds: int) -> None:
         """A command took long: for the slow log, the latency monitor, or both."""
         server, flags = self._server, entry.spec.flags
         threshold_us = server.config.slowlog_log_slower_than

@@ -8,7 +8,7 @@ from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.persistence.errors import AofError
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Reply
-from shoal.node.server.replay_session import StreamSession, errors_in
+from shoal.node.server.replay_session import ReplaySession, errors_in
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -25,7 +25,7 @@ class AofReplay:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._session = StreamSession(server, 0, "", self._ended)
+        self._session = ReplaySession(server, 0, "", self._ended)
         self._before_transaction = 0
         self._end = 0
         self._next_end = 0

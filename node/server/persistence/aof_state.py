@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from shoal.node.replication.stream import NO_DATABASE, Operations, Reader
 from shoal.node.resp.replies import Status
 from shoal.node.server.clients.blocked_on_replicas import end_waits, fail_waits_for_local_aof
-from shoal.node.server.effects import AppendToLog, ServerEffect, SyncLog
+from shoal.node.server.effects import AppendToAof, FsyncAof, ServerEffect
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -30,7 +30,7 @@ REWRITE_STARTED = Status(b"Background append only file rewriting started")
 REWRITE_SCHEDULED = Status(b"Background append only file rewriting scheduled")
 
 
-class AofState(Enum):
+class AofMode(Enum):
     """Whether commands are appended, and whether what is on disk counts."""
 
     OFF = "nothing is appended"
@@ -38,14 +38,14 @@ class AofState(Enum):
     WAITING = "it was turned on while the node ran, and counts once a first rewrite is in place"
 
 
-class AppendOnly:
+class AofState:
     """What gathers for the append-only file, and what INFO tells about it."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._reader = Reader()
         self._annotated_second = 0
-        self.state = AofState.OFF
+        self.state = AofMode.OFF
         self.is_recording = False
         """Whether what commands change is to be appended now."""
         self.pending: list[bytes] = []
@@ -77,13 +77,13 @@ class AppendOnly:
         self.failed_rewrites = 0
         """Rewrites that failed, since the last one that did not."""
 
-    def record(self, state: AofState, *, recording: bool) -> None:
+    def record(self, state: AofMode, *, recording: bool) -> None:
         """Append what commands change from now on, or do not. The next command names its database."""
         self.state = state
         self.is_recording = recording
         self._server.propagation.listeners_changed()
         self._reader.database = NO_DATABASE
-        if state is AofState.OFF:
+        if state is AofMode.OFF:
             fail_waits_for_local_aof(self._server)
 
     def suspend(self) -> None:
@@ -94,7 +94,7 @@ class AppendOnly:
         """
         self.pending.clear()
         self.synced_offset = 0
-        self.record(AofState.WAITING, recording=False)
+        self.record(AofMode.WAITING, recording=False)
 
     def note_synced(self, appended: int, offset: int) -> None:
         """So much is durable; who waited for it is told."""
@@ -105,7 +105,7 @@ class AppendOnly:
     @property
     def is_whole(self) -> bool:
         """Whether what is on disk counts, and is all there is."""
-        return self.state is AofState.ON
+        return self.state is AofMode.ON
 
     @property
     def position(self) -> int:
@@ -149,9 +149,9 @@ class AppendOnly:
 
     def effects(self) -> list[ServerEffect]:
         """What has gathered, as the first effects of a turn."""
-        appended: list[ServerEffect] = [AppendToLog(self.take())]
+        appended: list[ServerEffect] = [AppendToAof(self.take())]
         if self.syncs_always:
-            appended.append(SyncLog())
+            appended.append(FsyncAof())
         return appended
 
 

@@ -28,7 +28,7 @@ class Loading:
 
 
 @dataclass(slots=True)
-class PersistenceState:
+class RdbState:
     """For LASTSAVE, INFO and the save points."""
 
     last_save_time: int = 0

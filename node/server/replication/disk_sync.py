@@ -15,7 +15,7 @@ from shoal.node.server.persistence.rdb_state import can_be_pictured
 from shoal.node.server.replication.disk_transfer import SavedSnapshot
 
 if TYPE_CHECKING:
-    from shoal.node.server.replication.replica import AttachedReplica
+    from shoal.node.server.replication.replica import Replica
     from shoal.node.server.server import Server
 
 
@@ -26,12 +26,12 @@ class SyncsByDisk:
         self.server = server
         self.sending: list[SavedSnapshot] = []
         """Those that are whole, and not yet with all of their replicas."""
-        self._waiting: list[AttachedReplica] = []
+        self._waiting: list[Replica] = []
         """For the next."""
         self._saving: SavedSnapshot | None = None
         """The one that is being written."""
 
-    def request(self, replica: AttachedReplica) -> None:
+    def request(self, replica: Replica) -> None:
         """A replica wants a snapshot: the one that is being written for others, or the next."""
         if self._saving is not None and self._saving.may_be_joined_by(replica):
             self._note("Waiting for end of BGSAVE for SYNC")
@@ -40,7 +40,7 @@ class SyncsByDisk:
         self._waiting.append(replica)
         if self.wants_save:
             self.server.effects.append(SaveForReplicas())
-        elif self.server.persistence.in_progress_since is not None:
+        elif self.server.rdb.in_progress_since is not None:
             self._note("Can't attach the replica to the current BGSAVE. Waiting for next BGSAVE for SYNC")
         else:
             self._note(
@@ -51,7 +51,7 @@ class SyncsByDisk:
     def wants_save(self) -> bool:
         """Whether replicas wait for a snapshot that could begin now."""
         server = self.server
-        is_free = server.persistence.in_progress_since is None and server.aof.rewriting_since is None
+        is_free = server.rdb.in_progress_since is None and server.aof.rewriting_since is None
         return bool(self._waiting) and is_free and can_be_pictured(server)
 
     def look(self, steady_ms: int) -> None:
@@ -67,7 +67,7 @@ class SyncsByDisk:
         """The snapshot is of this moment: the stream from here on is what comes after it."""
         replication = self.server.replication
         self._note("Starting BGSAVE for SYNC with target: disk")
-        if replication.following is None:
+        if replication.primary_link is None:
             replication.reader.database = NO_DATABASE
         snapshot = self._saving = SavedSnapshot(replication.history)
         waiting, self._waiting = self._waiting, []
@@ -105,7 +105,7 @@ class SyncsByDisk:
         for snapshot in self.sending:
             self.server.effects += snapshot.go_on()
 
-    def read(self, snapshot: SavedSnapshot, replica: AttachedReplica, part: bytes) -> None:
+    def read(self, snapshot: SavedSnapshot, replica: Replica, part: bytes) -> None:
         """The part that was to be read for a replica; none if it could not be."""
         if replica.snapshot is not snapshot:
             return
@@ -121,7 +121,7 @@ class SyncsByDisk:
 
     # --- who is gone -------------------------------------------------------------------------------
 
-    def forget(self, replica: AttachedReplica) -> None:
+    def forget(self, replica: Replica) -> None:
         """A replica is gone, or gets nothing more."""
         snapshot = replica.snapshot
         if isinstance(snapshot, SavedSnapshot):
@@ -130,7 +130,7 @@ class SyncsByDisk:
         elif replica in self._waiting:
             self._waiting.remove(replica)
 
-    def _leave(self, snapshot: SavedSnapshot, replica: AttachedReplica) -> None:
+    def _leave(self, snapshot: SavedSnapshot, replica: Replica) -> None:
         """One less wants it. Without save points nobody else has a use for a snapshot half written."""
         snapshot.leave(replica)
         if snapshot.replicas:

@@ -13,7 +13,7 @@ from shoal.node.server.effects import ReadSnapshot
 
 if TYPE_CHECKING:
     from shoal.node.replication.history import History
-    from shoal.node.server.replication.replica import AttachedReplica
+    from shoal.node.server.replication.replica import Replica
 
 PART_BYTES = 128 * 1024
 """How much of the file is read at once, in a thread."""
@@ -34,29 +34,29 @@ class SavedSnapshot:
         """It was taken at this point of the history."""
         self.size = 0
         """Of the file, once that is whole."""
-        self._given: dict[AttachedReplica, Progress] = {}
+        self._given: dict[Replica, Progress] = {}
         self._answer = b"+FULLRESYNC %b %d\r\n" % (history.replid.encode(), history.offset)
         self._next_offset = history.offset + 1
 
     @property
-    def replicas(self) -> list[AttachedReplica]:
+    def replicas(self) -> list[Replica]:
         """Those that wait for it, or are being sent it."""
         return list(self._given)
 
-    def may_be_joined_by(self, replica: AttachedReplica) -> bool:
+    def may_be_joined_by(self, replica: Replica) -> bool:
         """Whether the stream from its moment on is being kept, or is not wanted."""
         if replica.wants_snapshot_only:
             return bool(self._given)
         return any(other.lacks_from is not None for other in self._given)
 
-    def add(self, replica: AttachedReplica) -> None:
+    def add(self, replica: Replica) -> None:
         """Give it to this replica as well."""
         self._given[replica] = Progress()
         if replica.speaks_psync:
             replica.session.send_bytes(self._answer)
         replica.begin_snapshot(self, self._next_offset)
 
-    def leave(self, replica: AttachedReplica) -> None:
+    def leave(self, replica: Replica) -> None:
         """A replica is gone, or has all of it."""
         self._given.pop(replica, None)
 
@@ -78,7 +78,7 @@ class SavedSnapshot:
             given.is_reading = True
         return [ReadSnapshot(self, replica, given.offset, PART_BYTES) for replica, given in wanted]
 
-    def take(self, replica: AttachedReplica, part: bytes) -> bool:
+    def take(self, replica: Replica, part: bytes) -> bool:
         """A part that was read for this replica, if it is still there; True if it was the last."""
         given = self._given.get(replica)
         if given is None:
@@ -89,5 +89,5 @@ class SavedSnapshot:
         return given.offset == self.size
 
 
-def _wants_part(replica: AttachedReplica, given: Progress) -> bool:
+def _wants_part(replica: Replica, given: Progress) -> bool:
     return not given.is_reading and replica.has_room

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import SlotWalk
+from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.rdb_writer import RdbWriter, lowest_version
 
 MOST_IN_A_PART = 128 * 1024
@@ -40,7 +40,7 @@ class FullSync:
         self._writer.header(auxiliary, lowest_version(keyspace, for_valkey=for_valkey))
         for code in keyspace.functions if with_functions else ():
             self._writer.function(code)
-        self._walk = SlotWalk(keyspace, self._writer, None if with_data else ())
+        self._walk = SnapshotIterator(keyspace, self._writer, None if with_data else ())
 
     @property
     def is_walking(self) -> bool:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from shoal.node.replication.history import History
 from shoal.node.server.replication.diskless_snapshot import FullSync
-from shoal.node.server.replication.replica import AttachedReplica
+from shoal.node.server.replication.replica import Replica
 
 LEAST_BYTES_PER_TURN, MOST_BYTES_PER_TURN = 3 * 1024, 32 * 1024
 IDLE_BYTES_PER_TURN = 16 * 1024
@@ -80,7 +80,7 @@ class SharedSnapshot:
     def __init__(self, form: Form, sync: FullSync, history: History) -> None:
         """It was taken at this point of the history."""
         self.form = form
-        self.replicas: list[AttachedReplica] = []
+        self.replicas: list[Replica] = []
         self.can_be_joined = True
         """Whether nothing has been sent yet, so that one more may have it too."""
         self._sync = sync
@@ -88,7 +88,7 @@ class SharedSnapshot:
         self._next_offset = history.offset + 1
         self._pace: Pace | None = None
 
-    def add(self, replica: AttachedReplica) -> None:
+    def add(self, replica: Replica) -> None:
         """Give it to this replica as well."""
         self.replicas.append(replica)
         if replica.speaks_psync:
@@ -128,7 +128,7 @@ class SharedSnapshot:
             self._pace = Pace(steady_ms, told)
         return self._sync.next_keys(self._pace.keys_due(steady_ms, key_delay_us, told))
 
-    def leave(self, replica: AttachedReplica) -> None:
+    def leave(self, replica: Replica) -> None:
         """A replica is gone. Nobody makes a snapshot for nobody."""
         self.replicas.remove(replica)
         if not self.replicas:

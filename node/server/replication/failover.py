@@ -10,7 +10,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 
 if TYPE_CHECKING:
-    from shoal.node.server.replication.replica import AttachedReplica
+    from shoal.node.server.replication.replica import Replica
     from shoal.node.server.server import Server
 
 Address = tuple[str, int]
@@ -85,7 +85,7 @@ class Failover:
                 self._hand_over(target)
                 return
 
-    def _find(self, target: Address) -> AttachedReplica | None:
+    def _find(self, target: Address) -> Replica | None:
         replicas = self._server.replication.attached
         return next((replica for replica in replicas if (replica.host, replica.port) == target), None)
 

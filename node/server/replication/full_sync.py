@@ -16,7 +16,7 @@ from shoal.node.server.persistence.rdb_state import can_be_pictured
 from shoal.node.server.replication.disk_sync import SyncsByDisk
 from shoal.node.server.replication.diskless_snapshot import FullSync
 from shoal.node.server.replication.diskless_transfer import Form, SharedSnapshot, share_of_turn
-from shoal.node.server.replication.replica import AttachedReplica
+from shoal.node.server.replication.replica import Replica
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -27,7 +27,7 @@ class Gathering:
     """Replicas that wait for the same snapshot, which begins in a moment."""
 
     since_ms: int
-    replicas: list[AttachedReplica] = field(default_factory=list)
+    replicas: list[Replica] = field(default_factory=list)
 
 
 class FullSyncs:
@@ -49,7 +49,7 @@ class FullSyncs:
         can_go_on = any(snapshot.can_go_on for snapshot in self.under_way)
         return can_go_on and self.server.config.rdb_key_save_delay <= 0
 
-    def request(self, replica: AttachedReplica, steady_ms: int) -> None:
+    def request(self, replica: Replica, steady_ms: int) -> None:
         """A replica wants a snapshot. Perhaps the wait of those that want the same is over with that."""
         replica.await_snapshot(steady_ms)
         if self._goes_by_disk(replica):
@@ -68,7 +68,7 @@ class FullSyncs:
         else:
             self._note("Delay next BGSAVE for diskless SYNC")
 
-    def _goes_by_disk(self, replica: AttachedReplica) -> bool:
+    def _goes_by_disk(self, replica: Replica) -> bool:
         """Not a part of the data: in the file, whose place is that of all, it would be taken for that.
 
         Nor where the file will hold what this replica reads in another form only.
@@ -76,12 +76,12 @@ class FullSyncs:
         is_wanted = not self.server.config.repl_diskless_sync or not replica.knows_end_mark
         return is_wanted and replica.wants_everything and self._reads_file(replica)
 
-    def _reads_file(self, replica: AttachedReplica) -> bool:
+    def _reads_file(self, replica: Replica) -> bool:
         keyspace = self.server.keyspace
         reads_it = replica.reads_redis_8 or self._needs_valkey_form(replica) == keyspace.saves_for_valkey
         return reads_it or not has_expiring_fields(keyspace)
 
-    def _needs_valkey_form(self, replica: AttachedReplica) -> bool:
+    def _needs_valkey_form(self, replica: Replica) -> bool:
         """What only fetches a snapshot, as `redis-cli --rdb` does, gets what a file here would hold."""
         if replica.wants_snapshot_only:
             return self.server.keyspace.saves_for_valkey
@@ -112,7 +112,7 @@ class FullSyncs:
         """The snapshot's moment is now: the stream from here on is what comes after it."""
         server, replication = self.server, self.server.replication
         replicas = self._gathering.pop(form).replicas
-        if replication.following is None:
+        if replication.primary_link is None:
             replication.reader.database = NO_DATABASE
         self._note("Starting BGSAVE for SYNC with target: replicas sockets")
         end_mark = server.rng.randbytes(20).hex().encode()
@@ -139,7 +139,7 @@ class FullSyncs:
                 self._note(f"Diskless rdb transfer, done reading from pipe, {left} replicas still up.")
                 snapshot.end()
 
-    def forget(self, replica: AttachedReplica) -> None:
+    def forget(self, replica: Replica) -> None:
         """A replica is gone, or gets nothing more."""
         snapshot = replica.snapshot
         if isinstance(snapshot, SharedSnapshot):

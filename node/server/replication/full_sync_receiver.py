@@ -10,7 +10,7 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
 from shoal.node.server.cluster import open_slot_encoding
-from shoal.node.server.effects import RestartLog
+from shoal.node.server.effects import RestartAof
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -44,7 +44,7 @@ class IncomingSnapshot:
         return index if index < len(self.keyspace.databases) else 0
 
 
-class SnapshotIntake:
+class FullSyncReceiver:
     """Takes snapshots in, one at a time."""
 
     def __init__(self, server: Server) -> None:
@@ -106,7 +106,7 @@ class SnapshotIntake:
         server.keyspace.adopt(incoming.keyspace)
         if server.config.appendonly:
             server.aof.suspend()
-            server.effects.append(RestartLog())
+            server.effects.append(RestartAof())
         replication.history.adopt(incoming.replid, incoming.offset)
         replication.history.keep_backlog(server.config.repl_backlog_size)
         if server.cluster is not None:

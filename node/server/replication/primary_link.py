@@ -15,7 +15,7 @@ from shoal.node.replication.psync_client import (
     Introduction,
     LinkEvent,
     LinkState,
-    ReplicaLink,
+    PsyncClient,
     SendBytes,
     SnapshotBegins,
     SnapshotEnds,
@@ -25,12 +25,12 @@ from shoal.node.replication.psync_client import (
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.replication.failover import FailoverState
-from shoal.node.server.replication.full_sync_receiver import IncomingSnapshot, SnapshotIntake
+from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver, IncomingSnapshot
 from shoal.node.server.replication.primary_stream import PrimaryStream
 from shoal.node.server.versions import VALKEY_VERSION
 
 if TYPE_CHECKING:
-    from shoal.node.server.replay_session import StreamSession
+    from shoal.node.server.replay_session import ReplaySession
     from shoal.node.server.replication.replication import Replication
 
 FIRST_RETRY_MS = 50
@@ -48,7 +48,7 @@ _TIMED_OUT = {
 }
 
 
-class Following:
+class PrimaryLink:
     """The primary of this node, from REPLICAOF (or its cluster's word) to the end of following it."""
 
     def __init__(self, replication: Replication, host: str, port: int, database_index: int) -> None:
@@ -62,12 +62,12 @@ class Following:
         self.last_seen_ms: int | None = None
         """When the link was last known good: the last bytes' arrival, also after it broke. None: never."""
         self.down_since_ms = server.keyspace.steady_ms
-        self._snapshots = SnapshotIntake(server)
+        self._snapshots = FullSyncReceiver(server)
         self._stream = PrimaryStream(self, database_index)
         self._needs_snapshot = False
         """Whether the stream cannot be gone on with, though the primary could."""
         self._refusals = 0
-        self._link: ReplicaLink | None = None
+        self._link: PsyncClient | None = None
         self._retry_ms = FIRST_RETRY_MS
         self._heard_ms = server.keyspace.steady_ms
         self._held = bytearray()
@@ -81,7 +81,7 @@ class Following:
         return self.state is LinkState.CONNECTED
 
     @property
-    def session(self) -> StreamSession:
+    def session(self) -> ReplaySession:
         """Who runs the stream's commands."""
         return self._stream.session
 
@@ -118,7 +118,7 @@ class Following:
         config, history = self.server.config, self.replication.history
         self._note(Level.NOTICE, f"MASTER <-> REPLICA sync started with {self.host}:{self.port}")
         self._heard_ms = self.server.keyspace.steady_ms
-        self._link = ReplicaLink(
+        self._link = PsyncClient(
             Introduction(
                 listening_port=config.replica_announce_port or config.port,
                 replid=history.replid if not self._needs_snapshot else "?",

@@ -12,10 +12,10 @@ from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.replication.stream import command_size
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
-from shoal.node.server.replay_session import StreamSession, errors_in
+from shoal.node.server.replay_session import ReplaySession, errors_in
 
 if TYPE_CHECKING:
-    from shoal.node.server.replication.primary_link import Following
+    from shoal.node.server.replication.primary_link import PrimaryLink
 
 _ARRAY = ord("*")
 
@@ -23,19 +23,19 @@ _ARRAY = ord("*")
 class PrimaryStream:
     """What one primary sends once all data are here."""
 
-    def __init__(self, following: Following, database_index: int) -> None:
-        self._following = following
-        self._server = following.server
+    def __init__(self, primary_link: PrimaryLink, database_index: int) -> None:
+        self._following = primary_link
+        self._server = primary_link.server
         self.is_in_script = False
         """A script of the stream takes long and is suspended."""
         self.session = self._new_session(database_index)
         self.forget_unapplied()
 
-    def _new_session(self, database_index: int) -> StreamSession:
+    def _new_session(self, database_index: int) -> ReplaySession:
         """Who runs the stream's commands. CLIENT LIST shows it, but nothing is sent to it."""
-        server, following = self._server, self._following
-        address = f"{following.host}:{following.port}"
-        session = StreamSession(server, server.next_session_id, address, self._script_ended)
+        server, primary_link = self._server, self._following
+        address = f"{primary_link.host}:{primary_link.port}"
+        session = ReplaySession(server, server.next_session_id, address, self._script_ended)
         server.next_session_id += 1
         session.db = server.keyspace.databases[database_index]
         return session

@@ -38,7 +38,7 @@ class ReplicaState(Enum):
     ONLINE = "online"
 
 
-class AttachedReplica:
+class Replica:
     """A client that said REPLCONF, and after PSYNC or SYNC is fed."""
 
     def __init__(self, session: Session, steady_ms: int) -> None:

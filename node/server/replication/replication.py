@@ -20,13 +20,13 @@ from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.replication.failover import Failover
 from shoal.node.server.replication.full_sync import FullSyncs
-from shoal.node.server.replication.primary_link import Following
-from shoal.node.server.replication.replica import AttachedReplica
+from shoal.node.server.replication.primary_link import PrimaryLink
+from shoal.node.server.replication.replica import Replica
 from shoal.node.server.session import Session
 from shoal.node.server.versions import REDIS_VERSION
 
 if TYPE_CHECKING:
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.server import Server
 
 HOUSEKEEPING_MS = 100
@@ -41,13 +41,13 @@ class Replication:
         self.history = History(self._new_replid(), server.propagation.listeners_changed)
         self.reader = Reader()
         """Whoever reads the stream: the backlog and every replica, all in one place."""
-        self.introduced: dict[int, AttachedReplica] = {}
+        self.introduced: dict[int, Replica] = {}
         """Every client that said REPLCONF or PSYNC, by session id."""
-        self.attached: list[AttachedReplica] = []
+        self.attached: list[Replica] = []
         """Those that are fed."""
-        self.catching_up: list[AttachedReplica] = []
+        self.catching_up: list[Replica] = []
         """Those of them that are given what waited for them in the backlog."""
-        self.following: Following | None = None
+        self.primary_link: PrimaryLink | None = None
         self.async_loading = False
         """On while a snapshot comes in beside the data that are served, and the role is not to change."""
         self.failover = Failover(server)
@@ -100,12 +100,12 @@ class Replication:
                 replica.catch_up()
         if steady_ms >= self._next_housekeeping_ms:
             self._next_housekeeping_ms = steady_ms + HOUSEKEEPING_MS
-            if self.following is not None:
-                self.following.tick(steady_ms)
+            if self.primary_link is not None:
+                self.primary_link.tick(steady_ms)
             self.failover.look()
             if self.attached:
                 self._look_after_replicas(steady_ms)
-            elif self.following is None and self.history.backlog is not None:
+            elif self.primary_link is None and self.history.backlog is not None:
                 self._drop_unused_backlog(steady_ms)
 
     @property
@@ -135,7 +135,7 @@ class Replication:
                 self.server.statistics.clients_that_took_too_little += 1
                 replica.hang_up()
         if (
-            self.following is None
+            self.primary_link is None
             and not self.must_stand_still
             and steady_ms - self._last_ping_ms >= config.repl_ping_replica_period * 1000
         ):
@@ -153,7 +153,7 @@ class Replication:
     @property
     def has_stream(self) -> bool:
         """Whether anybody reads, or may come back to read, what commands change here."""
-        return self.history.backlog is not None and self.following is None
+        return self.history.backlog is not None and self.primary_link is None
 
     def append(self, operations: Operations, rendered: bytes) -> None:
         """What one command changed here, where the stream begins: only if it `has_stream`."""
@@ -178,11 +178,11 @@ class Replication:
 
     # --- replicas ----------------------------------------------------------------------------------
 
-    def introduce(self, session: Session) -> AttachedReplica:
+    def introduce(self, session: Session) -> Replica:
         """The replica a client says it is."""
         replica = self.introduced.get(session.id)
         if replica is None:
-            replica = self.introduced[session.id] = AttachedReplica(session, self.server.keyspace.steady_ms)
+            replica = self.introduced[session.id] = Replica(session, self.server.keyspace.steady_ms)
         return replica
 
     def synchronize(self, session: Session, replid: str, offset: int) -> None:
@@ -209,7 +209,7 @@ class Replication:
 
     def take_over(self, replid: str) -> None:
         """PSYNC … FAILOVER: our primary wants this node to be the primary, and itself its replica."""
-        if self.following is None or self.server.cluster is not None:
+        if self.primary_link is None or self.server.cluster is not None:
             raise CommandError("ERR PSYNC FAILOVER can't be sent to a master.")
         if replid != self.history.replid:
             raise CommandError("ERR PSYNC FAILOVER replid must match my replid.")
@@ -222,7 +222,7 @@ class Replication:
         replica.speaks_psync = False
         self._begin_full_sync(replica)
 
-    def _check_can_feed(self, replica: AttachedReplica) -> None:
+    def _check_can_feed(self, replica: Replica) -> None:
         """Refuse to be copied from: without a primary's stream, and while we came back with nothing.
 
         The second keeps the only copies of the data that are left; see `health.reconsider_silence`.
@@ -230,12 +230,12 @@ class Replication:
         cluster = self.server.cluster
         if cluster is not None and cluster.view.awaiting_failover:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
-        if self.following is not None and not self.following.is_connected:
+        if self.primary_link is not None and not self.primary_link.is_connected:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:
             raise CommandError("ERR Filtered replica requires EOF capability")
 
-    def _check_can_read(self, replica: AttachedReplica) -> None:
+    def _check_can_read(self, replica: Replica) -> None:
         """Refuse to send a snapshot that the replica is known not to read.
 
         With this kind of error it asks again in a second, with any other at once.
@@ -248,12 +248,12 @@ class Replication:
             self._note(Level.WARNING, f"Replica {replica.name} gets no copy: {reason}")
             raise CommandError(f"NOMASTERLINK Can't SYNC: {reason}")
 
-    def _begin_full_sync(self, replica: AttachedReplica) -> None:
+    def _begin_full_sync(self, replica: Replica) -> None:
         """It needs all the data. Its snapshot's moment is still to come; from then on it gets the stream."""
         self._check_can_read(replica)
         history = self.history
         if history.backlog is None:
-            if self.following is None:
+            if self.primary_link is None:
                 history.begin_anew(self._new_replid(), self._least_offset)
             history.keep_backlog(self.server.config.repl_backlog_size)
         self.requested_full_syncs += 1
@@ -273,8 +273,8 @@ class Replication:
         """What a snapshot of now says about itself, its place in the stream included if that is counted."""
         facts = self.file_facts()
         if self.history.backlog is not None:
-            following = self.following
-            database = self.reader.database if following is None else following.database_index
+            primary_link = self.primary_link
+            database = self.reader.database if primary_link is None else primary_link.database_index
             facts[b"repl-stream-db"] = b"%d" % max(database, 0)
             facts[b"repl-id"] = self.history.replid.encode()
             facts[b"repl-offset"] = b"%d" % self.history.offset
@@ -313,7 +313,7 @@ class Replication:
             self.history.shift(self._new_replid())
             self.history.keep_backlog(self.server.config.repl_backlog_size)
 
-    def _attach(self, replica: AttachedReplica) -> None:
+    def _attach(self, replica: Replica) -> None:
         replica.session.is_replica_link = True
         replica.session.refresh_plain()
         replica.last_seen_ms = self.server.keyspace.steady_ms
@@ -331,7 +331,7 @@ class Replication:
             self._alone_since_ms = self.server.keyspace.steady_ms
             self._note(Level.NOTICE, f"Connection with replica {replica.name} lost.")
 
-    def refuse_reply(self, session: Session, entry: Entry | None, reply: Reply) -> None:
+    def refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
         """A replica asked for what has an answer, which has no place in the stream."""
         if isinstance(reply, CommandError):
             text = reply.text.decode("utf-8", "replace")
@@ -357,7 +357,7 @@ class Replication:
         """How many replicas have everything up to `offset` in an append-only file, durably."""
         return sum(replica.is_online and replica.synced_offset >= offset for replica in self.attached)
 
-    def acknowledge(self, replica: AttachedReplica, offset: int) -> None:
+    def acknowledge(self, replica: Replica, offset: int) -> None:
         """REPLCONF ACK: note it, and end the waits that it completes."""
         was_online = replica.is_online
         replica.acknowledge(offset, self.server.keyspace.steady_ms)
@@ -391,26 +391,26 @@ class Replication:
         self._last_link_id += 1
         return self._last_link_id
 
-    def followed_over(self, link_id: int) -> Following | None:
+    def followed_over(self, link_id: int) -> PrimaryLink | None:
         """Whoever is followed over this connection; None if it has been given up."""
-        following = self.following
-        return following if following is not None and following.link_id == link_id else None
+        primary_link = self.primary_link
+        return primary_link if primary_link is not None and primary_link.link_id == link_id else None
 
     def follow(self, host: str, port: int) -> None:
         """Replicate from this node, keeping what data and history there is until it answers."""
         database = self._loaded_database
-        if self.following is not None:
-            database = self.following.database_index
-            self.following.stop()
-        self.following = Following(self, host, port, database)
-        self.following.connect(delay_ms=0)
+        if self.primary_link is not None:
+            database = self.primary_link.database_index
+            self.primary_link.stop()
+        self.primary_link = PrimaryLink(self, host, port, database)
+        self.primary_link.connect(delay_ms=0)
 
     def stop_following(self) -> None:
         """Become the origin of the stream: go on under an ID of our own, the old one shared up to here."""
-        if self.following is None:
+        if self.primary_link is None:
             return
-        self.following.stop()
-        self.following = None
+        self.primary_link.stop()
+        self.primary_link = None
         self._loaded_database = 0
         self.reader.database = NO_DATABASE
         self._alone_since_ms = self.server.keyspace.steady_ms
@@ -419,11 +419,11 @@ class Replication:
 
     def progress(self) -> ReplicationProgress:
         """How far the data is, for the cluster machine."""
-        following = self.following
-        if following is None:
+        primary_link = self.primary_link
+        if primary_link is None:
             return ReplicationProgress(self.history.offset)
-        last_seen_ms = following.last_seen_ms
-        return ReplicationProgress(self.history.offset, following.is_connected, last_seen_ms)
+        last_seen_ms = primary_link.last_seen_ms
+        return ReplicationProgress(self.history.offset, primary_link.is_connected, last_seen_ms)
 
     def _note(self, level: Level, text: str) -> None:
         self.server.effects.append(Note(level, text))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.node.server.replication.replica import AttachedReplica, ReplicaState
+from shoal.node.server.replication.replica import Replica, ReplicaState
 
 if TYPE_CHECKING:
-    from shoal.node.server.replication.primary_link import Following
+    from shoal.node.server.replication.primary_link import PrimaryLink
     from shoal.node.server.replication.replication import Replication
     from shoal.node.server.server import Server
 
@@ -17,10 +17,10 @@ Fields = list[tuple[str, object]]
 def replication_fields(server: Server) -> Fields:
     """Every field, in Redis's order and words."""
     replication = server.replication
-    history, following = replication.history, replication.following
-    fields: Fields = [("role", "master" if following is None else "slave")]
-    if following is not None:
-        fields += _primary_fields(replication, following)
+    history, primary_link = replication.history, replication.primary_link
+    fields: Fields = [("role", "master" if primary_link is None else "slave")]
+    if primary_link is not None:
+        fields += _primary_fields(replication, primary_link)
     fields.append(("connected_slaves", len(replication.attached)))
     if server.config.min_replicas_to_write and server.config.min_replicas_max_lag:
         fields.append(("min_slaves_good_slaves", replication.count_good_replicas()))
@@ -41,23 +41,23 @@ def replication_fields(server: Server) -> Fields:
     ]
 
 
-def _primary_fields(replication: Replication, following: Following) -> Fields:
+def _primary_fields(replication: Replication, primary_link: PrimaryLink) -> Fields:
     server, offset = replication.server, replication.history.offset
     steady_ms = server.keyspace.steady_ms
-    incoming = following.incoming
+    incoming = primary_link.incoming
     fields: Fields = [
-        ("master_host", following.host),
-        ("master_port", following.port),
-        ("master_link_status", "up" if following.is_connected else "down"),
-        ("master_last_io_seconds_ago", following.silent_seconds(steady_ms)),
+        ("master_host", primary_link.host),
+        ("master_port", primary_link.port),
+        ("master_link_status", "up" if primary_link.is_connected else "down"),
+        ("master_last_io_seconds_ago", primary_link.silent_seconds(steady_ms)),
         ("master_sync_in_progress", int(incoming is not None)),
-        ("slave_read_repl_offset", offset + following.held_bytes),
+        ("slave_read_repl_offset", offset + primary_link.held_bytes),
         ("slave_repl_offset", offset),
     ]
     if incoming is not None:
         fields.append(("master_sync_read_bytes", incoming.received))
-    if not following.is_connected:
-        fields.append(("master_link_down_since_seconds", (steady_ms - following.down_since_ms) // 1000))
+    if not primary_link.is_connected:
+        fields.append(("master_link_down_since_seconds", (steady_ms - primary_link.down_since_ms) // 1000))
     return [
         *fields,
         ("slave_priority", server.config.replica_priority),
@@ -66,7 +66,7 @@ def _primary_fields(replication: Replication, following: Following) -> Fields:
     ]
 
 
-def _replica_line(replica: AttachedReplica, steady_ms: int) -> str:
+def _replica_line(replica: Replica, steady_ms: int) -> str:
     state = ReplicaState.SYNCING if replica.state is ReplicaState.AWAITING_ACK else replica.state
     lag = replica.lag_seconds(steady_ms) if replica.is_online else 0
     return (

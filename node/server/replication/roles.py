@@ -32,8 +32,8 @@ def become_primary(server: Server) -> None:
 
 def follow_primary(server: Server, host: str, port: int) -> None:
     """Become a replica of this node, or change to it. Harmless if it is followed already."""
-    following = server.replication.following
-    if following is not None and (following.host, following.port) == (host, port):
+    primary_link = server.replication.primary_link
+    if primary_link is not None and (primary_link.host, primary_link.port) == (host, port):
         return
     if server.is_primary:
         server.is_primary = False
@@ -64,5 +64,9 @@ def expiry_mode(server: Server) -> ExpiryMode:
 
 def is_stale(server: Server) -> bool:
     """Whether this is a replica out of touch with its primary that is not to answer from old data."""
-    following = server.replication.following
-    return following is not None and not following.is_connected and not server.config.replica_serve_stale_data
+    primary_link = server.replication.primary_link
+    return (
+        primary_link is not None
+        and not primary_link.is_connected
+        and not server.config.replica_serve_stale_data
+    )

@@ -16,7 +16,7 @@ from shoal.node.server.scripting.runs import EVERYWHERE, TO_LOG, TO_REPLICAS, Sc
 from shoal.node.server.scripting.script_session import ScriptSession
 
 if TYPE_CHECKING:
-    from shoal.node.server.command_entry import Entry
+    from shoal.node.server.command_entry import CommandEntry
     from shoal.node.server.scripting.scripts import Scripts
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
@@ -32,7 +32,7 @@ class ScriptCalls:
         self.scripts = scripts
         self.server = scripts.server
         self.session = ScriptSession(scripts.server)
-        self.clock_ns = scripts.server.stopwatch.clock_ns
+        self.clock_ns = scripts.server.timer.clock_ns
         self.entries = scripts.server.dispatcher.entries
         self.keyspace = scripts.server.keyspace
 
@@ -75,12 +75,12 @@ class ScriptCalls:
         elapsed_ns = clock_ns() - began_ns
         entry.nanoseconds += elapsed_ns
         entry.histogram_ns[elapsed_ns.bit_length()] += 1
-        if elapsed_ns >= server.stopwatch.slow_after_ns:
-            server.stopwatch.note_slow(session, entry, list(words), elapsed_ns // 1000)
+        if elapsed_ns >= server.timer.slow_after_ns:
+            server.timer.note_slow(session, entry, list(words), elapsed_ns // 1000)
         return reply
 
 
-def _is_served(served: bytearray, run: ScriptRun, entry: Entry, words: Sequence[bytes]) -> bool:
+def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> bool:
     """Cluster mode: whether a command's keys are in one slot that is ours, and where the script may be."""
     position = entry.key_position
     if not position:
@@ -110,11 +110,11 @@ def _call_carefully(server: Server, session: Session, run: ScriptRun, words: lis
         if debugger is not None:
             debugger.command_refused(error.text)
         return error
-    before, stopwatch = len(server.propagation.operations), server.stopwatch
-    began_ns, timed_entry = stopwatch.started_ns, stopwatch.entry
+    before, timer = len(server.propagation.operations), server.timer
+    began_ns, timed_entry = timer.started_ns, timer.entry
     reply = server.dispatcher.perform(session, entry, words)
     # What the command took was counted as its own; the script's own time is all of it.
-    stopwatch.started_ns, stopwatch.entry = began_ns, timed_entry
+    timer.started_ns, timer.entry = began_ns, timed_entry
     if run.caller.tracker is not None:
         server.tracking.command_ran(run.caller.tracker, entry, words)
     if run.targets != EVERYWHERE:
@@ -142,7 +142,7 @@ def _unknown(server: Server, words: Sequence[bytes]) -> str:
     return "ERR Unknown Redis command called from script"
 
 
-def _check(server: Server, run: ScriptRun, entry: Entry, words: Sequence[bytes]) -> None:
+def _check(server: Server, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
     """Raise why this command may not run in this script, in Redis's order."""
     flags = entry.flag_bits
     if not entry.min_args <= len(words) <= entry.max_args:
@@ -166,7 +166,7 @@ def _check(server: Server, run: ScriptRun, entry: Entry, words: Sequence[bytes])
         _check_slots(server, run, entry, words)
 
 
-def _check_slots(server: Server, run: ScriptRun, entry: Entry, words: Sequence[bytes]) -> None:
+def _check_slots(server: Server, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
     """Keys that were not declared must be served here too, and in one slot unless the script may cross."""
     cluster = server.cluster
     assert cluster is not None

@@ -77,7 +77,7 @@ class ScriptRun:
         self.read_only = read_only
         if not caller.in_exec:
             caller.time_us = None
-        self.started_ns = server.stopwatch.started_ns
+        self.started_ns = server.timer.started_ns
         self.was_out_of_memory = server.is_out_of_memory
         self.slot = key_slot(words[0]) if key_count and server.cluster is not None else None
         """Cluster mode: the one slot it may touch; None until that is known."""

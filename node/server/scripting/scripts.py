@@ -12,7 +12,7 @@ from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.scripting.interpreter import Interpreter
 from shoal.node.scripting.lrand48 import Lrand48
 from shoal.node.scripting.shebang import ScriptFlag, split_shebang
-from shoal.node.server.command_entry import WRITES, Entry
+from shoal.node.server.command_entry import WRITES, CommandEntry
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.functions import Functions
@@ -109,11 +109,11 @@ class Scripts:
         self.cache = ScriptCache()
         self._interpreter = None
 
-    def flags_of_call(self, entry: Entry, argv: Sequence[bytes]) -> Flag:
+    def flags_of_call(self, entry: CommandEntry, argv: Sequence[bytes]) -> Flag:
         """The flags of a command as far as the script it runs, the first of its arguments, decides them."""
         return effective_flags(entry.spec.flags, self._declared_flags(entry, argv[entry.script_at]))
 
-    def _declared_flags(self, entry: Entry, script: bytes) -> int:
+    def _declared_flags(self, entry: CommandEntry, script: bytes) -> int:
         if entry.spec.name.startswith("FCALL"):
             function = self.functions.find(script)
             return function.flags if function is not None else _NO_FLAGS
@@ -205,7 +205,7 @@ class Scripts:
         self.calls.session.resp = version
 
     def look_up(self) -> bytes | None:
-        run, now_ns = self.running, self.server.stopwatch.clock_ns()
+        run, now_ns = self.running, self.server.timer.clock_ns()
         if run is None:
             began_ns = self.loading_since_ns
             return _LOAD_TIMEOUT if began_ns is not None and now_ns - began_ns > LOAD_LIMIT_NS else None

@@ -9,7 +9,7 @@ is. No other thread is involved, and nothing runs at the same time: who goes on,
 While a command is suspended the gate is closed to others (see `Dispatcher`), what it has changed so far is
 kept back from replicas, no picture of all data is begun, and when it goes on it finds the time at which it
 began. A script that our primary's stream or an append-only file holds is suspended like a client's, and the
-commands behind it wait (`StreamSession`).
+commands behind it wait (`ReplaySession`).
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Suspension:
         """Run a command's body; NO_REPLY if it was suspended, and the client is told when it ends."""
         if self._is_at_work:
             return body(given)  # part of a transaction that is being run so already
-        began_ns = self.server.stopwatch.started_ns
+        began_ns = self.server.timer.started_ns
         worker = self._worker
         if worker is None:
             worker = self._worker = greenlet(self._work)
@@ -151,7 +151,7 @@ class Suspension:
         session.propagated = None
         if propagation.operations:
             propagation.propagate_recorded(session)
-        server.stopwatch.add_to_call(session, entry, self.command, self._began_ns)
+        server.timer.add_to_call(session, entry, self.command, self._began_ns)
         server.refresh_gates()
         session.end_suspension(reply)
         server.suspension_ended()

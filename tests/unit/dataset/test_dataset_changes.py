@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.dataset.snapshot import SlotWalk
+from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.rdb_writer import RdbWriter
 from tests.differential.executor import LocalServer
 from tests.unit.dataset.limits import HASHING, low_limits
@@ -85,7 +85,7 @@ class DatasetChanges(RuleBasedStateMachine):
         self.server.frozen_ms = self.server.keyspace.now_ms = NOW_MS
         self.model: dict[tuple[int, bytes], tuple[str, Any]] = {}
         self.expiries: dict[tuple[int, bytes], int] = {}
-        self.walks: list[tuple[SlotWalk, RdbWriter, Plain]] = []
+        self.walks: list[tuple[SnapshotIterator, RdbWriter, Plain]] = []
 
     @initialize(secret=st.binary(max_size=2))
     def begin(self, secret: bytes) -> None:
@@ -178,7 +178,7 @@ class DatasetChanges(RuleBasedStateMachine):
     def begin_a_snapshot(self) -> None:
         writer, before = RdbWriter(), plain_keyspace(self.server.keyspace)
         writer.header({})
-        self.walks.append((SlotWalk(self.server.keyspace, writer), writer, before))
+        self.walks.append((SnapshotIterator(self.server.keyspace, writer), writer, before))
 
     @precondition(lambda self: self.walks)
     @rule(number=INDEXES, budget=st.integers(1, 300))

@@ -13,7 +13,12 @@ from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.last_access import UNKNOWN, Usage
 from shoal.node.dataset.expiry.mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, MOST_KEYS_AHEAD, MOST_KEYS_AT_ONCE, SlotWalk
+from shoal.node.dataset.snapshot import (
+    LARGE_VALUE_ELEMENTS,
+    MOST_KEYS_AHEAD,
+    MOST_KEYS_AT_ONCE,
+    SnapshotIterator,
+)
 from shoal.node.dataset.types.hashes import HashValue, hash_of
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -196,7 +201,7 @@ def test_the_walk_tells_the_picture_at_its_start(before, during, slots):
     }
     told = Told()
     with patch.object(snapshot, "LARGE_VALUE_ELEMENTS", 1):
-        walk = SlotWalk(keyspace, told, slots)
+        walk = SnapshotIterator(keyspace, told, slots)
         for steps, action in during:
             for _ in range(steps):
                 walk.step(1)
@@ -213,7 +218,7 @@ def test_a_step_keeps_to_its_budget_even_in_one_huge_slot(key):
     for number in range(5000):
         keyspace.databases[0].set(key.encode() % number, b"v" if number % 1000 else ListValue([b"v"]))
     told = Told()
-    walk, before = SlotWalk(keyspace, told), 0
+    walk, before = SnapshotIterator(keyspace, told), 0
     while len(told.keys) < 4500:
         walk.step(100)
         assert 100 <= len(told.keys) - before < 100 + MOST_KEYS_AT_ONCE
@@ -226,7 +231,7 @@ def test_a_change_amid_a_slot_tells_each_of_its_keys_once():
         keyspace.databases[0].set(b"{slot}%d" % number, ListValue([b"old"]))
     before = plain_keyspace(keyspace)
     told = Told()
-    walk = SlotWalk(keyspace, told)
+    walk = SnapshotIterator(keyspace, told)
     walk.step(3)
     keyspace.swap(0, 1)
     for number in range(12):
@@ -249,7 +254,7 @@ def test_a_large_value_is_told_over_several_steps_with_other_keys_between():
     writer = RdbWriter()
     writer.header({})
     before = plain_keyspace(keyspace)
-    walk = SlotWalk(keyspace, writer)
+    walk = SnapshotIterator(keyspace, writer)
     assert key_slot(b"{b}large") < key_slot(b"zz")
     steps = 0
     while not walk.step(1):
@@ -271,7 +276,7 @@ def test_keys_that_change_before_their_turn_are_told_with_the_next_slice_but_nev
     for key in keys:
         keyspace.databases[0].set(key, b"old")
     told = Told()
-    walk = SlotWalk(keyspace, told)
+    walk = SnapshotIterator(keyspace, told)
     for count, key in enumerate(keys, 1):
         keyspace.databases[0].set(key, b"new")
         assert walk.told == count
@@ -288,7 +293,7 @@ def test_a_key_with_a_time_to_live_is_told_with_it_though_it_changes_before_its_
         keyspace.databases[0].set(key, b"old")
         keyspace.databases[0].set_expiry(key, NOW_MS + 1000)
     told = Told()
-    walk = SlotWalk(keyspace, told)
+    walk = SnapshotIterator(keyspace, told)
     keyspace.databases[0].set(b"a", b"new")
     keyspace.databases[0].set_expiry(b"b", NOW_MS + 5000)
     walk.step(1 << 20)
@@ -300,9 +305,9 @@ def test_two_walks_at_once_tell_what_each_found():
     database = keyspace.databases[0]
     database.set(b"a", b"1")
     first, second = Told(), Told()
-    first_walk = SlotWalk(keyspace, first)
+    first_walk = SnapshotIterator(keyspace, first)
     database.set(b"a", b"2")
-    second_walk = SlotWalk(keyspace, second)
+    second_walk = SnapshotIterator(keyspace, second)
     database.set(b"a", b"3")
     first_walk.step(1 << 20)
     second_walk.step(1 << 20)
@@ -314,7 +319,7 @@ def test_a_stopped_walk_hears_of_no_more_changes():
     keyspace = Keyspace(1)
     keyspace.databases[0].set(b"a", b"1")
     told = Told()
-    walk = SlotWalk(keyspace, told)
+    walk = SnapshotIterator(keyspace, told)
     walk.stop()
     keyspace.databases[0].set(b"a", b"2")
     assert walk.step(1)
@@ -327,7 +332,7 @@ def test_an_expired_key_nobody_touched_is_told_with_its_expiry():
     keyspace.databases[0].set(b"a", b"1")
     keyspace.databases[0].set_expiry(b"a", NOW_MS - 1)
     told = Told()
-    SlotWalk(keyspace, told).step(1)
+    SnapshotIterator(keyspace, told).step(1)
     assert told.keys == {(0, b"a"): (b"1", NOW_MS - 1)}
 
 
@@ -376,7 +381,7 @@ def test_a_change_to_a_large_value_does_not_have_it_told_at_once(
     before = plain_keyspace(keyspace)
     writer = RdbWriter()
     writer.header({})
-    walk = SlotWalk(keyspace, writer)
+    walk = SnapshotIterator(keyspace, writer)
     for _ in range(pieces_before):
         walk.step(1)
     written = writer.take()

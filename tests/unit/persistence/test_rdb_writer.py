@@ -12,7 +12,7 @@ from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.dataset.eviction.last_access import note_frequency, note_idle
 from shoal.node.dataset.eviction.lfu import CountingRules
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SlotWalk
+from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SnapshotIterator
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
@@ -63,7 +63,7 @@ def test_strings_of_every_length_are_written_whole_beside_keys_of_other_kinds(co
     for budget in (1, 100, 1 << 20):
         writer = RdbWriter(compress=compress)
         writer.header({})
-        walk = SlotWalk(keyspace, writer)
+        walk = SnapshotIterator(keyspace, writer)
         while not walk.step(budget):
             pass
         writer.end()
@@ -261,7 +261,7 @@ def test_short_strings_are_loaded_many_at_a_time_as_they_are_one_by_one(is_watch
     if is_watched:
         for keyspace, keys in new.items():
             keyspace.on_new_key = lambda index, key, keys=keys: keys.append(key)
-            walks.append(SlotWalk(keyspace, RdbWriter()))
+            walks.append(SnapshotIterator(keyspace, RdbWriter()))
     RdbLoader(one_by_one).apply(Entry(0, key, value, None, None, None) for key, value in values.items())
     loader = RdbLoader(together)
     loader.apply([ShortStrings(0, values)])

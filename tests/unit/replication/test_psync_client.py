@@ -11,7 +11,7 @@ from shoal.node.replication.psync_client import (
     Failed,
     Introduction,
     LinkEvent,
-    ReplicaLink,
+    PsyncClient,
     SendBytes,
     SnapshotBegins,
     SnapshotEnds,
@@ -43,7 +43,7 @@ def cut(data: bytes, sizes: list[int]) -> list[bytes]:
 
 def run(data: bytes, sizes: list[int]) -> tuple[list[LinkEvent], bytes, bytes]:
     """The events of a whole connection, the bytes of its snapshot and those of its stream."""
-    link = ReplicaLink(INTRODUCTION)
+    link = PsyncClient(INTRODUCTION)
     events = [event for piece in cut(data, sizes) for event in link.feed(piece)]
     snapshot = b"".join(event.data for event in events if isinstance(event, SnapshotPart))
     stream = b"".join(event.data for event in events if isinstance(event, StreamPart))
@@ -52,7 +52,7 @@ def run(data: bytes, sizes: list[int]) -> tuple[list[LinkEvent], bytes, bytes]:
 
 
 def test_a_replica_introduces_itself_before_it_asks() -> None:
-    link = ReplicaLink(Introduction(7001, ID, 1235, "10.0.0.1", "user", "secret"))
+    link = PsyncClient(Introduction(7001, ID, 1235, "10.0.0.1", "user", "secret"))
     assert link.open() == encoded(
         [b"PING"],
         [b"AUTH", b"user", b"secret"],
@@ -102,13 +102,13 @@ def test_a_stream_continues_at_once(stream: bytes, sizes: list[int]) -> None:
     ],
 )
 def test_an_answer_that_makes_no_sense_ends_the_connection(answer: bytes) -> None:
-    link = ReplicaLink(INTRODUCTION)
+    link = PsyncClient(INTRODUCTION)
     events = link.feed(GREETING + answer)
     assert isinstance(events[-1], Failed)
 
 
 def test_a_refused_password_ends_the_connection() -> None:
-    link = ReplicaLink(Introduction(7001, ID, 1, password="wrong"))
+    link = PsyncClient(Introduction(7001, ID, 1, password="wrong"))
     [event] = link.feed(b"-NOAUTH Authentication required.\r\n-WRONGPASS invalid\r\n")
     assert isinstance(event, Failed)
 

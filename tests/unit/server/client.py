@@ -16,7 +16,7 @@ from shoal.node.server.server import Server
 NOW_MS = 1_700_000_000_000
 
 
-class Stopwatch:
+class CommandTimer:
     """A command clock in nanoseconds that a test sets: each reading moves it on by `step_us`."""
 
     def __init__(self) -> None:
@@ -33,8 +33,8 @@ class World:
 
     def __init__(self, **directives: object) -> None:
         builtin_commands.load()
-        self.stopwatch = Stopwatch()
-        self.server = Server(Config(**directives), Random(7), self.stopwatch, now_ms=NOW_MS, run_id="a" * 40)
+        self.timer = CommandTimer()
+        self.server = Server(Config(**directives), Random(7), self.timer, now_ms=NOW_MS, run_id="a" * 40)
         self.server.begin_turn(NOW_MS)
 
     def client(self, address: str = "127.0.0.1:50000") -> Client:

@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.events import Tick
 from shoal.cluster.settings import ClusterSettings
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster.cluster_mode import ClusterBridge
+from shoal.node.server.cluster.cluster_mode import ClusterMode
 from tests.unit.server.client import NOW_MS, World
 
 HOUR_MS = 3_600_000
@@ -65,7 +65,7 @@ def test_how_long_ago_something_was_stays_true(world, moved_ms):
 
 
 def test_a_save_point_is_reached_when_its_seconds_have_passed(world, moved_ms):
-    state, keyspace = world.server.persistence, world.server.keyspace
+    state, keyspace = world.server.rdb, world.server.keyspace
     state.note_saved(keyspace)
     assert world.client()("LASTSAVE") == NOW_S
     world.server.begin_turn(NOW_MS + moved_ms, NOW_MS + 60_000)
@@ -78,7 +78,7 @@ def test_a_save_point_is_reached_when_its_seconds_have_passed(world, moved_ms):
 def test_the_bus_goes_on_and_tells_others_the_time_of_day(moved_ms):
     world = World(cluster_enabled=True)
     server = world.server
-    server.cluster = ClusterBridge(server, ClusterSettings(), server.rng, None, NOW_MS)
+    server.cluster = ClusterMode(server, ClusterSettings(), server.rng, None, NOW_MS)
     client = world.client()
     assert client("CLUSTER", "MEET", "127.0.0.1", 7001) == "OK"
     node = next(iter(server.cluster.view.others()))

@@ -12,7 +12,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply, SetReply
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.clients.client_limits import CREDIT_BYTES
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.session import Session
 from tests.unit.server.client import World
 
@@ -279,7 +279,7 @@ def test_changes_are_repeated_while_there_is_a_backlog_or_an_append_only_file(wo
     assert not keyspace.is_repeated
     client.send(encode_command((b"PSYNC", b"?", b"-1")))
     assert history.backlog is not None and keyspace.is_repeated
-    aof.record(AofState.ON, recording=True)
+    aof.record(AofMode.ON, recording=True)
     history.begin_anew("b" * 40)
     assert keyspace.is_repeated
     aof.suspend()

@@ -85,7 +85,7 @@ def test_however_a_stream_is_cut_into_reads_its_replies_are_the_same(
 def test_commands_that_take_long_give_way_after_a_moment(words: tuple[str, ...]) -> None:
     world = World()
     client, other = world.client(), world.client()
-    world.stopwatch.step_us = SHARE_NS // 1000 // 4
+    world.timer.step_us = SHARE_NS // 1000 // 4
     client.send(encode_command([word.encode() for word in words]) * 100)
     assert 1 <= len(client.received()) <= 5
     assert other("PING") == "PONG"
@@ -101,7 +101,7 @@ def test_commands_queued_in_a_transaction_give_way_as_well() -> None:
     world = World()
     client = world.client()
     client("MULTI")
-    world.stopwatch.step_us = SHARE_NS // 1000 // 4
+    world.timer.step_us = SHARE_NS // 1000 // 4
     client.send(b"GET k\r\n" * 100)
     assert 1 <= len(client.received()) <= 5
 

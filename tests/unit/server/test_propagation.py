@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from shoal.node.resp.writer import encode_command, encode_commands
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import World
 
 KEYS = ("a", "b", "{t}c")
@@ -54,7 +54,7 @@ def told(turns: Sequence[Sequence[Step]], *, one_by_one: bool) -> tuple[bytes, b
     world = World()
     server = world.server
     server.replication.history.keep_backlog(1 << 20)
-    server.aof.record(AofState.ON, recording=True)
+    server.aof.record(AofMode.ON, recording=True)
     sessions = [world.client(f"127.0.0.1:{50000 + number}").session for number in range(3)]
     log = b""
     for turn in turns:

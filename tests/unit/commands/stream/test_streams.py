@@ -8,7 +8,7 @@ import pytest
 
 from shoal.node.dataset.eviction.last_access import Usage
 from shoal.node.dataset.expiry.mode import ExpiryMode
-from shoal.node.dataset.snapshot import SlotWalk
+from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.dataset.types.values import Value
@@ -138,7 +138,7 @@ def test_a_snapshot_keeps_the_stream_as_it_was(client: Client, command: str) -> 
     client("XREADGROUP GROUP g a COUNT 2 STREAMS s >")
     client.frozen_ms = NOW + 1
     before, told = plain(value_of(client)), Told()
-    walk = SlotWalk(client.keyspace, told)
+    walk = SnapshotIterator(client.keyspace, told)
     client(command)
     while not walk.step(1000):
         pass

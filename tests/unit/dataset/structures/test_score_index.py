@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from shoal.node.dataset.structures import score_index
-from shoal.node.dataset.structures.score_index import Ranking, Sizes
+from shoal.node.dataset.structures.score_index import ScoreIndex, Sizes
 
 SCORES = st.sampled_from([float("-inf"), -1.0, 0.0, 0.5, 1.0, 2.0, 3.0, float("inf")])
 MEMBERS = st.binary(max_size=2)
@@ -33,13 +33,13 @@ class RankingChanges(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.ranking = Ranking()
+        self.ranking = ScoreIndex()
         self.model: list[tuple[float, bytes]] = []
-        self.copies: list[tuple[Ranking, list[tuple[float, bytes]]]] = []
+        self.copies: list[tuple[ScoreIndex, list[tuple[float, bytes]]]] = []
 
     @initialize(pairs=PAIRS)
     def begin(self, pairs: list[tuple[float, bytes]]) -> None:
-        self.ranking, self.model = Ranking(pairs), sorted(pairs)
+        self.ranking, self.model = ScoreIndex(pairs), sorted(pairs)
 
     @rule(goes_on_with_the_copy=st.booleans())
     def copy(self, goes_on_with_the_copy: bool) -> None:
@@ -111,7 +111,7 @@ TestRankingChanges.settings = settings(stateful_step_count=25)
 
 @given(st.sets(MEMBERS, max_size=60), MEMBERS)
 def test_members_of_one_score_are_found_by_their_bytes(members: set[bytes], member: bytes) -> None:
-    made, ordered = Ranking(), sorted(members)
+    made, ordered = ScoreIndex(), sorted(members)
     for one in members:
         made.add(1.0, one)
     assert made.rank_of_bytes(member, after=False) == bisect_left(ordered, member)
@@ -119,7 +119,7 @@ def test_members_of_one_score_are_found_by_their_bytes(members: set[bytes], memb
 
 
 def test_chunks_go_with_their_pairs_and_are_no_more_than_a_chunk_may_hold() -> None:
-    made = Ranking()
+    made = ScoreIndex()
     for number in range(3000):
         made.add(float(number * 7 % 3000), b"%d" % number)
     assert max(map(len, made._scores)) <= made._limit

@@ -10,7 +10,7 @@ import trio.testing
 
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loading import LoadingFailed
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 
@@ -65,7 +65,7 @@ class Story:
                 await trio.testing.wait_all_tasks_blocked()
                 replies = self._try_to_write()
             assert replies[-1] == [self.executed, self.executed]
-            if self.node.server.aof.state is AofState.ON:
+            if self.node.server.aof.state is AofMode.ON:
                 self.promised = self.executed
 
     def _try_to_write(self) -> list[object]:
@@ -128,5 +128,5 @@ def test_a_call_that_fails_leaves_a_file_that_holds_what_was_acknowledged(
         story, ended = tell(folder, FaultyDisk(at, fault), policy)
         found = written(folder)
         assert story.promised <= found <= story.executed, (at, call)
-        if ended and story.node.server.aof.state is AofState.ON:
+        if ended and story.node.server.aof.state is AofMode.ON:
             assert found == story.executed, (at, call)

@@ -15,7 +15,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import TO_READ
-from shoal.node.server.effects import AppendToLog, SyncLog
+from shoal.node.server.effects import AppendToAof, FsyncAof
 from shoal.node.server.replication.replica import ReplicaState
 from tests.patience import DEADLINE_SECONDS
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
@@ -23,7 +23,7 @@ from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 from tests.unit.server.replication.replica_end import ReplicaEnd
 
 
-@pytest.mark.parametrize(("policy", "first"), [("always", [AppendToLog, SyncLog]), ("no", [AppendToLog])])
+@pytest.mark.parametrize(("policy", "first"), [("always", [AppendToAof, FsyncAof]), ("no", [AppendToAof])])
 def test_what_a_turn_changed_stands_before_everything_else_it_asked_for(
     tmp_path: Path, policy: str, first: list[type]
 ) -> None:

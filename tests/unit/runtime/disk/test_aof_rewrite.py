@@ -10,7 +10,7 @@ import trio
 
 from shoal.node.runtime.disk.aof import MAX_DELAY_MINUTES
 from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 
@@ -61,11 +61,11 @@ async def test_a_rewrite_waits_for_a_snapshot_a_transaction_and_a_script_that_is
     aof = node.server.aof
     assert node.run_all([("MULTI",), ("BGREWRITEAOF",), ("EXEC",)])[-1] == [SCHEDULED]
     assert (aof.rewrite_scheduled, aof.rewrites) == (True, 0)
-    node.server.persistence.in_progress_since = 1
+    node.server.rdb.in_progress_since = 1
     node.look()
     assert node.run("BGREWRITEAOF") == SCHEDULED
     assert (aof.rewrite_scheduled, aof.rewrites) == (True, 0)
-    node.server.persistence.in_progress_since = None
+    node.server.rdb.in_progress_since = None
     node.look()
     assert (aof.rewrite_scheduled, aof.rewrites) == (False, 1)
     await node.rewrite_done()
@@ -87,11 +87,11 @@ async def test_turning_it_off_ends_a_rewrite_and_on_again_begins_one(node: AofNo
     node.run("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)
     node.run("BGREWRITEAOF")
     node.run("CONFIG", "SET", "appendonly", "no")
-    assert (node.server.aof.state, node.server.aof.rewriting_since) == (AofState.OFF, None)
+    assert (node.server.aof.state, node.server.aof.rewriting_since) == (AofMode.OFF, None)
     node.run("SET", "b", "1")
     node.run("CONFIG", "SET", "appendonly", "yes")
     node.run("SET", "c", "1")
-    assert node.server.aof.state is AofState.WAITING
+    assert node.server.aof.state is AofMode.WAITING
     assert loaded(tmp_path).run("KEYS", "*") == ["a"], "what counts is the old set, whole"
     node.run("CONFIG", "SET", "rdb-key-save-delay", 0)
     await node.rewrite_done()
@@ -139,6 +139,6 @@ def test_nobody_is_left_without_an_answer(tmp_path: Path) -> None:
     node = AofNode(tmp_path)
     node.start()
     node.server.blocked.block(node.session, Blocked(BlockReason.RUNTIME))
-    node.server.persistence.in_progress_since = 1
+    node.server.rdb.in_progress_since = 1
     node.append_only.begin_rewrite(node.session)
     assert node.reply() == SCHEDULED

@@ -113,7 +113,7 @@ async def test_an_answer_larger_than_the_socket_takes_arrives_whole(connect: Con
 async def test_what_the_socket_has_no_room_for_counts_as_memory_in_use(
     reactor: Reactor, connect: Connect
 ) -> None:
-    client, memory = connect(), reactor.server.memory
+    client, memory = connect(), reactor.server.eviction
     await client.send_all(b"SET k %b\r\n" % (b"x" * 60_000))
     assert await receive_exactly(client, 5) == b"+OK\r\n"
     await client.send_all(b"GET k\r\n")

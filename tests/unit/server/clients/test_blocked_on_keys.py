@@ -259,9 +259,9 @@ def test_a_primary_that_becomes_a_replica_lets_nobody_wait(world, writer):
 
 
 def test_a_call_counts_once_and_its_time_without_the_wait(world, writer):
-    world.stopwatch.step_us = 1
+    world.timer.step_us = 1
     client = waiting(world, "BLPOP", "k", 0)
-    world.stopwatch.now_ns += 10**9
+    world.timer.now_ns += 10**9
     writer("RPUSH", "k", 1)
     assert client.received() == [["k", "1"]]
     line = fields(writer("INFO", "commandstats"))["cmdstat_blpop"]
@@ -278,7 +278,7 @@ def test_who_waits_for_a_key_that_is_being_moved_is_served_when_that_is_over(wor
     assert client.received() == []
     world.server.migrating_keys.clear()
     world.server.refresh_gates()
-    world.server.key_waits.release()
+    world.server.blocked_on_keys.release()
     assert world.server.wants_turn
     world.pass_time(0)
     assert client.received() == ["1"]

@@ -168,7 +168,7 @@ def test_an_entry_goes_to_the_next_waiting_consumer_each_time_it_is_idle_long_en
     assert patient.received() == []
     world.pass_time(1)
     assert patient.received() == claimed(500, 2)
-    assert not world.server.key_waits.retries
+    assert not world.server.blocked_on_keys.retries
 
 
 @pytest.mark.parametrize("command", ["XACK s g 2", "XDEL s 2", "XGROUP DELCONSUMER s g crashed"])
@@ -177,7 +177,7 @@ def test_claim_waits_on_if_the_pending_entry_goes(world, writer, pending, comman
     writer(*command.split())
     world.pass_time(100)
     assert client.received() == []
-    assert not world.server.key_waits.retries
+    assert not world.server.blocked_on_keys.retries
 
 
 def test_claim_gets_an_entry_that_another_client_makes_idle(world, writer, pending):

@@ -29,7 +29,7 @@ def unfinished(client: Client, kibibytes: int) -> None:
 
 def gone(world: World, *clients: Client) -> list[bool]:
     """Whether each is hung up on at the end of this turn."""
-    world.server.client_memory.settle()
+    world.server.client_eviction.settle()
     return [client.is_hung_up for client in clients]
 
 
@@ -53,7 +53,7 @@ def test_a_lower_limit_takes_effect_at_once_and_none_at_all_lets_be(world: World
     assert gone(world, *clients) == [False, False, True]
     limited(world, 0)
     unfinished(clients[0], 500)
-    assert not world.server.client_memory.touched
+    assert not world.server.client_eviction.touched
     assert not clients[0].is_hung_up
 
 
@@ -125,7 +125,7 @@ def test_who_exceeds_its_own_limit_goes_before_others_are_judged(world: World) -
     large, behind = world.client(), world.client()
     unfinished(large, 200)
     behind.session.send(b"x" * 150 * KIB)
-    world.server.client_memory.touched.add(behind.session)
+    world.server.client_eviction.touched.add(behind.session)
     assert gone(world, large, behind) == [False, True]
 
 

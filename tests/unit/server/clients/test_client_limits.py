@@ -104,12 +104,12 @@ def test_up_to_a_limit_answers_pile_up(directive: str, limit: str) -> None:
     client("SET", "big", "x" * (1 << 20))
     for _ in range(45):
         client.send(b"GET big\r\n")
-        world.server.client_memory.settle()
+        world.server.client_eviction.settle()
     assert client.session.out_bytes > 45 << 20
     for _ in range(10):
         client.send(b"GET big\r\n")
-        world.server.client_memory.touched.add(client.session)
-        world.server.client_memory.settle()
+        world.server.client_eviction.touched.add(client.session)
+        world.server.client_eviction.settle()
     assert client.is_hung_up
 
 
@@ -147,6 +147,6 @@ def test_what_a_client_sends_while_it_waits_is_told_of_to_whoever_reads() -> Non
     world = World()
     client = world.client()
     client.send(b"BLPOP list 0\r\n")
-    assert world.server.client_care.put_aside == []
+    assert world.server.client_limits.put_aside == []
     client.send(b"PING\r\n")
-    assert world.server.client_care.put_aside == [client.session]
+    assert world.server.client_limits.put_aside == [client.session]

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.directive_syntax import BufferLimit
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import Client, World, fields
 
 
@@ -201,7 +201,7 @@ def test_a_message_goes_to_replicas_as_typed_and_with_no_listener_too(world: Wor
 
 def test_messages_are_left_out_of_the_append_only_file() -> None:
     world = World(appendonly=True)
-    world.server.aof.record(AofState.ON, recording=True)
+    world.server.aof.record(AofMode.ON, recording=True)
     client, replica = world.client(), world.client()
     client("PUBLISH", "a", "m")
     assert not world.server.aof.pending

@@ -7,7 +7,7 @@ import pytest
 from shoal.node.dataset.eviction.lfu import NEW
 from shoal.node.persistence.dump_payload import dump
 from shoal.node.persistence.restore_keys_payload import MovingKey, pack
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import NOW_MS, Client, World
 
 
@@ -58,7 +58,7 @@ def test_under_a_policy_that_counts_uses_keys_arrive_as_new_ones(client: Client)
 
 def test_replicas_and_the_log_hear_of_commands_that_every_server_knows(client: Client) -> None:
     server = client.server
-    server.aof.record(AofState.ON, recording=True)
+    server.aof.record(AofMode.ON, recording=True)
     restore(client, MovingKey(b"{t}a", 0, b"1"), MovingKey(b"{t}b", 5000, b"2"))
     recorded = b"".join(server.aof.pending)
     assert recorded.count(b"\r\nRESTORE\r\n") == 2 and b"RESTORE-KEYS" not in recorded

@@ -254,6 +254,6 @@ def test_keys_that_take_long_to_expire_are_a_spike_of_their_own() -> None:
     world.pass_time(100)
     assert "expire-cycle" not in str(client("LATENCY", "LATEST"))
     client("SET", "k", "v", "PX", 5)
-    world.stopwatch.step_us = 30_000
+    world.timer.step_us = 30_000
     world.pass_time(100)
     assert ["expire-cycle", 30, 30] in [[name, *took] for name, _, *took in client("LATENCY", "LATEST")]

@@ -157,7 +157,7 @@ def test_a_renamed_command_answers_to_its_new_name_only() -> None:
     config = world.server.config
     config.renamed_commands = [Renaming("FLUSHALL", ""), Renaming("GET", "fetch")]
     client = type(world.client())(type(world.server)(
-        config, world.server.rng, world.stopwatch, now_ms=1, run_id="b" * 40), "127.0.0.1:1")  # fmt: skip
+        config, world.server.rng, world.timer, now_ms=1, run_id="b" * 40), "127.0.0.1:1")  # fmt: skip
     assert client("FLUSHALL").startswith("ERR unknown command 'FLUSHALL'")
     assert client("GET", "k").startswith("ERR unknown command 'GET'")
     assert client("Fetch", "k") is None

@@ -95,7 +95,7 @@ class BigHost(NoHost):
 def test_memory_is_what_the_system_says() -> None:
     world = World()
     world.server.host = BigHost()
-    world.server.memory.startup_bytes = 1 << 20
+    world.server.eviction.startup_bytes = 1 << 20
     found = info(world.client(), "memory", "server")
     assert (found["used_memory"], found["used_memory_human"]) == (str(3 << 20), "3.00M")
     data = (3 << 20) - EMPTY_SERVER_BYTES
@@ -113,7 +113,7 @@ def test_sizes_for_people() -> None:
 
 def slow_world(threshold_us: int) -> World:
     world = World(slowlog_log_slower_than=threshold_us)
-    world.stopwatch.step_us = 20_000
+    world.timer.step_us = 20_000
     return world
 
 
@@ -200,7 +200,7 @@ def test_spikes_are_noticed_by_kind_of_command_once_a_threshold_is_set() -> None
     world.pass_time(1000)
     client("GET", "k")
     world.pass_time(1000)
-    world.stopwatch.step_us = 30_000
+    world.timer.step_us = 30_000
     client("GET", "k")
     now = world.server.keyspace.now_ms // 1000
     latest: Any = client("LATENCY", "LATEST")
@@ -216,7 +216,7 @@ def test_distributions_by_command_and_by_container() -> None:
     client = world.client()
     client("SET", "k", "v")
     client("CONFIG", "RESETSTAT")
-    world.stopwatch.step_us = 3
+    world.timer.step_us = 3
     client("GET", "k")
     client("CONFIG", "GET", "port")
     found = client("LATENCY", "HISTOGRAM", "get", "config", "blabla")

@@ -81,5 +81,5 @@ def test_every_constant_has_a_section_a_reason_and_is_a_field_of_redis() -> None
 
 def test_what_the_snapshot_at_the_start_held_is_told() -> None:
     world = World()
-    world.server.persistence.keys_loaded = 17
+    world.server.rdb.keys_loaded = 17
     assert fields(info_text(world.server, ["persistence"]))["rdb_last_load_keys_loaded"] == "17"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.replication.psync_client import (
     Introduction,
     LinkEvent,
-    ReplicaLink,
+    PsyncClient,
     SnapshotEnds,
     SnapshotPart,
     StreamPart,
@@ -21,7 +21,7 @@ class ReplicaEnd:
         """What it says of itself, beside what our own replicas say, are options of REPLCONF."""
         self.server = server
         self.session = server.connect(f"127.0.0.1:{port}", "127.0.0.1:6379")
-        self.link = ReplicaLink(Introduction(port, "?", -1))
+        self.link = PsyncClient(Introduction(port, "?", -1))
         self.raw = b""
         self.events: list[LinkEvent] = []
         if introduction:

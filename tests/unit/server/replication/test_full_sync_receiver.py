@@ -23,7 +23,7 @@ def receive_part(pair: Pair) -> None:
     for _ in range(30):
         pair.turn()
         pair.deliver()
-        following = pair.replica.replication.following
+        following = pair.replica.replication.primary_link
         if following is not None and following.incoming is not None and following.incoming.received:
             return
     raise AssertionError("no snapshot comes")

@@ -205,7 +205,7 @@ def test_a_replica_keeps_what_it_has_until_a_snapshot_is_complete() -> None:
     for _ in range(20):
         pair.turn()
         pair.deliver(100)
-        incoming = pair.replica.replication.following and pair.replica.replication.following.incoming
+        incoming = pair.replica.replication.primary_link and pair.replica.replication.primary_link.incoming
         if incoming is not None and incoming.received > 200:
             break
     assert incoming is not None

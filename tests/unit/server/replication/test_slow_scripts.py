@@ -11,11 +11,11 @@ from shoal.node.runtime.disk.aof_loading import AppendOnlyLoading
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saves import Snapshots
 from shoal.node.runtime.process.log import Log
-from shoal.node.runtime.shutdown import Ending
+from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.effects import Shutdown
 from shoal.node.server.server import Server
 from tests.unit.runtime.disk.aof_node import AofNode
-from tests.unit.server.client import Client, Stopwatch, World
+from tests.unit.server.client import Client, CommandTimer, World
 from tests.unit.server.replication.test_replication import Pair, contents, linked_pair
 
 SLOW = b"redis.call('incr', KEYS[1]) for i = 1, 400000 do end return redis.call('incr', KEYS[1])"
@@ -26,9 +26,9 @@ LOADING = "LOADING Redis is loading the dataset in memory"
 
 def let_time_pass(server: Server) -> None:
     """Each look at the clock finds it a second later."""
-    stopwatch = Stopwatch()
-    stopwatch.step_us = 1_000_000
-    server.stopwatch.clock_ns = stopwatch
+    timer = CommandTimer()
+    timer.step_us = 1_000_000
+    server.timer.clock_ns = timer
     server.config.busy_reply_threshold = 1
 
 
@@ -166,8 +166,8 @@ def test_a_bgsave_waits_for_the_script_that_began_in_the_same_turn(tmp_path: Pat
     node.server.receive(node.session, encode_command((b"BGSAVE",)) + encode_command(EVAL))
     node.node.carry_out_effects()
     assert node.server.scripts.busy is not None
-    assert node.server.persistence.in_progress_since is None
-    assert node.server.persistence.save_scheduled
+    assert node.server.rdb.in_progress_since is None
+    assert node.server.rdb.save_scheduled
 
 
 def test_a_signal_to_end_waits_for_the_script_of_which_the_last_snapshot_would_hold_half(
@@ -176,7 +176,7 @@ def test_a_signal_to_end_waits_for_the_script_of_which_the_last_snapshot_would_h
     world = World(dir=str(tmp_path), save=((3600, 1),))
     log, begun = Log("", "nothing"), []
     snapshots = Snapshots(world.server, log, Disk())
-    ending = Ending(world.server, log, snapshots, leave=lambda: None, start=begun.append)
+    ending = ShutdownSequence(world.server, log, snapshots, leave=lambda: None, start=begun.append)
     let_time_pass(world.server)
     client = world.client()
     world.server.receive(client.session, encode_command(EVAL))

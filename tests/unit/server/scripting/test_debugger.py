@@ -83,7 +83,7 @@ def test_an_unfinished_command_may_not_grow_for_ever() -> None:
 def test_what_never_ends_lets_others_in_and_may_be_killed(command: tuple[str, ...]) -> None:
     debugging = Debugging(SPINS, busy_reply_threshold=1)
     world = debugging.world
-    world.stopwatch.step_us = 1000
+    world.timer.step_us = 1000
     debugging.client.send(encode_command([word.encode() for word in command]))
     world.pass_time(0)
     assert world.client()("PING").startswith("BUSY")

@@ -270,24 +270,24 @@ def looks_up(world: World, script: str = PROBE) -> int:
 
     More often, and what watches an attempt goes on watching when it is over, at the cost of every later script.
     """
-    world.stopwatch.step_us = 1
-    began_ns = world.stopwatch.now_ns
+    world.timer.step_us = 1
+    began_ns = world.timer.now_ns
     assert world.client()("EVAL", script, 0) == "well"
-    world.stopwatch.step_us = 0
-    return (world.stopwatch.now_ns - began_ns) // 1000
+    world.timer.step_us = 0
+    return (world.timer.now_ns - began_ns) // 1000
 
 
 def attempt(world: World, script: str) -> object:
     """What a script comes to that lets others have their turn whenever it can; each time they are answered."""
     client, other = world.client(), world.client()
-    world.stopwatch.step_us = 1000
+    world.timer.step_us = 1000
     client.send(encode_command([b"EVAL", script.encode("utf-8", "surrogateescape"), b"0"]))
     for _ in range(PAUSES_MAX):
         if world.server.scripts.busy is None:
             break
         assert other("PING").startswith("BUSY")
         world.pass_time(1)
-    world.stopwatch.step_us = 0
+    world.timer.step_us = 0
     (reply,) = client.received()
     assert other("PING") == "PONG"
     return reply
@@ -321,7 +321,7 @@ def test_whatever_does_not_end_can_be_ended(script: str) -> None:
     world = World(busy_reply_threshold=1)
     client, other = world.client(), world.client()
     looks = looks_up(world)
-    world.stopwatch.step_us = 1000
+    world.timer.step_us = 1000
     client.send(encode_command([b"EVAL", script.encode(), b"0"]))
     for _ in range(ATTEMPTS):
         if world.server.scripts.busy is None:
@@ -331,7 +331,7 @@ def test_whatever_does_not_end_can_be_ended(script: str) -> None:
         world.pass_time(1)
     (reply,) = client.received()
     assert "killed by user" in reply
-    world.stopwatch.step_us = 0
+    world.timer.step_us = 0
     assert abs(looks_up(world) - looks) <= 1
 
 

@@ -7,7 +7,7 @@ from hashlib import sha1
 
 import pytest
 
-from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import Client, World
 
 ENDLESS = "while true do end"
@@ -25,10 +25,10 @@ def client(world: World) -> Client:
 
 def spin(world: World, client: Client, script: str = ENDLESS) -> None:
     """Begin a script that does not end, and let its time run out."""
-    world.stopwatch.step_us = 6_000_000
+    world.timer.step_us = 6_000_000
     client.send(command("EVAL", script, "0"))
     assert client.received() == []
-    world.stopwatch.step_us = 0
+    world.timer.step_us = 0
 
 
 def command(*words: str) -> bytes:
@@ -135,9 +135,9 @@ def test_a_transaction_with_a_long_script_goes_on_where_it_was(world: World, cli
         ("GET", "a"),
     ):
         client(*words)
-    world.stopwatch.step_us = 6_000_000
+    world.timer.step_us = 6_000_000
     client.send(command("EXEC"))
-    world.stopwatch.step_us = 0
+    world.timer.step_us = 0
     assert world.client()("GET", "a").startswith("BUSY")
     while not (replies := client.received()):
         world.pass_time(1)
@@ -173,7 +173,7 @@ def test_a_script_writes_to_the_log_or_to_replicas_alone(world: World, client: C
 
         return append
 
-    server.aof.record(AofState.ON, recording=True)
+    server.aof.record(AofMode.ON, recording=True)
     server.replication.history.keep_backlog(1 << 16)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(server.aof, "append", reader("log"))
@@ -212,9 +212,9 @@ def test_function_stats_shows_the_command_as_it_was_typed(world: World, client: 
     client(
         "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('spins', function() while true do end end)"
     )
-    world.stopwatch.step_us = 6_000_000
+    world.timer.step_us = 6_000_000
     client.send(command("fCall", "spins", "0"))
-    world.stopwatch.step_us = 0
+    world.timer.step_us = 0
     other = world.client()
     name, running, *_ = other("FUNCTION", "STATS")
     assert (name, running[:4]) == ("running_script", ["name", "spins", "command", ["fCall", "spins", "0"]])
