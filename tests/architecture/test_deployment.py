@@ -148,7 +148,7 @@ HealthCheck = Callable[[list[str]], int]
 
 @pytest.fixture
 def health_check() -> HealthCheck:
-    main = runpy.run_path(str(DEPLOY / "deploy/healthcheck.py"))["main"]
+    main = runpy.run_path(str(DEPLOY / "healthcheck.py"))["main"]
     assert callable(main)
     return main  # type: ignore[no-any-return]
 

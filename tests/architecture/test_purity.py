@@ -22,8 +22,7 @@ PURE_ROOMS = (
 FORBIDDEN_CALLS = {"open", "print", "input", "eval", "exec", "__import__", "hash"}
 SEEDED_ONLY = {"Random"}
 HASHES_ON_PURPOSE = [
-    ROOT / "node/dataset/structures" / name
-    for name in ("structures/extendible_hashing.py", "structures/table.py")
+    ROOT / "node/dataset/structures" / name for name in ("extendible_hashing.py", "table.py")
 ]
 """Where hashes that can be foreseen would let a client put all its keys into one bucket."""
 
