@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from random import Random
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
@@ -75,7 +75,7 @@ class Call:
         """Send this to replicas instead of the command as typed. More than one goes out as a transaction.
 
         For commands whose effect depends on the time, on chance or on what was there: relative expiry
-        becomes PEXPIREAT, SPOP becomes SREM. Unless `keyspace.is_repeated` nobody is to hear of it, and a
+        becomes PEXPIREAT, SPOP becomes SREM. Unless `keyspace.is_propagating` nobody is to hear of it, and a
         command that has many words need not say them.
         """
         if self.propagated is None:

@@ -16,12 +16,13 @@ from __future__ import annotations
 
 from binascii import crc_hqx
 from collections.abc import Mapping, Sequence, Sized
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TypeVar, cast
 
 from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading
-from shoal.node.dataset.expiry.key_expiry import Expiries
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
+from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Watcher
 from shoal.node.dataset.slot_tables import (
     GROUP_SHIFT,
@@ -32,6 +33,8 @@ from shoal.node.dataset.slot_tables import (
     SlotTable,
     SlotTables,
 )
+from shoal.node.dataset.structures.aliases import attribute_alias
+from shoal.node.dataset.structures.lfu import LfuTable
 from shoal.node.dataset.structures.table import MOST_IN_ONE_DICT
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, PackedHash, WideHash
 from shoal.node.dataset.types.lists import ListValue
@@ -40,11 +43,8 @@ from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import SetValue, StringValue, Value, copy_value
 from shoal.node.resp.replies import CommandError
 
-if TYPE_CHECKING:
-    from shoal.node.dataset.keyspace import Keyspace
-
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
-CONTENTS = ("tables", "group_counts", "accessed", "expires", "expiring_hashes")
+CONTENTS = ("tables", "group_counts", "last_access", "expires", "expiring_hashes")
 """What of a database moves to another with its keys."""
 
 K = TypeVar("K", ListValue, SetValue, SortedSet, Stream)
@@ -54,7 +54,7 @@ L = TypeVar("L", bound=Value)
 class Database(SlotTables):
     """One numbered database: its keys, when they expire, when they were last used, and who watches them."""
 
-    def __init__(self, keyspace: Keyspace, index: int) -> None:
+    def __init__(self, keyspace: KeyspaceState, index: int) -> None:
         super().__init__()
         self.keyspace = keyspace
         self.index = index
@@ -62,9 +62,9 @@ class Database(SlotTables):
         self._clear_times()
 
     def _clear_times(self) -> None:
-        self.accessed: list[dict[bytes, int] | None] = [None] * TIMES_GROUPS
-        self.expires = Expiries()
-        self.expiring_hashes = Expiries()
+        self.last_access: list[dict[bytes, int] | None] = [None] * TIMES_GROUPS
+        self.expires = ExpiryIndex()
+        self.expiring_hashes = ExpiryIndex()
         """Hashes whose fields expire, by the moment of the next."""
 
     # --- reading -----------------------------------------------------------------------------------
@@ -78,10 +78,10 @@ class Database(SlotTables):
             self._missed(key)
             return None
         keyspace.hits += 1
-        table.accessed[key] = keyspace.steady_ms
+        table.last_access[key] = keyspace.steady_ms
         return value
 
-    def look(self, key: bytes) -> Value | None:
+    def read_no_touch(self, key: bytes) -> Value | None:
         """`read` for a question about the key, such as TYPE: a hit or a miss, but no access."""
         value = self.peek(key)
         if value is None:
@@ -126,7 +126,7 @@ class Database(SlotTables):
         ):
             keyspace = self.keyspace
             keyspace.hits += 1
-            table.accessed[key] = keyspace.steady_ms
+            table.last_access[key] = keyspace.steady_ms
             return value
         value = self.read(key)
         if value is None or type(value) is bytes:
@@ -151,7 +151,7 @@ class Database(SlotTables):
             return None
         keyspace = self.keyspace
         keyspace.hits += 1
-        table.accessed[key] = keyspace.steady_ms
+        table.last_access[key] = keyspace.steady_ms
         if type(value) is not kind and not isinstance(value, kind):
             raise CommandError(WRONG_TYPE)
         return value
@@ -182,7 +182,7 @@ class Database(SlotTables):
         if key not in table or (table.expires and key in table.expires and self._is_over(key, table)):
             return None
         keyspace = self.keyspace
-        table.accessed[key] = keyspace.steady_ms
+        table.last_access[key] = keyspace.steady_ms
         if keyspace.snapshots:
             self.save_for_snapshots(key, key_slot(key))
         return table
@@ -197,10 +197,10 @@ class Database(SlotTables):
         if value is None or (table.expires and key in table.expires and self._is_over(key, table)):
             return None
         keyspace = self.keyspace
-        table.accessed[key] = keyspace.steady_ms
+        table.last_access[key] = keyspace.steady_ms
         if type(value) is not kind and not isinstance(value, kind):
             raise CommandError(WRONG_TYPE)
-        return self.alterable(key, value) if keyspace.snapshots else value
+        return self.writable(key, value) if keyspace.snapshots else value
 
     def change_string(self, key: bytes) -> StringValue | None:
         """`for_change` of a key that must hold a string; WRONGTYPE otherwise. So for the other `change_…`.
@@ -233,7 +233,7 @@ class Database(SlotTables):
             table[key] = value
         else:
             table = self._put_new(slot, key, value)
-        table.accessed[key] = keyspace.steady_ms
+        table.last_access[key] = keyspace.steady_ms
 
     def set_until(self, key: bytes, value: Value, at_ms: int) -> None:
         """`set` with a time to live."""
@@ -246,13 +246,13 @@ class Database(SlotTables):
             table[key] = value
         else:
             table = self._put_new(slot, key, value)
-        table.accessed[key] = keyspace.steady_ms
+        table.last_access[key] = keyspace.steady_ms
         self._expire_at(slot, key, at_ms)
 
     def set_strings(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """`set` and `changed` for each of several keys, a third cheaper where nobody looks on."""
         keyspace = self.keyspace
-        if keyspace.snapshots or keyspace.is_heard or keyspace.on_new_key is not None or self.watchers:
+        if keyspace.snapshots or keyspace.has_listeners or keyspace.on_new_key is not None or self.watchers:
             for key, value in zip(keys, values, strict=True):
                 self.set(key, value)
                 self.changed(key, "set")
@@ -272,7 +272,7 @@ class Database(SlotTables):
                 counts[slot >> GROUP_SHIFT] += 1
                 if size == MOST_IN_ONE_DICT:
                     table.put(key, value)  # once more, which makes it wide
-            table.accessed[key] = steady_ms
+            table.last_access[key] = steady_ms
         keyspace.changes += len(keys)
 
     def add(self, key: bytes, value: Value) -> bool:
@@ -282,7 +282,7 @@ class Database(SlotTables):
             return False
         if self.keyspace.snapshots:
             self.save_for_snapshots(key, slot)
-        self._put_new(slot, key, value).accessed[key] = self.keyspace.steady_ms
+        self._put_new(slot, key, value).last_access[key] = self.keyspace.steady_ms
         return True
 
     def add_many(self, values: Mapping[bytes, Value]) -> bytes | None:
@@ -305,7 +305,7 @@ class Database(SlotTables):
             else:
                 table[key] = value
                 counts[slot >> GROUP_SHIFT] += 1
-                table.accessed[key] = steady_ms
+                table.last_access[key] = steady_ms
         return None
 
     def _put_new(self, slot: int, key: bytes, value: Value) -> SlotTable:
@@ -321,18 +321,18 @@ class Database(SlotTables):
     def _open(self, slot: int) -> SlotTable:
         """A table for a slot that holds nothing."""
         group = slot >> TIMES_SHIFT
-        accessed = self.accessed[group]
-        if accessed is None:
-            accessed = self.accessed[group] = self.keyspace.new_access_table()
-            self.keyspace.opened += 1
-        table = self.tables[slot] = SlotTable(accessed, self.expires.near(slot))
+        last_access = self.last_access[group]
+        if last_access is None:
+            last_access = self.last_access[group] = self.keyspace.new_access_table()
+            self.keyspace.groups_opened += 1
+        table = self.tables[slot] = SlotTable(last_access, self.expires.near(slot))
         return table
 
     def add_all(self, slot: int, values: Mapping[bytes, Value]) -> None:
         """`set` for many new keys of one slot, at a fraction of the cost. `changed` follows for each."""
         keyspace = self.keyspace
         is_looked_on = bool(keyspace.snapshots) or keyspace.on_new_key is not None
-        if is_looked_on or keyspace.counting_rules is not None:
+        if is_looked_on or keyspace.lfu_settings is not None:
             for key, value in values.items():
                 self.set(key, value)
             return
@@ -341,7 +341,7 @@ class Database(SlotTables):
             table = self._open(slot)
         table.put_all(values.items())
         self.group_counts[slot >> GROUP_SHIFT] += len(values)
-        table.accessed.update(dict.fromkeys(values, keyspace.steady_ms))
+        table.last_access.update(dict.fromkeys(values, keyspace.steady_ms))
 
     def delete(self, key: bytes) -> bool:
         """Remove a key; False if there was none (or only an expired one). `changed` follows."""
@@ -386,7 +386,7 @@ class Database(SlotTables):
         """
         keyspace = self.keyspace
         keyspace.changes += elements
-        if self.watchers or keyspace.is_heard:
+        if self.watchers or keyspace.has_listeners:
             self.announce(key, event)
 
     def changed_unwatched(self, key: bytes, event: str | None = None, elements: int = 1) -> None:
@@ -416,15 +416,25 @@ class Database(SlotTables):
         if not watchers:
             del self.watchers[key]
 
-    def times_of_use(self, key: bytes) -> dict[bytes, int]:
+    def access_table(self, key: bytes) -> dict[bytes, int]:
         """The table that holds when a key was last used."""
-        return self.tables[key_slot(key)].accessed
+        return self.tables[key_slot(key)].last_access
 
-    def replace_times_of_use(self, group: int, accessed: dict[bytes, int]) -> None:
+    def restore_access(self, key: bytes, entry: int) -> None:
+        """Write back an entry read from `access_table`, without counting an access. Ignores a missing key."""
+        table = self.access_table(key)
+        if key not in table:
+            return
+        if isinstance(table, LfuTable):
+            table.restore(key, entry)
+        else:
+            table[key] = entry
+
+    def replace_access_table(self, group: int, last_access: dict[bytes, int]) -> None:
         """Put another such table in the place of one."""
-        self.accessed[group] = accessed
+        self.last_access[group] = last_access
         for table in self._tables_of_group(group):
-            table.accessed = accessed
+            table.last_access = last_access
 
     def _tables_of_group(self, group: int) -> list[SlotTable]:
         tables = self.tables[group << TIMES_SHIFT : (group + 1) << TIMES_SHIFT]
@@ -459,7 +469,7 @@ class Database(SlotTables):
             for table in self._tables_of_group(slot >> TIMES_SHIFT):
                 table.expires = self.expires.near(slot)
         if self.keyspace.expiry_mode is ExpiryMode.HIDE:
-            self.keyspace.own_expiries[self.index, key] = None
+            self.keyspace.local_expiries[self.index, key] = None
 
     def expire_due(self, limit: int) -> int:
         """Delete up to `limit` keys whose time has come; returns how many. For a primary only."""
@@ -469,6 +479,12 @@ class Database(SlotTables):
                 return expired
             self._expire(found[1])
         return limit
+
+    def expire_if_due(self, key: bytes) -> None:
+        """Delete the key if it is expired, whatever the expiry mode."""
+        expire_at_ms = self.expiry(key)
+        if expire_at_ms is not None and expire_at_ms <= self.keyspace.now_ms:
+            self._expire(key)
 
     def _is_over(self, key: bytes, table: SlotTable) -> bool:
         keyspace = self.keyspace
@@ -517,15 +533,15 @@ class Database(SlotTables):
             self.expires.discard(slot, key)
         if self.expiring_hashes.count:
             self.expiring_hashes.discard(slot, key)
-        table.accessed.pop(key, None)
+        table.last_access.pop(key, None)
         if not table:  # the last key takes its table with it
             self.tables[slot] = NOTHING
-            if not table.accessed:  # and those of its group, if that holds no key any more
-                self.accessed[slot >> TIMES_SHIFT] = None
+            if not table.last_access:  # and those of its group, if that holds no key any more
+                self.last_access[slot >> TIMES_SHIFT] = None
                 self.expires.forget(slot)
                 self.expiring_hashes.forget(slot)
 
-    def alterable(self, key: bytes, value: L) -> L:
+    def writable(self, key: bytes, value: L) -> L:
         """A key's value as one to alter: itself, saved for snapshots, or a copy where one of them keeps it.
 
         Then the key holds the copy.
@@ -542,3 +558,10 @@ class Database(SlotTables):
     def save_for_snapshots(self, key: bytes, slot: int) -> None:
         for snapshot in self.keyspace.snapshots:
             snapshot.before_change(self, slot, key)
+
+    # Aliases for plug-ins.
+    alterable = writable
+    look = read_no_touch
+    replace_times_of_use = replace_access_table
+    times_of_use = access_table
+    accessed = attribute_alias("last_access")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.lfu import Frequencies
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.slot_tables import (
     GROUP_SHIFT,
@@ -20,6 +19,7 @@ from shoal.node.dataset.slot_tables import (
     SlotTables,
 )
 from shoal.node.dataset.structures.invariants import InvariantError, ensure
+from shoal.node.dataset.structures.lfu import LfuTable
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.streams import Stream
 
@@ -32,7 +32,7 @@ def check_dataset(keyspace: Keyspace) -> None:
 
     This takes about as long as saving everything.
     """
-    ensure(not NOTHING and not NOTHING.accessed and not NEVER, "what all empty slots share is empty")
+    ensure(not NOTHING and not NOTHING.last_access and not NEVER, "what all empty slots share is empty")
     for database in keyspace.databases:
         try:
             _check_tables(database)
@@ -52,7 +52,7 @@ def _check_tables(database: Database) -> None:
     """Raise InvariantError unless what is known of groups of slots agrees with their keys."""
     if database.tables == NO_TABLES:
         is_empty = (
-            not any(database.group_counts) and not any(database.accessed) and not database.expires.count
+            not any(database.group_counts) and not any(database.last_access) and not database.expires.count
         )
         ensure(is_empty, "nothing is known of keys that are not there")
         return
@@ -71,17 +71,17 @@ def _check_tables(database: Database) -> None:
 
 
 def _check_times(database: Database, group: int, tables: list[SlotTable]) -> None:
-    accessed, expires = database.accessed[group], database.expires.near(group << TIMES_SHIFT)
+    last_access, expires = database.last_access[group], database.expires.near(group << TIMES_SHIFT)
     keys = {key for table in tables for key in table}
-    ensure(keys == set(accessed or ()), "it is known of all keys, and of no others, when they were used")
+    ensure(keys == set(last_access or ()), "it is known of all keys, and of no others, when they were used")
     ensure(keys.issuperset(expires), "only keys that are there expire")
     hashes = database.expiring_hashes.near(group << TIMES_SHIFT)
     ensure(keys.issuperset(hashes), "only hashes that are there have fields that expire")
-    are_linked = all(table.accessed is accessed and table.expires is expires for table in tables)
+    are_linked = all(table.last_access is last_access and table.expires is expires for table in tables)
     ensure(are_linked, "a slot knows the times of its keys")
-    if accessed is not None:
-        is_counting = database.keyspace.counting_rules is not None
-        ensure(isinstance(accessed, Frequencies) == is_counting, "uses are counted if the policy asks for it")
+    if last_access is not None:
+        is_counting = database.keyspace.lfu_settings is not None
+        ensure(isinstance(last_access, LfuTable) == is_counting, "uses are counted if the policy asks for it")
 
 
 def _check_key(database: Database, key: bytes) -> None:
@@ -91,7 +91,7 @@ def _check_key(database: Database, key: bytes) -> None:
     if not isinstance(value, bytes | bytearray):
         ensure(len(value) > 0 or isinstance(value, Stream), "only strings and streams may be empty")
         value.check()
-    if isinstance(value, ExpiringHash) and value.deadlines.at:
+    if isinstance(value, ExpiringHash) and value.expiries.at:
         noted = database.expiring_hashes.near(key_slot(key)).get(key)
-        is_noted = noted is not None and noted <= min(value.deadlines.at.values())
+        is_noted = noted is not None and noted <= min(value.expiries.at.values())
         ensure(is_noted, "it is known when the next field of a hash expires")

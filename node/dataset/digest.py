@@ -91,9 +91,9 @@ def _add_value(digest: int, value: Value, expires: bool) -> int:
                 digest = _chain(digest, text)
     else:
         digest = _chain(digest, _type(4))
-        deadlines = value.deadlines.at if isinstance(value, ExpiringHash) else ()
+        expiries = value.expiries.at if isinstance(value, ExpiringHash) else ()
         for field, content in value.pairs():
-            digest = _add_pair(digest, field, content, expires=field in deadlines)
+            digest = _add_pair(digest, field, content, expires=field in expiries)
     return _add(digest, _EXPIRES) if expires else digest
 
 

@@ -7,108 +7,66 @@ by which keys expire and streams number their entries. It jumps when the machine
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from itertools import islice
 
 from shoal.node.dataset.database import CONTENTS, Database
-from shoal.node.dataset.eviction.lfu import CountingRules, Frequencies
 from shoal.node.dataset.expiry.field_expiry import watch_fields
-from shoal.node.dataset.expiry.mode import ExpiryMode
-from shoal.node.dataset.expiry.writable_replica import OwnExpiries
-from shoal.node.dataset.observers import OnChange, Snapshot
-from shoal.node.dataset.types.values import Value
+from shoal.node.dataset.keyspace_state import KeyspaceState
+from shoal.node.dataset.structures.aliases import attribute_alias
+from shoal.node.dataset.structures.lfu import LfuSettings, LfuTable
 
 
-class Keyspace:
-    """Every database of a node, and what is common to them: the time, the counters, the hooks."""
+class Keyspace(KeyspaceState):
+    """The dataset of a node: its numbered databases and its function libraries."""
 
     def __init__(self, databases: int) -> None:
-        self.now_ms = 0
-        self.steady_ms = 0
-        self.unix_us: Callable[[], int] = lambda: self.now_ms * 1000
-        """The time of day within a turn, in microseconds; the runtime puts the machine's clock here."""
-        self.changes = 0
-        """Counts changed elements, for save points. A command that adds nothing to it is not propagated."""
-        self.hits = 0
-        self.misses = 0
-        self.expired = 0
-        self.expired_fields = 0
-        self.evicted = 0
-        self.lazily_freed = 0
-        """For INFO, see `types/lazy_freeing.py`."""
-        self.opened = 0
-        """How often a group of slots got its first key, and tables for the times of its keys."""
-        self.expiry_mode = ExpiryMode.DELETE
-        self.is_repeated = True
-        """Whether anybody, a replica or the append-only file, is to repeat what is changed here."""
-        self.snapshots: list[Snapshot] = []
-        self.on_expired: Callable[[int, bytes], None] = _nobody_listens
-        self.on_fields_expired: Callable[[int, bytes, list[bytes]], None] = lambda index, key, fields: None
-        self.on_flushed: Callable[[], None] | None = None
-        """Told when a client had everything deleted, so that a snapshot does not bring it back."""
-        self.on_restored: Callable[[bytes, Value], None] | None = None
-        """Called with each key and value that RESTORE brings."""
-        self.on_event: Callable[[int, str, bytes], None] | None = None
-        """Called with each event's database, name and key; see `tell_events`."""
-        self.on_change: OnChange | None = None
-        """Called with each key that is changed; see `tell_changes`."""
-        self.is_heard = False
-        """Whether one of these two is there: what every change asks."""
-        self.on_new_key: Callable[[int, bytes], None] | None = None
-        self.on_miss: Callable[[int, bytes], None] | None = None
-        """Called when a read does not find its key."""
-        self.counting_rules: CountingRules | None = None
-        """How uses of keys are counted, if they are; see `count_uses`."""
-        self.saves_usage = False
-        """Whether snapshots tell when or how often keys were used: only where eviction goes by it."""
-        self.saves_for_valkey = False
-        """Whether files and DUMP hold hashes whose fields expire in Valkey's form, not in Redis's."""
-        self.restores_as_commands = False
-        """Whether restored hashes of that kind go into the stream as commands, which every reader knows."""
+        super().__init__()
         self.databases = [Database(self, index) for index in range(databases)]
-        self.own_expiries = OwnExpiries()
-        self.trusts_payloads = False  # RESTORE leaves checksums alone, for tests of what bad data do
         self.functions: tuple[bytes, ...] = ()
-        """The sources of the libraries of functions, which are saved and replicated with the data."""
+        """The sources of the function libraries, which are saved and replicated with the data."""
+        self.saves_access_info = False
+        """Whether snapshots include idle times or LFU counters. Only LRU and LFU policies need them."""
+        self.saves_for_valkey = False
+        """Whether files and DUMP use Valkey's format for hashes with field expiry instead of Redis's."""
+        self.restores_as_commands = False
+        """Whether RESTORE of such a hash is propagated as plain commands, which both servers accept."""
+        self.trusts_payloads = False
+        """Whether RESTORE skips the checksum, so that tests can send it corrupt data."""
 
     def __len__(self) -> int:
         return sum(len(database) for database in self.databases)
 
-    def reset_statistics(self) -> None:
-        """Count hits, misses and keys that went by themselves from zero."""
-        self.hits = self.misses = self.expired = self.expired_fields = self.evicted = self.lazily_freed = 0
+    def expire_local_keys(self, limit: int) -> None:
+        """Check up to `limit` of `local_expiries`: delete the expired keys and queue the others again.
 
-    def tell_events(self, listener: Callable[[int, str, bytes], None] | None) -> None:
-        """Call this for every keyspace event from now on, or nobody."""
-        self.on_event = listener
-        self.is_heard = listener is not None or self.on_change is not None
+        A writable replica must do this itself, because its primary sends no DEL for these keys.
+        """
+        queue = self.local_expiries
+        for index, key in list(islice(queue, limit)):
+            del queue[index, key]
+            database = self.databases[index]
+            database.expire_if_due(key)
+            if database.expiry(key) is not None:
+                queue[index, key] = None
 
-    def tell_changes(self, listener: OnChange | None) -> None:
-        """Call this for every change from now on, or nobody."""
-        self.on_change = listener
-        self.is_heard = listener is not None or self.on_event is not None
-
-    def count_uses(self, rules: CountingRules | None) -> None:
+    def set_lfu(self, rules: LfuSettings | None) -> None:
         """From now on keep how often keys are used (LFU), or with None when they last were (LRU)."""
-        if rules is self.counting_rules:
+        if rules is self.lfu_settings:
             return
-        self.counting_rules = rules
+        self.lfu_settings = rules
         for database in self.databases:
-            for group, accessed in enumerate(database.accessed):
-                if accessed is not None:
-                    times = accessed.times() if isinstance(accessed, Frequencies) else accessed
-                    made = times if rules is None else Frequencies(rules, times.items())
-                    database.replace_times_of_use(group, made)
+            for group, last_access in enumerate(database.last_access):
+                if last_access is not None:
+                    times = last_access.times() if isinstance(last_access, LfuTable) else last_access
+                    made = times if rules is None else LfuTable(rules, times.items())
+                    database.replace_access_table(group, made)
 
-    def empty_twin(self) -> Keyspace:
+    def empty_copy(self) -> Keyspace:
         """A keyspace as large, for data on their way into this one."""
         twin = Keyspace(len(self.databases))
         twin.now_ms, twin.steady_ms = self.now_ms, self.steady_ms
-        twin.count_uses(self.counting_rules)
+        twin.set_lfu(self.lfu_settings)
         return twin
-
-    def new_access_table(self) -> dict[bytes, int]:
-        """An empty table for `Database.accessed`."""
-        return {} if self.counting_rules is None else Frequencies(self.counting_rules)
 
     def flush(self) -> int:
         """Drop every key of every database; returns how many."""
@@ -128,20 +86,20 @@ class Keyspace:
 
     def merge(self, other: Keyspace) -> None:
         """Add every key of another keyspace as large; it replaces what is there. That is no use of a key."""
-        other.count_uses(self.counting_rules)
+        other.set_lfu(self.lfu_settings)
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for table in theirs.tables:
                 for key, value in table.items():
                     mine.set(key, value)
                     mine.set_expiry(key, theirs.expiry(key))
                     watch_fields(mine, key, value)
-                    dict.__setitem__(mine.times_of_use(key), key, theirs.times_of_use(key)[key])
+                    mine.restore_access(key, theirs.access_table(key)[key])
 
     def adopt(self, other: Keyspace) -> None:
         """Take over the contents of a keyspace as large, which is of no use after it. Clients stay."""
-        other.count_uses(self.counting_rules)  # the policy may have changed while they were loaded
+        other.set_lfu(self.lfu_settings)  # the policy may have changed while they were loaded
         self.flush()
-        self.own_expiries.clear()
+        self.local_expiries.clear()
         self.functions = other.functions
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for name in CONTENTS:
@@ -172,6 +130,14 @@ class Keyspace:
             watcher.watched_key_changed()
         self.changes += 1
 
-
-def _nobody_listens(database: int, key: bytes) -> None:
-    """Until an engine takes over, expired keys concern nobody."""
+    # Aliases for plug-ins.
+    count_uses = set_lfu
+    empty_twin = empty_copy
+    tell_changes = KeyspaceState.set_change_listener
+    tell_events = KeyspaceState.set_event_listener
+    counting_rules = attribute_alias("lfu_settings")
+    is_heard = attribute_alias("has_listeners")
+    is_repeated = attribute_alias("is_propagating")
+    opened = attribute_alias("groups_opened")
+    own_expiries = attribute_alias("local_expiries")
+    saves_usage = attribute_alias("saves_access_info")

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from shoal.node.dataset.database import Database
-    from shoal.node.dataset.types.values import Value
+from shoal.node.dataset.slot_tables import SlotTables
+from shoal.node.dataset.types.values import Value
 
 
 class Watcher(Protocol):
@@ -16,7 +15,7 @@ class Watcher(Protocol):
         """Called once per change, in the middle of the command that makes it."""
 
 
-class OnChange(Protocol):
+class ChangeListener(Protocol):
     """Whoever wants to know of every change to every key."""
 
     def __call__(self, key: bytes | None, *, by_command: bool) -> None:
@@ -35,7 +34,7 @@ class Snapshot(Protocol):
     def copied(self) -> int:
         """What was told because it was about to change, in bytes."""
 
-    def before_change(self, database: Database, slot: int, key: bytes) -> None:
+    def before_change(self, database: SlotTables, slot: int, key: bytes) -> None:
         """Called before a key is altered, added or removed, so that its old value can be kept."""
 
     def holds(self, value: Value) -> bool:

@@ -31,12 +31,12 @@ more would take more memory where there are few keys, and be in the processor's 
 class SlotTable(Table[Value]):
     """A slot's keys and values, and where to look up what else is known of its keys."""
 
-    __slots__ = ("accessed", "expires")
+    __slots__ = ("expires", "last_access")
 
-    def __init__(self, accessed: dict[bytes, int], expires: Mapping[bytes, int]) -> None:
+    def __init__(self, last_access: dict[bytes, int], expires: Mapping[bytes, int]) -> None:
         super().__init__()
-        self.accessed = accessed
-        """When its keys, and those of slots beside it, were last used; see `Keyspace.count_uses`."""
+        self.last_access = last_access
+        """When its keys, and those of slots beside it, were last used; see `Keyspace.set_lfu`."""
         self.expires = expires
         """When they expire, as far as they do."""
 

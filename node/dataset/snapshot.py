@@ -32,9 +32,9 @@ from typing import Protocol
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.last_access import UNKNOWN, Usage, usage_in
+from shoal.node.dataset.eviction.last_access import NO_ACCESS_INFO, AccessInfo, access_info
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.slot_tables import SlotTable
+from shoal.node.dataset.slot_tables import SlotTable, SlotTables
 from shoal.node.dataset.types.values import Value, parts_of
 
 SHORT_BYTES = 1024
@@ -62,11 +62,11 @@ class Sink(Protocol):
         What is simple, the sink says: a short string that is not in `expires`, or nothing at all.
         """
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage) -> int:
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
         """Take a key at once, for its value may change right after; returns its size in bytes."""
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
     ) -> Iterator[int]:
         """Take a key a piece at a step, each giving its size. Other keys may be added between two steps."""
 
@@ -113,7 +113,7 @@ class SnapshotIterator:
         self.told = 0
         self._copied = 0
         self._keyspace = keyspace
-        self._tells_usage = keyspace.saves_usage
+        self._tells_usage = keyspace.saves_access_info
         self._sink = sink
         chosen = None if slots is None else frozenset(slots)
         pictures = [_Picture(database, chosen) for database in keyspace.databases if len(database)]
@@ -165,7 +165,7 @@ class SnapshotIterator:
         """Whether the walk goes on with this very object, so that nobody may alter it any more."""
         return id(value) in self._held
 
-    def before_change(self, database: Database, slot: int, key: bytes) -> None:
+    def before_change(self, database: SlotTables, slot: int, key: bytes) -> None:
         """Tell a key's old value before the first change to it."""
         picture = self._pictures.get(id(database.tables))
         if picture is None:
@@ -194,7 +194,7 @@ class SnapshotIterator:
             type(value) is bytes
             and len(value) < SHORT_BYTES
             and key not in picture.tables[slot].expires
-            and not self._keyspace.saves_usage
+            and not self._keyspace.saves_access_info
         ):
             ahead = picture.ahead
             ahead[key] = value
@@ -228,12 +228,16 @@ class SnapshotIterator:
         ahead, picture.ahead = picture.ahead, {}
         size = self._sink.add_short_strings(picture.index, ahead, {})
         if not size:
-            size = sum(self._sink.add(picture.index, *entry, None, UNKNOWN) for entry in ahead.items())
+            size = sum(self._sink.add(picture.index, *entry, None, NO_ACCESS_INFO) for entry in ahead.items())
         self._copied += size
 
-    def _usage(self, table: SlotTable, key: bytes) -> Usage:
+    def _usage(self, table: SlotTable, key: bytes) -> AccessInfo:
         keyspace = self._keyspace
-        return usage_in(table.accessed, key, keyspace.steady_ms) if keyspace.saves_usage else UNKNOWN
+        return (
+            access_info(table.last_access, key, keyspace.steady_ms)
+            if keyspace.saves_access_info
+            else NO_ACCESS_INFO
+        )
 
     def _tell_rest(self, picture: _Picture, budget: int) -> int:
         """Tell keys of the current slot, about up to the budget or to a large value, which is then begun."""
@@ -241,7 +245,7 @@ class SnapshotIterator:
         while self._rest and spent < budget and self._large is None:
             some = self._take_some()
             size = 0
-            if not self._keyspace.saves_usage:
+            if not self._keyspace.saves_access_info:
                 expires = picture.tables[self._current_slot].expires
                 size = self._sink.add_short_strings(picture.index, some, expires)
                 self.told += len(some) if size else 0
@@ -259,14 +263,14 @@ class SnapshotIterator:
     def _tell_each(self, picture: _Picture, some: dict[bytes, Value], budget: int) -> int:
         """Tell some keys one by one. What is over the budget, or behind a large value, is left for later."""
         table = picture.tables[self._current_slot]
-        add, expiry_of, knows_usage = self._sink.add, table.expires.get, self._keyspace.saves_usage
+        add, expiry_of, knows_usage = self._sink.add, table.expires.get, self._keyspace.saves_access_info
         spent, before = 0, len(some)
         while some and spent < budget:
             key, value = some.popitem()
             if type(value) is not bytes and _is_large(value):
                 self._large = self._begin_large(picture, self._current_slot, key, value)
                 break
-            usage = self._usage(table, key) if knows_usage else UNKNOWN
+            usage = self._usage(table, key) if knows_usage else NO_ACCESS_INFO
             spent += add(picture.index, key, value, expiry_of(key), usage)
         self.told += before - len(some)
         self._rest.update(some)

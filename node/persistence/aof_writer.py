@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import chain, islice
 
-from shoal.node.dataset.eviction.last_access import Usage
+from shoal.node.dataset.eviction.last_access import AccessInfo
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
@@ -55,12 +55,12 @@ class AofSave:
         """None: a command is a command."""
         return 0
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage) -> int:
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
         """Write a key; returns its size in bytes. There is no command that says how much it was used."""
         return sum(self.add_in_pieces(database, key, value, expiry_ms, usage))
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
     ) -> Iterator[int]:
         """Write a key a command at a step. The commands of another key may come between."""
         for words in commands_for(key, value, expiry_ms):
@@ -86,7 +86,7 @@ def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tu
     elif isinstance(value, HashValue):
         yield from _with_elements(b"HMSET", key, chain.from_iterable(value.pairs()), 2)
         if isinstance(value, ExpiringHash):
-            for field, at_ms in value.deadlines.at.items():
+            for field, at_ms in value.expiries.at.items():
                 yield b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"1", field
     elif isinstance(value, SortedSet):
         pairs = ((format_float(score), member) for score, member in value.order)

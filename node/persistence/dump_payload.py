@@ -37,7 +37,7 @@ def dump(value: Value, *, for_valkey: bool = False) -> bytes:
 
 def has_deadlines(value: Value) -> bool:
     """Whether it is a hash of which a field expires."""
-    return isinstance(value, ExpiringHash) and bool(value.deadlines.at)
+    return isinstance(value, ExpiringHash) and bool(value.expiries.at)
 
 
 def seal(body: bytes, version: int = rdb.RDB_VERSION) -> bytes:

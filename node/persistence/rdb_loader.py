@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.last_access import note_frequency, note_idle
+from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
 from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.hashes import ExpiringHash
@@ -71,7 +71,7 @@ class RdbLoader:
         if expiry_ms is not None:
             database.set_expiry(key, expiry_ms)
         if frequency is not None:
-            note_frequency(database, key, frequency)
+            set_frequency(database, key, frequency)
         if idle_seconds is not None:
-            note_idle(database, key, idle_seconds)
+            set_idle_seconds(database, key, idle_seconds)
         self.loaded += 1

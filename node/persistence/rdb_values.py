@@ -188,7 +188,7 @@ def _expiring_hash(triples: Expiring) -> HashValue:
     value = _hash([word for field, content, _ in triples for word in (field, content)])
     for field, _, at_ms in triples:
         if at_ms:
-            value.expiring().deadlines.set(field, at_ms)
+            value.expiring().expiries.set(field, at_ms)
     return value
 
 

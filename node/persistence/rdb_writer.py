@@ -14,7 +14,7 @@ from itertools import chain, islice
 from struct import pack
 from typing import cast
 
-from shoal.node.dataset.eviction.last_access import UNKNOWN, Usage
+from shoal.node.dataset.eviction.last_access import NO_ACCESS_INFO, AccessInfo
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
@@ -93,7 +93,12 @@ class RdbWriter:
         return len(written)
 
     def add(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage = UNKNOWN
+        self,
+        database: int,
+        key: bytes,
+        value: Value,
+        expiry_ms: int | None,
+        usage: AccessInfo = NO_ACCESS_INFO,
     ) -> int:
         """Write a key; returns its size in bytes. The value may change as soon as this returns.
 
@@ -106,7 +111,7 @@ class RdbWriter:
             and len(key) < 64
             and database == self._database
             and expiry_ms is None
-            and usage is UNKNOWN
+            and usage is NO_ACCESS_INFO
         ):
             entry = _STRING_HEADS[len(key)] + key + _SHORT_LENGTHS[len(value)] + value
         else:
@@ -116,7 +121,12 @@ class RdbWriter:
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage = UNKNOWN
+        self,
+        database: int,
+        key: bytes,
+        value: Value,
+        expiry_ms: int | None,
+        usage: AccessInfo = NO_ACCESS_INFO,
     ) -> Iterator[int]:
         """Write a key with a large container, a piece at each step, which gives the piece's size.
 
@@ -135,7 +145,9 @@ class RdbWriter:
         self._parts += self._waiting
         self._waiting = None
 
-    def _head(self, database: int, key: bytes, kind: bytes, expiry_ms: int | None, usage: Usage) -> bytes:
+    def _head(
+        self, database: int, key: bytes, kind: bytes, expiry_ms: int | None, usage: AccessInfo
+    ) -> bytes:
         """All of an entry that stands before the value."""
         head = kind + encode_string(key)
         if usage.frequency is not None:
@@ -177,7 +189,7 @@ def has_expiring_fields(keyspace: Keyspace) -> bool:
     for database in keyspace.databases:
         for key in database.expiring_hashes:  # or was, and what has become of it has to be looked at
             value = database.stored(key)
-            if isinstance(value, ExpiringHash) and value.deadlines.at:
+            if isinstance(value, ExpiringHash) and value.expiries.at:
                 return True
     return False
 
@@ -208,9 +220,9 @@ def _encoded_elements(
             kind, elements = _LIST, map(string, value)
         case SetValue():
             kind, elements = _SET, map(string, value)
-        case ExpiringHash() if value.deadlines.at and for_valkey:
+        case ExpiringHash() if value.expiries.at and for_valkey:
             return _VALKEY_EXPIRING_HASH, _expiring_hash_for_valkey(value, string)
-        case ExpiringHash() if value.deadlines.at:
+        case ExpiringHash() if value.expiries.at:
             return _EXPIRING_HASH, _expiring_hash(value, string)
         case HashValue():
             kind, elements = _HASH, map(string, chain.from_iterable(value.pairs()))
@@ -224,7 +236,7 @@ def _encoded_elements(
 
 def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
     """The earliest deadline, the size, then each field's deadline as 1 + what it is later (0: none)."""
-    at = value.deadlines.at
+    at = value.expiries.at
     earliest = min(at.values(), default=0)
     yield earliest.to_bytes(8, "little") + encode_length(len(value))
     for field, content in value.items():
@@ -234,7 +246,7 @@ def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes
 
 def _expiring_hash_for_valkey(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
     """The size, then each field, its value and its deadline in 8 bytes (-1: none)."""
-    at = value.deadlines.at
+    at = value.expiries.at
     yield encode_length(len(value))
     for field, content in value.items():
         yield string(field) + string(content) + at.get(field, -1).to_bytes(8, "little", signed=True)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -41,8 +41,8 @@ class ActiveExpiry:
         if not self.is_on:
             return
         server, keyspace = self._server, self._server.keyspace
-        if keyspace.own_expiries and not server.is_primary:
-            keyspace.own_expiries.expire(keyspace, EXPIRED_KEYS_PER_TURN)
+        if keyspace.local_expiries and not server.is_primary:
+            keyspace.expire_local_keys(EXPIRED_KEYS_PER_TURN)
             server.propagation.propagate_each()
         if keyspace.expiry_mode is not ExpiryMode.DELETE:
             return

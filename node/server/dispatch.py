@@ -118,7 +118,7 @@ class Dispatcher:
                             reply = entry.handler(session, *argv[1:])
                     except Exception as error:
                         reply = self.failed(entry, error)
-                    if not keyspace.is_repeated:
+                    if not keyspace.is_propagating:
                         session.propagated = None  # nobody is to hear of it
                     elif keyspace.changes != changes or session.propagated is not None:
                         propagation.propagate(session, argv)
@@ -334,13 +334,12 @@ class Dispatcher:
 
     def _run_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Run a command that reads, and let its keys look as long unread as before: CLIENT NO-TOUCH."""
-        times_of_use = session.db.times_of_use
-        before = [(key, times_of_use(key).get(key)) for key in gates.keys_of(session, entry, argv)]
+        db = session.db
+        before = [(key, db.access_table(key).get(key)) for key in gates.keys_of(session, entry, argv)]
         reply = self.run(session, entry, argv)
-        for key, used in before:
-            accessed = times_of_use(key)
-            if used is not None and key in accessed:
-                dict.__setitem__(accessed, key, used)  # put back, which is no use to be counted
+        for key, last_access in before:
+            if last_access is not None:
+                db.restore_access(key, last_access)
         return reply
 
     def answer_later(self, session: Session, argv: Arguments, reply: Reply) -> None:

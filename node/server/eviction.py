@@ -29,8 +29,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.lfu import CountingRules
 from shoal.node.dataset.eviction.pool import EvictionPool
+from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.server.clients.client_eviction import output_bytes
 
@@ -107,7 +107,7 @@ class Eviction:
         self.peak_bytes = 0
         self.startup_bytes = 0
         """What the interpreter and the program held before there was any data; not counted as used."""
-        self.counting_rules = CountingRules(server.rng)
+        self.lfu_settings = LfuSettings(server.rng)
         self._headroom = UNKNOWN
         self._input_seen = 0
         self.kept_bytes = 0
@@ -121,11 +121,11 @@ class Eviction:
     def follow_config(self) -> None:
         """The limit or the policy was set: what follows from it, follows with the next command or turn."""
         config = self.server.config
-        rules = self.counting_rules
+        rules = self.lfu_settings
         rules.log_factor, rules.decay_minutes = config.lfu_log_factor, config.lfu_decay_time
         keyspace, policy = self.server.keyspace, config.maxmemory_policy
-        keyspace.count_uses(rules if policy.endswith("lfu") else None)
-        keyspace.saves_usage = policy.endswith(("lru", "lfu"))
+        keyspace.set_lfu(rules if policy.endswith("lfu") else None)
+        keyspace.saves_access_info = policy.endswith(("lru", "lfu"))
         self.limit = config.maxmemory
         self.is_evicting = False
         self._headroom, self._changes_seen = UNKNOWN, -1
@@ -190,7 +190,7 @@ class Eviction:
         keyspace = self.server.keyspace
         self._measure_at_ms = keyspace.steady_ms + max(MEASURE_EVERY_MS, cost_ms * MEASURE_SHARE)
         self._retry_at_ms = keyspace.steady_ms + cost_ms * RETRY_SHARE
-        self._changes_seen, self._opened_seen = keyspace.changes, keyspace.opened
+        self._changes_seen, self._opened_seen = keyspace.changes, keyspace.groups_opened
 
     # --- when it is looked at ----------------------------------------------------------------------
 
@@ -206,9 +206,9 @@ class Eviction:
     def before_command(self, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Near the limit: make room if there is none, and count what the command may add."""
         keyspace = self.server.keyspace
-        if keyspace.opened != self._opened_seen:
-            self._headroom -= OPENED_BYTES * (keyspace.opened - self._opened_seen)
-            self._opened_seen = keyspace.opened
+        if keyspace.groups_opened != self._opened_seen:
+            self._headroom -= OPENED_BYTES * (keyspace.groups_opened - self._opened_seen)
+            self._opened_seen = keyspace.groups_opened
         if self._headroom < 0:
             self.make_room()
         if not entry.is_write:

@@ -50,7 +50,7 @@ class Propagation:
         """The append-only file, or the replicas' backlog, begins or ceases to be there."""
         server = self._server
         is_followed = server.replication.history.backlog is not None
-        server.keyspace.is_repeated = is_followed or server.aof.is_recording
+        server.keyspace.is_propagating = is_followed or server.aof.is_recording
 
     # --- recording ---------------------------------------------------------------------------------
 

@@ -24,7 +24,7 @@ import hiredis
 from shoal.node import commands
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import find
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply

@@ -117,7 +117,7 @@ def test_events_are_those_of_the_real_server(
     commands = data.draw(st.lists(drawn(*family), min_size=1, max_size=25))
     listener = listeners[name]
     ours, mine = LocalServer(), list[Event]()
-    ours.keyspace.tell_events(lambda _, event, key: mine.append((event.encode(), key)))
+    ours.keyspace.set_event_listener(lambda _, event, key: mine.append((event.encode(), key)))
     listener.server.run("FLUSHALL")
     listener.events()
     for command in commands:

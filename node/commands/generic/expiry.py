@@ -9,7 +9,7 @@ from shoal.node.commands.options import EXPIRE_CONDITION, expire_time, parse_exp
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.replies import Reply
 
 UPDATED = one_key(KeyUse.RW | KeyUse.UPDATE)
@@ -104,7 +104,7 @@ def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Re
     else:
         db.set_expiry(key, at_ms)
         db.changed(key, "expire")
-        if keyspace.is_repeated:
+        if keyspace.is_propagating:
             call.propagate(b"PEXPIREAT", key, b"%d" % at_ms)
     return 1
 
@@ -214,7 +214,7 @@ def pexpiretime(call: Call, key: bytes) -> Reply:
 
 
 def _expires_at(db: Database, key: bytes) -> int:
-    if db.look(key) is None:
+    if db.read_no_touch(key) is None:
         return NO_KEY
     at_ms = db.expiry(key)
     return NO_EXPIRY if at_ms is None else at_ms

@@ -79,7 +79,7 @@ def unlink(call: Call, *keys: bytes) -> Reply:
     history=(("3.0.3", "Takes more than one `key`."),),
 )
 def exists(call: Call, *keys: bytes) -> Reply:
-    return sum(call.db.look(key) is not None for key in keys)
+    return sum(call.db.read_no_touch(key) is not None for key in keys)
 
 
 @command(
@@ -110,7 +110,7 @@ def touch(call: Call, *keys: bytes) -> Reply:
     arguments=(key_arg(),),
 )
 def type_(call: Call, key: bytes) -> Reply:
-    value = call.db.look(key)
+    value = call.db.read_no_touch(key)
     return NONE if value is None else Status(type_name(value))
 
 

@@ -12,7 +12,7 @@ from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key, token
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
-from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, note_frequency, note_idle
+from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
 from shoal.node.dataset.types.encodings import encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
@@ -175,9 +175,9 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *words: bytes) -
         return OK
     place(db, key, value, expiry)
     if options.idle_seconds is not None:
-        note_idle(db, key, options.idle_seconds)
+        set_idle_seconds(db, key, options.idle_seconds)
     if options.frequency is not None:
-        note_frequency(db, key, options.frequency)
+        set_frequency(db, key, options.frequency)
     db.changed(key, "restore")
     if call.keyspace.on_restored is not None:
         call.keyspace.on_restored(key, value)

@@ -8,7 +8,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.types.values import type_name
 from shoal.node.resp.replies import Reply
 

@@ -114,7 +114,7 @@ def _expire_fields(
             if is_over:
                 value.discard(field)
             else:
-                value.expiring().deadlines.set(field, at_ms)
+                value.expiring().expiries.set(field, at_ms)
     if done and is_over:
         fields_deleted(call, key, value, done, len(done))
     elif done:
@@ -139,7 +139,7 @@ def _allows(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
 
 def deadline(value: HashValue, field: bytes) -> int | None:
     """When a field expires, unix milliseconds; None if it does not."""
-    return value.deadlines.at.get(field) if isinstance(value, ExpiringHash) else None
+    return value.expiries.at.get(field) if isinstance(value, ExpiringHash) else None
 
 
 def deadlines_changed(call: Call, key: bytes, value: HashValue, event: str, count: int) -> None:
@@ -176,7 +176,7 @@ def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
         if field not in value:
             replies.append(NO_FIELD)
         else:
-            is_changed = isinstance(value, ExpiringHash) and value.deadlines.discard(field)
+            is_changed = isinstance(value, ExpiringHash) and value.expiries.discard(field)
             replies.append(DONE if is_changed else NO_EXPIRY)
     if DONE in replies:
         deadlines_changed(call, key, value, "hpersist", 1)  # Redis counts this command once

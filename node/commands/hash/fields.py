@@ -64,7 +64,7 @@ def _set_fields(call: Call, name: str, key: bytes, pairs: tuple[bytes, ...]) -> 
     if len(pairs) % 2:
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")
     value = _change_or_create(call, key)
-    added = value.put_words(pairs)
+    added = value.put_pairs(pairs)
     call.db.changed(key, "hset", len(pairs) // 2)
     return added
 
@@ -175,7 +175,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
         value = _create(call, key)
     value.replace(field, total)
     call.db.changed(key, "hincrbyfloat")
-    if isinstance(value, ExpiringHash) and field in value.deadlines.at:
+    if isinstance(value, ExpiringHash) and field in value.expiries.at:
         call.propagate(b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", field, total)
     else:
         call.propagate(b"HSET", key, field, total)

@@ -55,7 +55,7 @@ def hgetex(call: Call, key: bytes, *words: bytes) -> Reply:
     if at_ms is not None and (found := sum(reply is not None for reply in replies)):
         for field in fields:
             if field in value:
-                value.expiring().deadlines.set(field, at_ms)
+                value.expiring().expiries.set(field, at_ms)
         deadlines_changed(call, key, value, "hexpire", found)
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *fields)
     elif option == b"PERSIST" and (found := _persist(value, fields)):
@@ -68,7 +68,7 @@ def _persist(value: HashValue, fields: Sequence[bytes]) -> int:
     """Take times to live away; returns how many there were."""
     if not isinstance(value, ExpiringHash):
         return 0
-    return sum(value.deadlines.discard(field) for field in fields)
+    return sum(value.expiries.discard(field) for field in fields)
 
 
 def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[bytes]) -> list[Reply]:
@@ -151,11 +151,11 @@ def hsetex(call: Call, key: bytes, *words: bytes) -> Reply:
         for field, content in zip(fields, setting.pairs[1::2], strict=True):
             value.replace(field, content)
     else:
-        value.put_words(setting.pairs)
+        value.put_pairs(setting.pairs)
     call.db.changed(key, "hset", len(fields))
     if at_ms is None:
         watch_fields(call.db, key, value)
-        if not (isinstance(value, ExpiringHash) and value.deadlines.at):
+        if not (isinstance(value, ExpiringHash) and value.expiries.at):
             call.propagate(b"HSET", key, *setting.pairs)  # for replicas that know no field TTLs
     elif has_passed(call, at_ms):
         for field in fields:
@@ -163,7 +163,7 @@ def hsetex(call: Call, key: bytes, *words: bytes) -> Reply:
         fields_deleted(call, key, value, fields, 0)  # they were counted when they were set
     else:
         for field in fields:
-            value.expiring().deadlines.set(field, at_ms)
+            value.expiring().expiries.set(field, at_ms)
         deadlines_changed(call, key, value, "hexpire", 0)
         call.propagate(b"HSETEX", key, b"PXAT", b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *setting.pairs)
     return 1

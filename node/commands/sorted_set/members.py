@@ -60,7 +60,7 @@ def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> R
         return 0
     keyspace = db.keyspace
     keyspace.changes += 1  # `changed`, on the spot
-    if keyspace.is_heard or db.watchers:
+    if keyspace.has_listeners or db.watchers:
         db.announce(key, "zadd")
     return 1 if is_new else 0
 

@@ -60,7 +60,7 @@ def _pop_one(call: Call, key: bytes, highest: bool) -> Reply:
     popped = value.pop(highest)
     keyspace = db.keyspace
     keyspace.changes += 1  # `changed`, on the spot
-    if keyspace.is_heard or db.watchers:
+    if keyspace.has_listeners or db.watchers:
         db.announce(key, "zpopmax" if highest else "zpopmin")
     if not value.scores:
         db.delete_if_empty(key, value)

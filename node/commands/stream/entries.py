@@ -60,9 +60,9 @@ def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
     keyspace = db.keyspace
     text = stream.append_next(keyspace.now_ms, pairs, call.encoding_limits.stream_nodes)
     keyspace.changes += 1  # `changed`, on the spot
-    if keyspace.is_heard or db.watchers:
+    if keyspace.has_listeners or db.watchers:
         db.announce(key, "xadd")
-    if keyspace.is_repeated:
+    if keyspace.is_propagating:
         call.propagate(b"XADD", key, text, *pairs)
     return text
 
@@ -95,7 +95,7 @@ def _add_as_asked(call: Call, key: bytes, words: tuple[bytes, ...]) -> Reply:
         return text
     if trim is not None and stream.trim(trim):
         call.db.announce(key, "xtrim")
-    if call.keyspace.is_repeated and (options.approximate or options.newer_at or given.sequence is None):
+    if call.keyspace.is_propagating and (options.approximate or options.newer_at or given.sequence is None):
         exact = options.rewritten(words[: options.size], stream)
         call.propagate(b"XADD", key, *exact, text, *pairs)
     return text

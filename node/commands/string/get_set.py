@@ -133,9 +133,9 @@ def set_until(call: Call, key: bytes, value: bytes, expiry: int) -> Reply:
     db, keyspace = call.db, call.keyspace
     db.set_until(key, value, expiry)
     db.changed(key, "set")
-    if db.watchers or keyspace.is_heard:
+    if db.watchers or keyspace.has_listeners:
         db.announce(key, "expire")
-    if keyspace.is_repeated:
+    if keyspace.is_propagating:
         call.propagate(b"SET", key, value, b"PXAT", b"%d" % expiry)
     return OK
 

@@ -14,8 +14,8 @@ from random import Random
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.lfu import HIGHEST, Frequencies
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.structures.lfu import HIGHEST, LfuTable
 
 POOL_SIZE = 16
 
@@ -88,10 +88,10 @@ class EvictionPool:
 
     def _score(self, database: Database, key: bytes) -> int:
         """The greater, the sooner it goes: milliseconds without use, or how seldom it is used."""
-        accessed, steady_ms = database.times_of_use(key), self._keyspace.steady_ms
-        if isinstance(accessed, Frequencies):
-            return HIGHEST - accessed.count(key, steady_ms)
-        return steady_ms - accessed.get(key, steady_ms)
+        last_access, steady_ms = database.access_table(key), self._keyspace.steady_ms
+        if isinstance(last_access, LfuTable):
+            return HIGHEST - last_access.count(key, steady_ms)
+        return steady_ms - last_access.get(key, steady_ms)
 
 
 def _sample(database: Database, rng: Random, count: int, *, is_volatile: bool) -> list[bytes]:

@@ -19,7 +19,7 @@ from shoal.node.dataset.structures.invariants import ensure
 ORDER_LIMIT = 4 * TIMES_GROUPS
 
 
-class Expiries:
+class ExpiryIndex:
     """Keys with a moment each, unix milliseconds, and how many of them there are."""
 
     __slots__ = ("_groups", "_order", "count")
@@ -92,7 +92,7 @@ class Expiries:
         for deadlines in self._groups:
             yield from () if deadlines is None else deadlines.at
 
-    def moments(self) -> Iterator[int]:
+    def values(self) -> Iterator[int]:
         """Every key's moment."""
         for deadlines in self._groups:
             yield from () if deadlines is None else deadlines.at.values()

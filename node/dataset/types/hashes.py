@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
+from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.table import Table, WideTable
@@ -31,19 +32,19 @@ _ALL_BYTES = bytes(range(256))
 class HashValue(Table[bytes]):
     """A hash: field -> value, in order of insertion. As it stands a table; `new_hash` makes them.
 
-    `deadlines` is there once it is an `ExpiringHash`, `shape` and `packed` while it is a `PackedHash`.
+    `expiries` is there once it is an `ExpiringHash`, `shape` and `packed` while it is a `PackedHash`.
     """
 
-    __slots__ = ("deadlines", "packed", "shape")
+    __slots__ = ("expiries", "packed", "shape")
 
-    with_deadlines: ClassVar[type[ExpiringHash]]
+    with_expiries: ClassVar[type[ExpiringHash]]
     """What a hash of this class becomes when a field of it is to expire."""
 
     def replace(self, field: bytes, content: bytes) -> bool:
         """`put`, but a field that is there keeps its time to live."""
         return self.put(field, content)
 
-    def put_words(self, words: Sequence[bytes]) -> int:
+    def put_pairs(self, words: Sequence[bytes]) -> int:
         """`put` for fields and values in turn; returns how many fields are new."""
         if len(words) == 2:
             return int(self.put(words[0], words[1]))
@@ -59,10 +60,14 @@ class HashValue(Table[bytes]):
 
     def expiring(self) -> ExpiringHash:
         """This very hash, from now on one whose fields may expire. Costs nothing, whatever it holds."""
-        self.__class__ = self.with_deadlines
+        self.__class__ = self.with_expiries
         assert isinstance(self, ExpiringHash)
-        self.deadlines = ExpiryHeap()
+        self.expiries = ExpiryHeap()
         return self
+
+    # Aliases for plug-ins.
+    deadlines = attribute_alias("expiries")
+    put_words = attribute_alias("put_pairs")
 
 
 class ExpiringHash(HashValue):
@@ -72,23 +77,23 @@ class ExpiringHash(HashValue):
     """
 
     __slots__ = ()
-    deadlines: ExpiryHeap
+    expiries: ExpiryHeap
 
     def put(self, key: bytes, value: bytes) -> bool:
         """Add or replace a field, which has no time to live then."""
-        self.deadlines.discard(key)
+        self.expiries.discard(key)
         return super().put(key, value)
 
     def replace(self, field: bytes, content: bytes) -> bool:
         return super().put(field, content)
 
     def discard(self, key: bytes) -> bool:
-        self.deadlines.discard(key)
+        self.expiries.discard(key)
         return super().discard(key)
 
     def copied(self) -> Self:
         made = super().copied()
-        made.deadlines = self.deadlines.copy()
+        made.expiries = self.expiries.copy()
         return made
 
     def expiring(self) -> ExpiringHash:
@@ -97,20 +102,20 @@ class ExpiringHash(HashValue):
     def take_due(self, now_ms: int) -> list[bytes]:
         """Remove the fields whose time has come; returns them, the earliest first."""
         gone = []
-        while (field := self.deadlines.pop_due(now_ms)) is not None:
+        while (field := self.expiries.pop_due(now_ms)) is not None:
             super().discard(field)
             gone.append(field)
         return gone
 
     def check(self) -> None:
         super().check()
-        self.deadlines.check()
-        ensure(all(field in self for field in self.deadlines.at), "only fields that are there expire")
+        self.expiries.check()
+        ensure(all(field in self for field in self.expiries.at), "only fields that are there expire")
 
     def at_time(self, now_ms: int) -> HashValue:
         """A plain copy of what is not over."""
         left = HashValue()
-        at = self.deadlines.at
+        at = self.expiries.at
         left.put_all(
             (field, content) for field, content in self.items() if at.get(field, now_ms + 1) > now_ms
         )
@@ -130,7 +135,7 @@ class WideExpiringHash(ExpiringHash, WideHash):
 
 
 HashValue.wide, ExpiringHash.wide = WideHash, WideExpiringHash
-HashValue.with_deadlines, WideHash.with_deadlines = ExpiringHash, WideExpiringHash
+HashValue.with_expiries, WideHash.with_expiries = ExpiringHash, WideExpiringHash
 
 
 class PackedHash(HashValue):
@@ -233,7 +238,7 @@ class PackedHash(HashValue):
 
     replace = put
 
-    def put_words(self, words: Sequence[bytes]) -> int:
+    def put_pairs(self, words: Sequence[bytes]) -> int:
         before = len(self.shape.fields)
         if len(words) == 2:
             self.put(words[0], words[1])
@@ -332,5 +337,5 @@ def new_hash() -> HashValue:
 def hash_of(words: Sequence[bytes]) -> HashValue:
     """A hash of these fields and values, given in turn; of a field given twice, the last value."""
     made = new_hash()
-    made.put_words(words)
+    made.put_pairs(words)
     return made

@@ -13,12 +13,12 @@ from typing import NamedTuple
 from sortedcontainers import SortedDict
 
 from shoal.node.dataset.algorithms.numbers import as_int64
-from shoal.node.dataset.algorithms.radix_trees import NODES_OF_NOTHING, nodes_of_key
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import MAX_ID, next_id
 from shoal.node.dataset.types.stream_nodes import StreamNode
+from shoal.node.dataset.types.stream_radix_tree import NODES_OF_NOTHING, nodes_of_key
 
 Entry = tuple[int, list[bytes]]
 """An id, and names and contents in turn."""

@@ -155,7 +155,7 @@ class Snapshots:
     def _load_beside(self, *, replace: bool) -> None:
         """Add what the file holds to what there is, all or nothing."""
         keyspace = self.server.keyspace
-        loaded = keyspace.empty_twin()
+        loaded = keyspace.empty_copy()
         reader = RdbReader(verify_checksum=self.server.config.rdbchecksum)
         RdbLoader(loaded).apply(reader.feed(self.path.read_bytes()))
         if not reader.finished:

@@ -140,7 +140,7 @@ class Tracking:
         if session.tracker is None:
             session.tracker = self.trackers[session.id] = Tracker(session)
             session.refresh_plain()
-            self.server.keyspace.tell_changes(self._key_changed)
+            self.server.keyspace.set_change_listener(self._key_changed)
         return session.tracker
 
     def redirect(self, tracker: Tracker, target: Session | None) -> None:
@@ -172,7 +172,7 @@ class Tracking:
             if not audience.trackers:
                 del self._audiences[prefix]
         if not self.trackers:
-            self.server.keyspace.tell_changes(None)
+            self.server.keyspace.set_change_listener(None)
             self._forget_keys()
 
     # --- what is read ------------------------------------------------------------------------------
@@ -212,7 +212,7 @@ class Tracking:
     # --- what changes ------------------------------------------------------------------------------
 
     def _key_changed(self, key: bytes | None, *, by_command: bool) -> None:
-        """See `Keyspace.tell_changes`."""
+        """See `Keyspace.set_change_listener`."""
         if key is None:
             self._all_gone()
             return

@@ -206,7 +206,7 @@ def _reload(session: Session, *options: bytes) -> Reply:
     while not walk.step(_RELOAD_SLICE):
         pass
     writer.end()
-    fresh = keyspace.empty_twin()
+    fresh = keyspace.empty_copy()
     RdbLoader(fresh).apply(RdbReader().feed(writer.take()))
     keyspace.flush()
     keyspace.merge(fresh)

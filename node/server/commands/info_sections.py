@@ -402,7 +402,7 @@ def _keyspace(server: Server) -> Fields:
 
 def average_ttl_ms(database: Database) -> int:
     """The mean time to live of the keys that have one, estimated from some of them."""
-    sample = list(islice(database.expires.moments(), EXPIRIES_SAMPLED))
+    sample = list(islice(database.expires.values(), EXPIRIES_SAMPLED))
     now_ms = database.keyspace.now_ms
     return sum(max(at_ms - now_ms, 0) for at_ms in sample) // len(sample) if sample else 0
 

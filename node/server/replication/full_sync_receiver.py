@@ -27,7 +27,7 @@ class IncomingSnapshot:
         self.replid = replid
         self.offset = offset
         self.received = 0
-        self.keyspace = keyspace.empty_twin()
+        self.keyspace = keyspace.empty_copy()
         self.reader = RdbReader(verify_checksum=verify_checksum)
         self.loader = RdbLoader(self.keyspace, keep_expired=True)
 

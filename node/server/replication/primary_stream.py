@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level, Note
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.replication.stream import command_size
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply

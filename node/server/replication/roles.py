@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level, Note
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockReason
 from shoal.node.server.cluster import migrate
@@ -22,7 +22,7 @@ def become_primary(server: Server) -> None:
     if server.is_primary:
         return
     server.is_primary = True
-    server.keyspace.own_expiries.clear()
+    server.keyspace.local_expiries.clear()
     server.replication.stop_following()
     if server.cluster is None:
         server.config.replicaof = None

@@ -68,7 +68,7 @@ class ScriptCalls:
         except Exception as error:
             reply = server.dispatcher.failed(entry, error)
         if keyspace.changes != changes or session.propagated is not None:
-            if keyspace.is_repeated:
+            if keyspace.is_propagating:
                 server.propagation.record(session, words)
             else:
                 session.propagated = None  # nobody is to hear of it

@@ -11,9 +11,9 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.dataset.eviction.lfu import CountingRules
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.invariants import InvariantError
+from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.hashes import ExpiringHash, PackedHash, hash_of
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -54,7 +54,7 @@ def a_dataset() -> Keyspace:
         database.set_expiry(key, NOW_MS + 1000)
     expiring = values[b"expiring"]
     assert isinstance(expiring, ExpiringHash)
-    expiring.deadlines.set(b"f", NOW_MS + 500)
+    expiring.expiries.set(b"f", NOW_MS + 500)
     database.expiring_hashes.set(key_slot(b"expiring"), b"expiring", NOW_MS + 500)
     return keyspace
 
@@ -94,9 +94,9 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
     ),
     "small set": (lambda value: value.clear(), "only strings and streams may be empty"),
     "packed": (lambda value: setattr(value, "packed", b""), "the mark stands behind each value"),
-    "expiring": (lambda value: value.deadlines._heap.clear(), "the heap holds the moment of every name"),
+    "expiring": (lambda value: value.expiries._heap.clear(), "the heap holds the moment of every name"),
     "expiring ": (
-        lambda value: value.deadlines.set(b"g", 1),
+        lambda value: value.expiries.set(b"g", 1),
         "it is known when the next field of a hash expires",
     ),
     "hash": (lambda value: delattr(value, "directory"), "AttributeError"),
@@ -117,17 +117,17 @@ def put_elsewhere(database: Database) -> None:
     database.add_all(key_slot(b"another"), {b"astray": b""})
 
 
-def count_uses(database: Database) -> None:
-    database.keyspace.counting_rules = CountingRules(Random(1))
+def set_lfu(database: Database) -> None:
+    database.keyspace.lfu_settings = LfuSettings(Random(1))
 
 
 TABLES: dict[str, Callable[[Database], object]] = {
     "a slot that is not its own": put_elsewhere,
     "the keys of each group of slots are counted": lambda database: database.group_counts.reverse(),
-    "when they were used": lambda database: database.times_of_use(b"list").clear(),
+    "when they were used": lambda database: database.access_table(b"list").clear(),
     "only keys that are there expire": lambda database: database.expires.set(key_slot(b"list"), b"none", 1),
     "the keys with a moment are counted": lambda database: setattr(database.expires, "count", 1),
-    "uses are counted if the policy asks for it": count_uses,
+    "uses are counted if the policy asks for it": set_lfu,
 }
 
 
@@ -158,12 +158,12 @@ def test_a_running_node_can_be_asked() -> None:
 def test_data_that_were_loaded_while_the_eviction_policy_changed_are_used_as_it_says(
     counts_before: bool,
 ) -> None:
-    rules = CountingRules(Random(1))
+    rules = LfuSettings(Random(1))
     keyspace = Keyspace(2)
-    keyspace.count_uses(rules if counts_before else None)
-    loaded = keyspace.empty_twin()
+    keyspace.set_lfu(rules if counts_before else None)
+    loaded = keyspace.empty_copy()
     loaded.databases[0].set(b"key", b"value")
-    keyspace.count_uses(None if counts_before else rules)
+    keyspace.set_lfu(None if counts_before else rules)
     keyspace.adopt(loaded)
     check_dataset(keyspace)
     assert keyspace.databases[0].read(b"key") == b"value"

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset import snapshot
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.last_access import UNKNOWN, Usage
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.eviction.last_access import NO_ACCESS_INFO, AccessInfo
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import (
     LARGE_VALUE_ELEMENTS,
@@ -75,15 +75,15 @@ class Told:
     ) -> int:
         if any(type(value) is not bytes or key in expires for key, value in keys.items()):
             return 0
-        return sum(self.add(database, key, value, None, UNKNOWN) for key, value in keys.items())
+        return sum(self.add(database, key, value, None, NO_ACCESS_INFO) for key, value in keys.items())
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage) -> int:
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
         assert (database, key) not in self.keys
         self.keys[database, key] = (plain(value), expiry_ms)
         return 1
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
     ) -> Iterator[int]:
         if isinstance(value, Stream):
             before = plain(value)

@@ -72,7 +72,7 @@ class Primary:
 
 def fields_in(snapshot: bytes) -> dict[bytes, int]:
     (entry,) = [event for event in RdbReader().feed(snapshot) if isinstance(event, Entry)]
-    deadlines: dict[bytes, int] = entry.value.deadlines.at
+    deadlines: dict[bytes, int] = entry.value.expiries.at
     return deadlines
 
 
@@ -130,7 +130,7 @@ def test_files_and_dump_have_the_form_that_the_directive_says() -> None:
         assert primary.snapshot(primary.attach(b"rdb-only", b"1")).startswith(signature)
         payload = primary.run(b"DUMP", b"hash").split(b"\r\n", 1)[1][:-2]
         assert payload[-10:-8] == version.to_bytes(2, "little")
-        assert restore(payload).deadlines.at == {b"a": DEADLINE_MS}
+        assert restore(payload).expiries.at == {b"a": DEADLINE_MS}
 
 
 @pytest.mark.parametrize("for_valkey", [False, True])

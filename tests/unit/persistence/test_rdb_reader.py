@@ -215,7 +215,7 @@ TRIPLES = assemble(6, b"".join(map(encode_text, (b"a", b"1", b"1280", b"b", b"2"
 def test_every_form_of_a_hash_whose_fields_expire_is_read(version, body):
     (entry,) = events_of(sealed(body, version))
     assert dict(entry.value.pairs()) == {b"a": b"1", b"b": b"2"}
-    assert entry.value.deadlines.at == {b"a": 1280}
+    assert entry.value.expiries.at == {b"a": 1280}
 
 
 def test_a_container_without_elements_is_told_as_such_and_takes_its_expiry_along():

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.digest import keyspace_digest
-from shoal.node.dataset.eviction.last_access import note_frequency, note_idle
-from shoal.node.dataset.eviction.lfu import CountingRules
+from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SnapshotIterator
+from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
@@ -145,18 +145,18 @@ def test_a_save_holds_what_was_there_at_its_creation_and_only_the_slots_asked_fo
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "noeviction"])
 def test_where_eviction_goes_by_it_a_save_tells_how_much_keys_were_used(policy):
-    rules = CountingRules(Random(1)) if policy == "allkeys-lfu" else None
+    rules = LfuSettings(Random(1)) if policy == "allkeys-lfu" else None
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
-    keyspace.count_uses(rules)
-    keyspace.saves_usage = policy != "noeviction"
+    keyspace.set_lfu(rules)
+    keyspace.saves_access_info = policy != "noeviction"
     database = keyspace.databases[0]
     database.set(b"string", b"value")
     database.set(b"long list", ListValue(b"element" for _ in range(LARGE_VALUE_ELEMENTS + 1)))
     database.set_expiry(b"string", NOW_MS + 3_600_000)
     for key in (b"string", b"long list"):
-        note_frequency(database, key, 77)
-        note_idle(database, key, 3000)
+        set_frequency(database, key, 77)
+        set_idle_seconds(database, key, 3000)
     save = RdbSave(keyspace, {})
     entries = [event for event in RdbReader().feed(save.step(1 << 30)) if isinstance(event, Entry)]
     told = {"allkeys-lru": (3000, None), "allkeys-lfu": (None, 77), "noeviction": (None, None)}[policy]
@@ -174,8 +174,8 @@ def test_redis_knows_how_much_keys_were_used_from_our_file_and_we_from_its(polic
         client.save()
     keyspace = Keyspace(16)
     keyspace.now_ms = int(time.time() * 1000)
-    keyspace.count_uses(CountingRules(Random(1)) if policy.endswith("lfu") else None)
-    keyspace.saves_usage = True
+    keyspace.set_lfu(LfuSettings(Random(1)) if policy.endswith("lfu") else None)
+    keyspace.saves_access_info = True
     RdbLoader(keyspace).apply(RdbReader().feed((tmp_path / "dump.rdb").read_bytes()))
     (tmp_path / "dump.rdb").write_bytes(RdbSave(keyspace, {}).step(1 << 30))
     with real_server(REDIS7_SERVER, tmp_path, *options) as client:
@@ -219,7 +219,7 @@ def test_facts_functions_and_idle_times_are_kept():
     loader.apply([Entry(0, b"k", b"v", None, 60, None)])
     assert loader.auxiliary == {b"repl-id": b"f" * 40, b"repl-offset": b"17"}
     assert keyspace.functions == (b"#!lua name=mine",)
-    assert keyspace.databases[0].times_of_use(b"k")[b"k"] == NOW_MS - 60_000
+    assert keyspace.databases[0].access_table(b"k")[b"k"] == NOW_MS - 60_000
 
 
 def test_a_database_we_have_not_and_a_key_met_twice_are_refused():
@@ -268,7 +268,7 @@ def test_short_strings_are_loaded_many_at_a_time_as_they_are_one_by_one(is_watch
     assert loader.loaded == 500
     assert plain_keyspace(together) == plain_keyspace(one_by_one)
     assert len(together) == len(one_by_one) == 800
-    assert together.databases[0].accessed == one_by_one.databases[0].accessed
+    assert together.databases[0].last_access == one_by_one.databases[0].last_access
     assert new[together] == new[one_by_one]
     for keyspace in (one_by_one, together):
         found, cursor = set(), 0

@@ -276,14 +276,14 @@ def test_what_comes_in_meanwhile_is_read_ahead_and_run_in_its_turn(world, client
 def test_changes_are_repeated_while_there_is_a_backlog_or_an_append_only_file(world: World) -> None:
     server, client = world.server, world.client()
     keyspace, history, aof = server.keyspace, server.replication.history, server.aof
-    assert not keyspace.is_repeated
+    assert not keyspace.is_propagating
     client.send(encode_command((b"PSYNC", b"?", b"-1")))
-    assert history.backlog is not None and keyspace.is_repeated
+    assert history.backlog is not None and keyspace.is_propagating
     aof.record(AofMode.ON, recording=True)
     history.begin_anew("b" * 40)
-    assert keyspace.is_repeated
+    assert keyspace.is_propagating
     aof.suspend()
-    assert not keyspace.is_repeated
+    assert not keyspace.is_propagating
     history.adopt("c" * 40, 7)
     history.keep_backlog(1 << 16)
-    assert keyspace.is_repeated
+    assert keyspace.is_propagating

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from shoal.node.dataset.eviction.lfu import NEW, CountingRules, Frequencies
+from shoal.node.dataset.structures.lfu import NEW, LfuSettings, LfuTable
 from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.server.command_entry import WRITES
 from shoal.node.server.eviction import EMPTY_SERVER_BYTES
@@ -334,15 +334,15 @@ def test_a_flush_keeps_counting(client: Client) -> None:
 )
 def test_counts_rise_ever_more_slowly(factor: int, hits: int, low: int, high: int) -> None:
     """The table of Redis's page: with the factor 10 a thousand hits lead to 18."""
-    table = Frequencies(CountingRules(Random(7), log_factor=factor))
+    table = LfuTable(LfuSettings(Random(7), log_factor=factor))
     for _ in range(hits + 1):
         table[b"k"] = NOW_MS
     assert low <= table.count(b"k", NOW_MS) <= high
 
 
 def test_counts_end_at_255_and_fall_with_the_minutes() -> None:
-    rules = CountingRules(Random(7), log_factor=0, decay_minutes=2)
-    table = Frequencies(rules)
+    rules = LfuSettings(Random(7), log_factor=0, decay_minutes=2)
+    table = LfuTable(rules)
     for _ in range(300):
         table[b"k"] = NOW_MS
     assert table.count(b"k", NOW_MS) == 255

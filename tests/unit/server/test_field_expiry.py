@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.aof_writer import commands_for
@@ -192,7 +192,7 @@ def test_a_snapshot_keeps_times_to_live_and_goes_on_with_them(
     value = loaded.read_hash(b"h")
     assert value == world.server.keyspace.databases[0].read_hash(b"h")
     assert value is not None
-    assert value.deadlines.at == {b"f0": LATER, b"f1": LATER + 7, b"f2": LATER}
+    assert value.expiries.at == {b"f0": LATER, b"f1": LATER + 7, b"f2": LATER}
     assert loaded.expiring_hashes.next() == (LATER, b"h")
 
 

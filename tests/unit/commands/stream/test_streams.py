@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from shoal.node.dataset.eviction.last_access import Usage
-from shoal.node.dataset.expiry.mode import ExpiryMode
+from shoal.node.dataset.eviction.last_access import AccessInfo
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.stream_append import NodeLimits
@@ -103,12 +103,12 @@ class Told:
     ) -> int:
         return 0
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage) -> int:
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
         self.values[key] = plain(value)
         return 1
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: Usage
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
     ) -> Iterator[int]:
         yield self.add(database, key, value, expiry_ms, usage)
 

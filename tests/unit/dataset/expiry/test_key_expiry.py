@@ -13,12 +13,12 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.database import CONTENTS
-from shoal.node.dataset.eviction.lfu import CountingRules
 from shoal.node.dataset.expiry import key_expiry as expiries
-from shoal.node.dataset.expiry.key_expiry import ORDER_LIMIT, Expiries
+from shoal.node.dataset.expiry.key_expiry import ORDER_LIMIT, ExpiryIndex
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.slot_tables import NOTHING, TIMES_SHIFT
 from shoal.node.dataset.structures import expiry_heap
+from shoal.node.dataset.structures.lfu import LfuSettings
 
 KEYS = 20_000
 NOW_MS = 1_700_000_000_000
@@ -34,7 +34,7 @@ def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_cou
         for key in keys:
             database.set(key, b"value")
             database.set_expiry(key, NOW_MS + seconds * 1000)
-    keyspace.count_uses(CountingRules(Random(1)) if is_counting else None)
+    keyspace.set_lfu(LfuSettings(Random(1)) if is_counting else None)
     database.set_strings(keys[:100], keys[:100])
     assert len(database) == KEYS
     assert database.expires.count == KEYS - 100
@@ -74,7 +74,7 @@ class ExpiriesChanges(RuleBasedStateMachine):
         self.patch = pytest.MonkeyPatch()
         self.patch.setattr(expiry_heap, "SLACK", 2)
         self.patch.setattr(expiries, "ORDER_LIMIT", len(SLOTS) + 1)
-        self.expiries = Expiries()
+        self.expiries = ExpiryIndex()
         self.model: dict[tuple[int, bytes], int] = {}
 
     def teardown(self) -> None:
@@ -127,7 +127,7 @@ class ExpiriesChanges(RuleBasedStateMachine):
         expiries.check()
         assert expiries.count == len(moments)
         assert sorted(expiries) == sorted(moments)
-        assert sorted(expiries.moments()) == sorted(moments.values())
+        assert sorted(expiries.values()) == sorted(moments.values())
         assert all(expiries.near(slot)[key] == at_ms for (slot, key), at_ms in self.model.items())
         assert {*expiries.random_keys(Random(1), 3)} <= moments.keys()
         assert {*expiries.random_keys(Random(1), len(moments))} == moments.keys()
@@ -138,7 +138,7 @@ TestExpiriesChanges.settings = settings(stateful_step_count=30)
 
 
 def test_times_that_come_ever_sooner_leave_no_more_behind_than_there_are_groups_for() -> None:
-    expiries = Expiries()
+    expiries = ExpiryIndex()
     for at_ms in range(20 * ORDER_LIMIT, 0, -1):
         key = b"key:%d" % (at_ms % 100)
         expiries.set(key_slot(key), key, at_ms)
@@ -150,13 +150,13 @@ def test_times_that_come_ever_sooner_leave_no_more_behind_than_there_are_groups_
 
 
 def test_a_key_drawn_at_random_is_one_that_expires_though_most_no_longer_do() -> None:
-    expiries = Expiries()
+    expiries = ExpiryIndex()
     for number in range(2000):
         expiries.set(0, b"key:%d" % number, NOW_MS + number)
     for number in range(1999):
         expiries.discard(0, b"key:%d" % number)
     assert expiries.random_keys(Random(1), 1) == [b"key:1999"]
-    assert Expiries().random_keys(Random(1), 5) == []
+    assert ExpiryIndex().random_keys(Random(1), 5) == []
 
 
 def test_a_slot_that_was_emptied_and_filled_again_knows_its_keys_times() -> None:
@@ -167,9 +167,9 @@ def test_a_slot_that_was_emptied_and_filled_again_knows_its_keys_times() -> None
         database.set(b"k", b"v")
         database.set_expiry(b"k", at_ms)
         assert database.expiry(b"k") == at_ms
-        assert database.times_of_use(b"k") == {b"k": NOW_MS}
+        assert database.access_table(b"k") == {b"k": NOW_MS}
         assert database.delete(b"k")
-        assert (database.expires.count, database.expiry(b"k"), database.times_of_use(b"k")) == (0, None, {})
+        assert (database.expires.count, database.expiry(b"k"), database.access_table(b"k")) == (0, None, {})
     assert database.expire_due(10) == 0
 
 
@@ -189,7 +189,7 @@ def test_a_time_to_live_is_known_to_every_slot_beside_and_goes_with_their_last_k
     keyspace.now_ms += 1
     assert database.expire_due(len(near) + 1) == len(near)
     assert database.tables == [NOTHING] * SLOT_COUNT
-    assert not any(database.accessed) and not any(map(database.expires.near, range(SLOT_COUNT)))
+    assert not any(database.last_access) and not any(map(database.expires.near, range(SLOT_COUNT)))
     database.set(near[1], b"w")
     assert (database.expiry(near[1]), database.expires.next()) == (None, None)
 

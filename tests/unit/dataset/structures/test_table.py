@@ -220,7 +220,7 @@ def test_a_wide_table_takes_no_more_memory_than_a_dict_of_as_many() -> None:
 def test_a_hash_of_many_fields_stays_itself_and_its_fields_may_expire() -> None:
     value = new_hash()
     fields = [b"%d" % number for number in range(2 * MOST_IN_ONE_DICT)]
-    value.put_words([word for field in fields for word in (field, b"v" + field)])
+    value.put_pairs([word for field in fields for word in (field, b"v" + field)])
     assert type(value) is WideHash
     other = value.copied()
     assert type(other) is WideHash
@@ -228,12 +228,12 @@ def test_a_hash_of_many_fields_stays_itself_and_its_fields_may_expire() -> None:
     expiring = value.expiring()
     assert expiring is value  # type: ignore[comparison-overlap]
     assert type(expiring) is WideExpiringHash
-    expiring.deadlines.set(b"3", 1000)
-    expiring.deadlines.set(b"4", 2000)
+    expiring.expiries.set(b"3", 1000)
+    expiring.expiries.set(b"4", 2000)
     expiring.put(b"4", b"changed")
     again = expiring.copied()
     assert isinstance(again, ExpiringHash)
-    assert again.deadlines.at == {b"3": 1000}
+    assert again.expiries.at == {b"3": 1000}
     assert type(again.at_time(1000)) is WideHash
     assert len(again.at_time(1000)) == len(fields) - 1
     assert again.take_due(1000) == [b"3"]
@@ -249,9 +249,9 @@ def test_a_hash_that_expires_becomes_wide_as_well() -> None:
     for number in range(2 * MOST_IN_ONE_DICT):
         value.put(b"%d" % number, b"")
     assert type(value) is WideExpiringHash
-    value.deadlines.set(b"1", 5)
+    value.expiries.set(b"1", 5)
     assert value.discard(b"1")
-    assert not value.deadlines.at
+    assert not value.expiries.at
 
 
 def test_sets_of_many_are_made_at_once_copied_and_combined() -> None:

@@ -67,12 +67,12 @@ class HashChanges(RuleBasedStateMachine):
         self.value, self.model = hash_of([*chain(*pairs)]), Model(dict(pairs), {})
 
     @rule(pairs=PAIRS)
-    def put_words(self, pairs: list[tuple[bytes, bytes]]) -> None:
+    def put_pairs(self, pairs: list[tuple[bytes, bytes]]) -> None:
         before = len(self.model.contents)
         self.model.contents.update(pairs)
         for field, _ in pairs:
             self.model.moments.pop(field, None)
-        assert self.value.put_words([*chain(*pairs)]) == len(self.model.contents) - before
+        assert self.value.put_pairs([*chain(*pairs)]) == len(self.model.contents) - before
 
     @rule(pairs=PAIRS, keeps_moments=st.booleans())
     def put_each(self, pairs: list[tuple[bytes, bytes]], keeps_moments: bool) -> None:
@@ -96,7 +96,7 @@ class HashChanges(RuleBasedStateMachine):
         expiring = self.value.expiring()
         assert expiring is self.value  # type: ignore[comparison-overlap]
         for field in sorted(fields & self.model.contents.keys()):
-            expiring.deadlines.set(field, at_ms)
+            expiring.expiries.set(field, at_ms)
             self.model.moments[field] = at_ms
 
     @rule(now_ms=st.integers(0, 9))
@@ -127,7 +127,7 @@ class HashChanges(RuleBasedStateMachine):
             assert sorted(value.pairs()) == sorted(model.contents.items())
             assert dict(zip(value, value.contents(), strict=True)) == model.contents
             assert [value.get(field) for field in FIELDS] == [model.contents.get(field) for field in FIELDS]
-            moments = value.deadlines.at if isinstance(value, ExpiringHash) else {}
+            moments = value.expiries.at if isinstance(value, ExpiringHash) else {}
             assert moments == model.moments
 
 

@@ -60,7 +60,7 @@ def _do(value: HashValue, model: dict[bytes, bytes], step: tuple[Any, ...]) -> N
         case (_, words):
             before = len(model)
             model.update(zip(words[::2], words[1::2], strict=True))
-            assert value.put_words(words) == len(model) - before
+            assert value.put_pairs(words) == len(model) - before
 
 
 def _assert_same(value: HashValue, model: dict[bytes, bytes]) -> None:
@@ -118,7 +118,7 @@ def test_a_hash_whose_fields_come_to_expire_is_the_same_object_with_the_same_fie
         _do(value, model, step)
     assert value.expiring() is value
     assert type(value) is ExpiringHash
-    assert value.deadlines.at == {}
+    assert value.expiries.at == {}
     _assert_same(value, model)
     assert type_name(value) == b"hash"
 

@@ -9,10 +9,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from shoal.node.dataset.algorithms.radix_trees import NODES_OF_NOTHING, nodes_of_key
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import MAX_ID, format_id, next_id
+from shoal.node.dataset.types.stream_radix_tree import NODES_OF_NOTHING, nodes_of_key
 from shoal.node.dataset.types.streams import Stream, Trim
 from shoal.node.dataset.types.values import copy_value
 

@@ -7,7 +7,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from sortedcontainers import SortedDict
 
-from shoal.node.dataset.algorithms.radix_trees import NODES_OF_NOTHING, nodes_of_key
 from shoal.node.dataset.structures.listpack import encode_text, text_at
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
 from shoal.node.dataset.types.stream_ids import (
@@ -20,6 +19,7 @@ from shoal.node.dataset.types.stream_ids import (
     parse_range_start,
 )
 from shoal.node.dataset.types.stream_nodes import StreamNode
+from shoal.node.dataset.types.stream_radix_tree import NODES_OF_NOTHING, nodes_of_key
 from shoal.node.dataset.types.streams import Stream, Trim
 from shoal.node.persistence.rdb_encodings import listpack
 from shoal.node.resp.replies import CommandError

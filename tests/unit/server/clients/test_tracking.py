@@ -49,17 +49,17 @@ def test_a_key_that_was_told_of_is_forgotten(world: World) -> None:
 def test_once_nobody_tracks_nothing_is_left_and_no_change_is_heard(world: World) -> None:
     keyspace = world.server.keyspace
     reader, by_prefix = resp3(world), resp3(world)
-    assert not keyspace.is_heard
+    assert not keyspace.has_listeners
     reader("CLIENT", "TRACKING", "on")
     by_prefix("CLIENT", "TRACKING", "on", "BCAST", "PREFIX", "a", "PREFIX", "b")
     reader("GET", "k")
     assert table(reader) == [2, 1, 1, 2]
-    assert keyspace.is_heard
+    assert keyspace.has_listeners
     world.server.disconnect(by_prefix.session)
     assert table(reader) == [1, 1, 1, 0]
     reader("CLIENT", "TRACKING", "off")
     assert table(reader) == [0, 0, 0, 0]
-    assert not keyspace.is_heard
+    assert not keyspace.has_listeners
 
 
 @pytest.mark.parametrize("end", [lambda c: c("CLIENT", "TRACKING", "off"), lambda c: c("RESET")])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.dataset.eviction.lfu import NEW
+from shoal.node.dataset.structures.lfu import NEW
 from shoal.node.persistence.dump_payload import dump
 from shoal.node.persistence.restore_keys_payload import MovingKey, pack
 from shoal.node.server.persistence.aof_state import AofMode

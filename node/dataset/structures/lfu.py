@@ -26,7 +26,7 @@ MINUTE_MS = 60_000
 
 
 @dataclass(slots=True)
-class CountingRules:
+class LfuSettings:
     """The directives, and chance."""
 
     rng: Random
@@ -47,12 +47,12 @@ class CountingRules:
         return count + (self.rng.random() < chance)
 
 
-class Frequencies(dict[bytes, int]):
+class LfuTable(dict[bytes, int]):
     """For each key when it was last used and its count then: milliseconds in the upper bits, eight below."""
 
     __slots__ = ("rules",)
 
-    def __init__(self, rules: CountingRules, times: Iterable[tuple[bytes, int]] = ()) -> None:
+    def __init__(self, rules: LfuSettings, times: Iterable[tuple[bytes, int]] = ()) -> None:
         super().__init__((key, at_ms << 8 | NEW) for key, at_ms in times)
         self.rules = rules
 
@@ -65,6 +65,10 @@ class Frequencies(dict[bytes, int]):
     def put(self, key: bytes, steady_ms: int, count: int) -> None:
         """Set a key's count."""
         super().__setitem__(key, steady_ms << 8 | count)
+
+    def restore(self, key: bytes, packed: int) -> None:
+        """Store an entry unchanged, without counting an access."""
+        super().__setitem__(key, packed)
 
     def count(self, key: bytes, steady_ms: int) -> int:
         """A key's count as it is by now."""

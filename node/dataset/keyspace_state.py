@@ -1,0 +1,78 @@
+"""The state that all databases of a node share: clocks, counters, settings and listeners.
+
+There are two clocks, and the server sets both once per turn. `now_ms` is Unix time, used for expiry and
+stream ids. It jumps when the system clock is corrected. `steady_ms` is monotonic and measures durations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.observers import ChangeListener, Snapshot
+from shoal.node.dataset.structures.lfu import LfuSettings, LfuTable
+from shoal.node.dataset.types.values import Value
+
+
+class KeyspaceState:
+    """The part of `Keyspace` that a single database uses."""
+
+    def __init__(self) -> None:
+        self.now_ms = 0
+        self.steady_ms = 0
+        self.unix_us: Callable[[], int] = lambda: self.now_ms * 1000
+        """Returns Unix time within a turn, in microseconds. The runtime installs the system clock here."""
+
+        self.changes = 0
+        """Counts changed elements, for save points. A command that adds nothing to it is not propagated."""
+        self.hits = 0
+        self.misses = 0
+        self.expired = 0
+        self.expired_fields = 0
+        self.evicted = 0
+        self.lazily_freed = 0
+        """For INFO, see `types/lazy_freeing.py`."""
+        self.groups_opened = 0
+        """How often a group of slots got its first key, which allocates the group's tables."""
+
+        self.expiry_mode = ExpiryMode.DELETE
+        self.local_expiries: dict[tuple[int, bytes], None] = {}
+        """An ordered set of (database, key): the keys that a client of a writable replica gave a TTL."""
+        self.lfu_settings: LfuSettings | None = None
+        """None unless an LFU policy is set; see `Keyspace.set_lfu`."""
+        self.is_propagating = True
+        """Whether changes go to a replica or the AOF."""
+
+        self.snapshots: list[Snapshot] = []
+        """The snapshots in progress."""
+        self.on_expired: Callable[[int, bytes], None] = lambda index, key: None
+        self.on_fields_expired: Callable[[int, bytes, list[bytes]], None] = lambda index, key, fields: None
+        self.on_flushed: Callable[[], None] | None = None
+        """Called when a client has deleted all keys, so that no snapshot brings them back."""
+        self.on_restored: Callable[[bytes, Value], None] | None = None
+        """Called with each key and value that RESTORE creates."""
+        self.on_new_key: Callable[[int, bytes], None] | None = None
+        self.on_miss: Callable[[int, bytes], None] | None = None
+        """Called when a read does not find its key."""
+        self.on_event: Callable[[int, str, bytes], None] | None = None
+        self.on_change: ChangeListener | None = None
+        self.has_listeners = False
+        """Whether `on_event` or `on_change` is set. Cached because every write checks it."""
+
+    def reset_statistics(self) -> None:
+        """Zero the counters that INFO reports."""
+        self.hits = self.misses = self.expired = self.expired_fields = self.evicted = self.lazily_freed = 0
+
+    def set_event_listener(self, listener: Callable[[int, str, bytes], None] | None) -> None:
+        """Set or remove the function that is called with each keyspace event's database, name and key."""
+        self.on_event = listener
+        self.has_listeners = listener is not None or self.on_change is not None
+
+    def set_change_listener(self, listener: ChangeListener | None) -> None:
+        """Set or remove the function that is called with each changed key."""
+        self.on_change = listener
+        self.has_listeners = listener is not None or self.on_event is not None
+
+    def new_access_table(self) -> dict[bytes, int]:
+        """Return an empty table for `Database.last_access` that suits the eviction policy."""
+        return {} if self.lfu_settings is None else LfuTable(self.lfu_settings)
