@@ -1,0 +1,1 @@
+"""Shoal's tests. `python -m tests --help` explains how to run them."""

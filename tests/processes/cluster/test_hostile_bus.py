@@ -16,11 +16,11 @@ from shoal.cluster.wire import HEADER_BYTES, MAX_PACKET_BYTES, PacketReader
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import BUS_OFFSET
 from tests.processes.nodes import HOST, Node, form_cluster, running_node, wait_until
-from tests.processes.test_hostile_clients import MIB, read_to_end, resident_bytes, stop_sending
+from tests.processes.server.test_hostile_clients import MIB, read_to_end, resident_bytes, stop_sending
 
 pytestmark = pytest.mark.processes
 
-RECORDED = sorted((Path(__file__).parent.parent / "cluster" / "vectors").glob("*.bin"))
+RECORDED = sorted((Path(__file__).parents[2] / "cluster" / "vectors").glob("*.bin"))
 TYPE_AT = 12
 MANY_LINKS = 500
 

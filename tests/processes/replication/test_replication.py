@@ -11,7 +11,7 @@ import redis
 
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
-from tests.processes.replication_pairs import (
+from tests.processes.replication.pairs import (
     OURS,
     change,
     contents,

@@ -29,8 +29,8 @@ from tests.differential.test_newer_strings import REDIS_COMMANDS, VALKEY_COMMAND
 from tests.differential.test_sets import SET_COMMANDS
 from tests.differential.test_sorted_sets import CHANGES
 from tests.differential.twin import Theirs, encoded
+from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL, pairs
 from tests.processes.nodes import HOST, Node, running_node, wait_until
-from tests.processes.test_round_trips import PROGRAMS, REAL, pairs
 
 pytestmark = [pytest.mark.peers, pytest.mark.processes, peers.needs(*REAL.values())]
 

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER, needs
-from tests.processes.replication_pairs import (
+from tests.processes.replication.pairs import (
     OURS,
     change,
     contents,

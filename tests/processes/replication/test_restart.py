@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.processes.replication_pairs import (
+from tests.processes.replication.pairs import (
     OURS,
     change,
     contents,

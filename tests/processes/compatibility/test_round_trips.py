@@ -23,8 +23,8 @@ from tests.peers import (
     VALKEY9_SERVER,
     needs,
 )
+from tests.processes.compatibility.random_data import FIELDS, commands_of, settings_of
 from tests.processes.nodes import HOST, SHOAL, Node, running_nodes
-from tests.processes.random_data import FIELDS, commands_of, settings_of
 
 REAL = {
     "redis 7.0": REDIS7_SERVER,

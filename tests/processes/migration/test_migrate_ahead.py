@@ -10,7 +10,7 @@ import redis
 
 from shoal.cluster.slots import key_slot
 from tests.peers import REDIS7_SERVER, needs
-from tests.processes.lossy_relay import LossyRelay
+from tests.processes.migration.lossy_relay import LossyRelay
 from tests.processes.nodes import HOST, SHOAL, Node, form_cluster, running_cluster, running_nodes, wait_until
 
 pytestmark = pytest.mark.processes

@@ -12,7 +12,7 @@ import pytest
 
 from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER, needs
 from tests.ports import free_port
-from tests.processes.lossy_relay import LossyRelay
+from tests.processes.migration.lossy_relay import LossyRelay
 from tests.processes.nodes import HOST, SHOAL, Node, ask, running_node, wait_until
 
 pytestmark = pytest.mark.processes

@@ -1,0 +1,1 @@
+"""Running clusters: failover, addresses, the cluster bus and routing."""

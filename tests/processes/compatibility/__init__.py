@@ -1,0 +1,1 @@
+"""Sharing files and clusters with Redis and Valkey."""

@@ -1,0 +1,1 @@
+"""Moving keys and slots between running nodes."""

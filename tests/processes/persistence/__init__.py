@@ -1,0 +1,1 @@
+"""Snapshots and the AOF on a real disk, with crashes and restarts."""

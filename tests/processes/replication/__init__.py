@@ -1,0 +1,1 @@
+"""Replication between standalone servers: Shoal, Redis and Valkey."""

@@ -1,0 +1,1 @@
+"""One server process: startup, directives, signals, misbehaving clients and shutdown."""

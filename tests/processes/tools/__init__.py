@@ -1,0 +1,1 @@
+"""redis-cli, valkey-cli and the benchmark tools against Shoal."""
