@@ -1,8 +1,7 @@
-"""How long tests wait for what has to come.
+"""How long a test waits for a condition.
 
-A deadline of seconds would test how busy the machine is: while ten nodes start on two cores that others use
-as well, each takes a minute. So tests wait for a condition, for as long as it takes. The deadline only ends a
-test whose condition never comes, and is far beyond what any machine needs.
+A short deadline would test how busy the machine is: when ten nodes start on two shared cores, each can take a
+minute. This deadline only ends a test whose condition never becomes true.
 """
 
 from __future__ import annotations

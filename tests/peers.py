@@ -1,4 +1,4 @@
-"""Where the real servers are that ours is compared with, and the reason to skip when they are not there."""
+"""Paths of the Redis and Valkey programs that Shoal is compared with."""
 
 import os
 from pathlib import Path
@@ -24,14 +24,13 @@ REDIS7_FILE = ROOT / "suite7" / "redis.conf"
 REDIS8_FILE = ROOT / "redis8" / "root" / "etc" / "redis" / "redis.conf"
 VALKEY8_FILE = ROOT / "valkey8" / "root" / "etc" / "valkey" / "valkey.conf"
 VALKEY9_FILE = ROOT / "valkey9" / "root" / "etc" / "valkey" / "valkey.conf"
-"""Configuration files as they are shipped."""
+"""The stock configuration files."""
 
 
 def needs(*programs: Path) -> pytest.MarkDecorator:
-    """A mark that skips a test unless every program is installed; under CI a missing one is an error.
+    """Return a mark that skips a test unless every program is installed.
 
-    A skipped comparison in CI would be a green lamp without a test behind it, so there the
-    mark lets the test run and fail on the missing program instead.
+    In CI the test runs anyway and fails, so that a missing program cannot hide a failure.
     """
     missing = [str(program) for program in programs if not program.exists()]
     in_ci = os.environ.get("CI") == "true"

@@ -1,9 +1,8 @@
-"""Ports on loopback for the servers of tests, none of which is given to two of them.
+"""Allocates loopback ports for test servers.
 
-A server listens on its port and, for the cluster bus, on the one 10,000 above. Both come from below Linux's
-ephemeral ports, where no outgoing connection gets in the way. Tests that run side by side take theirs from
-ranges of their own, and each range is gone through in turn: a port that a server has been given but does not
-listen on yet looks free, and is not looked at again before all others have been.
+A server listens on its port and on the cluster bus port, 10,000 higher. Both are below Linux's ephemeral
+range, so outgoing connections cannot take them. Each xdist worker has its own range and cycles through it,
+because an allocated port still looks free until its server has started.
 """
 
 from __future__ import annotations
@@ -21,29 +20,31 @@ COUNT = 10_000
 
 
 def free_port() -> int:
-    """A port of one's own that nobody listens on, and neither on its bus port."""
+    """Return a free port whose bus port is also free."""
     return free_ports(1)[0]
 
 
 def free_ports(count: int) -> range:
-    """So many of them in a row."""
+    """Return `count` consecutive free ports."""
     for first in _STARTS:
         ports = range(first, first + count)
-        if ports[-1] in _MINE and all(_is_free(port) and _is_free(port + BUS_OFFSET) for port in ports):
+        if ports[-1] in _WORKER_RANGE and all(
+            _is_free(port) and _is_free(port + BUS_OFFSET) for port in ports
+        ):
             for _ in ports[1:]:
                 next(_STARTS)
             return ports
     raise AssertionError("unreachable")
 
 
-def _mine() -> range:
+def _worker_range() -> range:
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     width = COUNT // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     return range(LOWEST + worker * width, LOWEST + (worker + 1) * width)
 
 
 def _starting_anywhere(ports: range) -> Iterator[int]:
-    """All of them over and over, from a random one: two runs of the tests on one machine seldom meet."""
+    """Cycle from a random port, so that two test runs on one machine rarely collide."""
     begin = random.randrange(len(ports))
     return itertools.cycle([*ports[begin:], *ports[:begin]])
 
@@ -58,5 +59,5 @@ def _is_free(port: int) -> bool:
     return True
 
 
-_MINE = _mine()
-_STARTS = _starting_anywhere(_MINE)
+_WORKER_RANGE = _worker_range()
+_STARTS = _starting_anywhere(_WORKER_RANGE)

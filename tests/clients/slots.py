@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from shoal.cluster.slots import key_slot
-from tests.processes.nodes import HOST, Node, tells_of, wait_until
+from tests.processes.nodes import HOST, Node, lists_nodes, wait_until
 
 EVERY_NODE_KEYS = [f"key:{number}" for number in range(300)]
 """Keys in so many slots that each of three primaries has many of them."""
@@ -77,7 +77,7 @@ def take_over(key: str, heir: Node, old: Node, cluster: list[Node]) -> None:
         wait_until(partial(_agrees, node, key, heir, cluster), f"node {node.port} knows of the new primary")
     wait_until(lambda: old.info("replication").get("master_link_status") == "up", "the old primary follows")
     for node in cluster:
-        wait_until(partial(tells_of, node, len(cluster)), f"node {node.port} tells clients of every node")
+        wait_until(partial(lists_nodes, node, len(cluster)), f"node {node.port} tells clients of every node")
 
 
 def move(key: str, source: Node, target: Node, primaries: list[Node]) -> None:

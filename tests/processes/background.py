@@ -1,4 +1,4 @@
-"""Work that goes on in threads while a test does something else."""
+"""Runs background work in threads during a test."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-LOAD_ENDS_WITHIN = 150.0
+JOIN_TIMEOUT_SECONDS = 150.0
 
 
 class Background:
-    """Something done over and over in a thread of its own, until told to stop."""
+    """Calls a function repeatedly in its own thread until stopped."""
 
     def __init__(self, work: Callable[[], None]) -> None:
         self.stopping = threading.Event()
@@ -27,9 +27,9 @@ class Background:
             self.failure = failure
 
     def end(self) -> None:
-        """Raises what the work raised."""
+        """Stop the thread and re-raise its exception, if any."""
         self.stopping.set()
-        self._thread.join(LOAD_ENDS_WITHIN)
+        self._thread.join(JOIN_TIMEOUT_SECONDS)
         assert not self._thread.is_alive(), "the background work did not end"
         if self.failure is not None:
             raise self.failure

@@ -1,8 +1,7 @@
-"""A small pipelined cluster client that writes, waits for a replica, and reads back, whatever happens.
+"""A pipelining cluster client that writes, waits for a replica and verifies its reads.
 
-It follows MOVED and ASK, repeats after TRYAGAIN and CLUSTERDOWN, and reconnects. Every other error is kept
-for the test to find. A write counts as acknowledged when the WAIT sent behind it, on the same connection,
-found one replica that has it.
+It follows MOVED and ASK, retries after TRYAGAIN and CLUSTERDOWN, and reconnects. It records all other errors.
+A write counts as acknowledged once a WAIT on the same connection reports one replica.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from shoal.node.resp.writer import encode_command
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.history import History
 
-REPEATABLE = {"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"}
+RETRYABLE = {"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"}
 WAIT_MS = 500
 SOCKET_SECONDS = 10.0
 BATCH = 1500
@@ -44,7 +43,7 @@ class Connection:
         self._socket.sendall(data)
 
     def receive(self) -> Any:
-        """The next reply, an error one as a value. Raises OSError if the connection breaks."""
+        """Return the next reply, even if it is an error. Raises OSError if the connection breaks."""
         while (reply := self._reader.gets()) is False:
             data = self._socket.recv(1 << 18)
             if not data:
@@ -64,16 +63,16 @@ class Operation:
     value: bytes | None = None
     oldest: int = 0
     asked: Address | None = None
-    """Where ASK sent it, for the next attempt only."""
+    """The target of an ASK redirect. It applies to the next attempt only."""
 
     def encode(self) -> bytes:
-        words = (b"GET", self.key) if self.value is None else (b"SET", self.key, self.value)
-        return (b"*1\r\n$6\r\nASKING\r\n" if self.asked else b"") + encode_command(words)
+        args = (b"GET", self.key) if self.value is None else (b"SET", self.key, self.value)
+        return (b"*1\r\n$6\r\nASKING\r\n" if self.asked else b"") + encode_command(args)
 
 
 @dataclass
 class ClusterLoad:
-    """Writes every key once, then others again at random until told to stop."""
+    """Writes every key once, then overwrites random keys."""
 
     seeds: list[Address]
     history: History
@@ -86,30 +85,30 @@ class ClusterLoad:
     pending: list[Operation] = field(default_factory=list)
 
     def write_all(self, keys: Iterable[bytes]) -> None:
-        """A first value for each of these keys, in batches, reading some of the earlier ones in between."""
+        """Write these keys in batches, and read earlier keys in between."""
         remaining = iter(keys)
         while batch := list(islice(remaining, BATCH)):
-            self.settle(at_most=BATCH)
+            self.retry_pending(at_most=BATCH)
             self.round(batch)
 
     def rewrite_some(self) -> None:
-        """One batch of new values for keys that have one."""
-        self.settle(at_most=BATCH)
+        """Overwrite one batch of existing keys."""
+        self.retry_pending(at_most=BATCH)
         self.round(self.random.sample(list(self.history.attempted), BATCH))
 
-    def settle(self, at_most: int = 0) -> None:
-        """Repeat what is pending until no more than this is left. AssertionError if it takes too long."""
+    def retry_pending(self, at_most: int = 0) -> None:
+        """Retry until no more than `at_most` operations are pending. Fails after the deadline."""
         end = time.monotonic() + DEADLINE_SECONDS
         while len(self.pending) > at_most:
             assert time.monotonic() < end, f"{len(self.pending)} operations are still not done: {self.errors}"
             self.round([])
 
     def read_all(self) -> None:
-        """Read back every key that was acknowledged; the history notes what should not be."""
-        self.settle()
+        """Read every acknowledged key. The history records violations."""
+        self.retry_pending()
         known = list(self.history.acknowledged)
         self._exchange([Operation(key, oldest=self.history.oldest_allowed(key)) for key in known])
-        self.settle()
+        self.retry_pending()
 
     def close(self) -> None:
         for connection in self.connections.values():
@@ -119,7 +118,7 @@ class ClusterLoad:
     # --- a round -----------------------------------------------------------------------------------
 
     def round(self, keys: list[bytes]) -> None:
-        """Write new values to these keys, read some others, and repeat what could not be done before."""
+        """Write these keys, read some others and retry the pending operations."""
         operations, self.pending = self.pending, []
         busy = {operation.key for operation in operations}
         for key in keys:
@@ -136,7 +135,7 @@ class ClusterLoad:
             time.sleep(0.02)  # nothing could be done: the cluster is between two states
 
     def _exchange(self, operations: list[Operation]) -> None:
-        """Send everything to its node, every node its share, then take the answers."""
+        """Send each node its operations, then read the replies."""
         if not self.owners:
             self._learn_owners()
         shares: dict[Address, list[Operation]] = defaultdict(list)
@@ -148,7 +147,7 @@ class ClusterLoad:
             try:
                 self._take_replies(self.connections[address], share)
             except OSError:
-                self._lose(address, share)
+                self._drop_connection(address, share)
 
     def _send(self, address: Address, share: list[Operation]) -> bool:
         wait = encode_command((b"WAIT", b"1", b"%d" % WAIT_MS))
@@ -157,12 +156,12 @@ class ClusterLoad:
                 self.connections[address] = Connection(address)
             self.connections[address].send(b"".join(operation.encode() for operation in share) + wait)
         except OSError:
-            self._lose(address, share)
+            self._drop_connection(address, share)
             return False
         return True
 
-    def _lose(self, address: Address, share: list[Operation]) -> None:
-        """What was sent may or may not have happened; the same values are sent again."""
+    def _drop_connection(self, address: Address, share: list[Operation]) -> None:
+        """Drop a broken connection. Its operations may or may not have run, so retry them."""
         self.reconnects += 1
         connection = self.connections.pop(address, None)
         if connection is not None:
@@ -173,14 +172,14 @@ class ClusterLoad:
         self.owners = {}
 
     def _take_replies(self, connection: Connection, share: list[Operation]) -> None:
-        """Read every reply before judging any: what WAIT says is about all the writes before it."""
+        """Read all replies first, because the final WAIT decides about every write before it."""
         replies = []
         for operation in share:
             if operation.asked:
                 connection.receive()
             replies.append(connection.receive())
         waited = connection.receive()
-        # The node may have lost its role meanwhile: then nobody vouches for what it said OK to.
+        # WAIT fails if the node was demoted. Its OK replies then guarantee nothing.
         replicas = 0 if isinstance(waited, hiredis.ReplyError) else waited
         for operation, reply in zip(share, replies, strict=True):
             operation.asked = None
@@ -195,17 +194,17 @@ class ClusterLoad:
                 self.pending.append(operation)
 
     def _take_error(self, operation: Operation, text: str) -> None:
-        code, *words = text.split()
+        code, *args = text.split()
         self.errors[code] += 1
-        if code not in REPEATABLE:
+        if code not in RETRYABLE:
             self.unexpected.append(f"{operation.key!r}: {text}")
             return
         if code in {"MOVED", "ASK"}:
-            host, _, port = words[1].rpartition(":")
+            host, _, port = args[1].rpartition(":")
             if code == "ASK":
                 operation.asked = (host, int(port))
             else:
-                self.owners[int(words[0])] = (host, int(port))
+                self.owners[int(args[0])] = (host, int(port))
         self.pending.append(operation)
 
     def _learn_owners(self) -> None:

@@ -1,7 +1,6 @@
-"""What was written to which key, and so what a read may give.
+"""Records the writes to each key and checks reads against them.
 
-A value carries its key and a number that grows with every write of that key. One writer; readers may
-be many.
+A value holds its key and a sequence number. There is one writer and any number of readers.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ _VALUE = re.compile(rb"(?P<key>.+)#(?P<number>\d+)")
 
 @dataclass
 class History:
-    """The newest number attempted and the newest one acknowledged, of every key."""
+    """The last attempted and the last acknowledged sequence number of each key."""
 
     attempted: dict[bytes, int] = field(default_factory=dict)
     acknowledged: dict[bytes, int] = field(default_factory=dict)
@@ -30,16 +29,16 @@ class History:
         return b"%b#%d" % (key, number)
 
     def acknowledge(self, key: bytes, value: bytes) -> None:
-        """A replica has it too: from now on no read may give anything older."""
+        """Record that a replica has the value. Later reads must not return an older one."""
         number = int(value.rpartition(b"#")[2])
         self.acknowledged[key] = max(number, self.acknowledged.get(key, 0))
 
     def oldest_allowed(self, key: bytes) -> int:
-        """To be asked before a read is sent; the answer is what `check_read` needs."""
+        """Call this before sending a read, and pass the result to `check_read`."""
         return self.acknowledged.get(key, 0)
 
     def check_read(self, key: bytes, value: bytes | None, oldest: int) -> None:
-        """Note a violation unless the key was given this value, and none older than `oldest`."""
+        """Record a violation if the value was never written to the key, or is older than `oldest`."""
         found = _VALUE.fullmatch(value or b"")
         if value is None:
             wrong = oldest > 0

@@ -1,4 +1,4 @@
-"""`shoal up` as a user runs it, with its nodes within reach: to be killed, and started again as they were."""
+"""Runs `shoal up` and lets a test kill and restart its nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CLI = (sys.executable, "-m", "shoal.cli.main")
 
 
 def shoal(*arguments: object, seconds: float = DEADLINE_SECONDS) -> subprocess.CompletedProcess[str]:
-    """Run a command of `shoal` to its end."""
+    """Run a `shoal` command and wait for it to exit."""
     command = [*CLI, *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, timeout=seconds, check=False)
 
@@ -48,22 +48,22 @@ class LocalCluster:
         return Path(self.document["directory"]) / str(port)
 
     def kill(self, port: int) -> tuple[list[str], str]:
-        """SIGKILL one node; returns the command line and the folder it ran with.
+        """Kill one node and return its command line and working directory.
 
-        For nodes that run with `--set-proc-title no`: a title takes the command line's place.
+        Requires `--set-proc-title no`, because a title overwrites the command line.
         """
         pid = self.document["nodes"][self.ports.index(port)]["pid"]
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[:-1]
+        args = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[:-1]
         folder = str(Path(f"/proc/{pid}/cwd").readlink())
         os.kill(pid, signal.SIGKILL)
-        return [word.decode() for word in words], folder
+        return [word.decode() for word in args], folder
 
     def start_again(self, port: int, command: list[str], folder: str) -> None:
-        """Start a killed node as it was."""
+        """Restart a node with the values that `kill` returned."""
         self.restarted[port] = subprocess.Popen(command, cwd=folder, stdin=subprocess.DEVNULL)
 
     def interrupt(self) -> int:
-        """Ctrl-C; returns the exit status of `shoal up`. No node runs any more then."""
+        """Send Ctrl-C, wait for all nodes to exit and return the exit status of `shoal up`."""
         for child in self.restarted.values():
             child.terminate()
             child.wait(DEADLINE_SECONDS)
@@ -71,7 +71,7 @@ class LocalCluster:
         return self.process.wait(DEADLINE_SECONDS)
 
     def check_datasets(self) -> None:
-        """Fail if the data of a node are corrupted."""
+        """Fail if any node's dataset is corrupt."""
         for node, port in zip(self.document["nodes"], self.ports, strict=True):
             again = self.restarted.get(port)
             check_dataset(port, node["pid"] if again is None else again.pid)
@@ -91,7 +91,7 @@ class LocalCluster:
 
 @contextmanager
 def local_cluster(directory: Path, *options: object, port: int | None = None) -> Iterator[LocalCluster]:
-    """A cluster that `shoal up` says is ready, ended with the block. The port is that of the first node."""
+    """Run `shoal up` for the duration of the block. `port` is the first node's port."""
     first = port or free_ports(6)[0]
     command = [*CLI, "up", "--json", "--port", str(first), "--dir", str(directory)]
     process = subprocess.Popen(
@@ -111,7 +111,7 @@ def local_cluster(directory: Path, *options: object, port: int | None = None) ->
 
 
 def _read_document(process: subprocess.Popen[str]) -> dict[str, Any]:
-    """The JSON document that tells the cluster is ready."""
+    """Read the JSON document that `shoal up` prints when the cluster is ready."""
     assert process.stdout is not None
     text = ""
     for line in process.stdout:

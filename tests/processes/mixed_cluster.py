@@ -1,4 +1,4 @@
-"""Our nodes and real ones in one cluster, and what each of them says about it."""
+"""Builds clusters of Shoal, Redis and Valkey nodes and compares their views."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ OPTIONS = (
 
 @contextmanager
 def started(directory: Path, commands: list[tuple[str, ...]], *directives: str) -> Iterator[list[Node]]:
-    """Nodes with a host name each, in the order of `commands`, that know nobody yet; killed at the end.
+    """Run one cluster node per command, not yet joined, for the duration of the block.
 
-    Those that know of names for humans (Redis 7.0 does not) have one, too.
+    Each announces a hostname and, except for Redis 7.0, a human-readable node name.
     """
     with ExitStack() as stack:
         nodes = []
@@ -37,7 +37,7 @@ def started(directory: Path, commands: list[tuple[str, ...]], *directives: str) 
             announced = ("--cluster-announce-hostname", f"node-{number}.shoal.example")
             if command != (str(REDIS7_SERVER),):
                 announced += ("--cluster-announce-human-nodename", f"name-{number}")
-                if command != SHOAL:  # they spread news only with their pings, by default seconds apart
+                if command != SHOAL:  # Redis and Valkey only gossip in pings, by default seconds apart
                     announced += ("--cluster-ping-interval", "500")
             node = Node(
                 directory / str(number), directives=(*OPTIONS, *announced, *directives), command=command
@@ -81,7 +81,7 @@ def share_slots(primaries: list[Node]) -> None:
 
 
 def replicate(replica: Node, primary: Node) -> None:
-    """Make one follow the other and wait until it holds the other's data."""
+    """Attach a replica and wait until it is in sync."""
     replica.ask("CLUSTER", "REPLICATE", id_of(primary))
     wait_until(partial(follows, replica, primary), f"node {replica.port} follows node {primary.port}")
 
@@ -96,8 +96,8 @@ def follows(node: Node, primary: Node) -> bool:
     return linked and any(id_of(node) in line for line in primary.ask("CLUSTER", "REPLICAS", id_of(primary)))
 
 
-def is_calm(node: Node) -> bool:
-    """It serves and holds nobody for failing."""
+def is_healthy(node: Node) -> bool:
+    """Whether the cluster state is ok and no node is flagged as failing."""
     flags = [line.split()[2] for line in node.ask("CLUSTER", "NODES").splitlines()]
     return node.cluster_info()["cluster_state"] == "ok" and not any("fail" in each for each in flags)
 
@@ -106,7 +106,7 @@ def is_calm(node: Node) -> bool:
 
 
 def accepts(node: Node, key: str, value: str) -> bool:
-    """Whether the node takes this write, now."""
+    """Try a SET and return whether the node accepted it."""
     try:
         return bool(node.ask("SET", key, value) == "OK")
     except hiredis.ReplyError as error:
@@ -115,7 +115,7 @@ def accepts(node: Node, key: str, value: str) -> bool:
 
 
 def read(node: Node, key: str) -> Any:
-    """What the node holds, be it a replica or not."""
+    """GET a key from a primary or a replica."""
     with closing(Connection((HOST, node.port))) as connection:
         connection.send(encode_command((b"READONLY",)) + encode_command((b"GET", key.encode())))
         connection.receive()
@@ -132,11 +132,11 @@ def have_equal_data(node: Node, other: Node) -> bool:
     return bool(node.ask("DEBUG", "DIGEST") == other.ask("DEBUG", "DIGEST"))
 
 
-# Views: each a value that must be the same on every node
+# Views, which must be equal on all nodes
 
 
 def nodes_view(node: Node) -> dict[str, tuple[str, ...]]:
-    """CLUSTER NODES without what only its teller knows: address, role, primary, epoch, slots of each node."""
+    """Each node's address, role, primary, epoch and slots, from CLUSTER NODES."""
     view = {}
     for line in node.ask("CLUSTER", "NODES").splitlines():
         name, address, flags, primary, _ping, _pong, epoch, _link, *slots = line.split(" ")
@@ -147,7 +147,7 @@ def nodes_view(node: Node) -> dict[str, tuple[str, ...]]:
 
 
 def shards_of(view: dict[str, tuple[str, ...]]) -> dict[frozenset[str], tuple[str, ...]]:
-    """Which nodes stand together, and for which slots, whoever of them leads."""
+    """Map each shard's members to its slots, regardless of their roles."""
     members: dict[str, set[str]] = {}
     for name, (_address, _flags, primary, _epoch, *_slots) in view.items():
         members.setdefault(name if primary == "-" else primary, set()).add(name)
@@ -168,12 +168,14 @@ def _entry(server: list[Any]) -> tuple[Any, ...]:
 
 
 def shards_view(node: Node) -> dict[str, tuple[Any, ...]]:
-    """CLUSTER SHARDS: what it tells of each node, offsets aside, with the slots of the node's shard."""
+    """Each node's slots and fields in CLUSTER SHARDS, without offsets."""
     view = {}
     for shard in map(_pairs, node.ask("CLUSTER", "SHARDS")):
         for member in map(_pairs, shard["nodes"]):
-            told = {name: member[name] for name in ("port", "ip", "endpoint", "hostname", "role", "health")}
-            view[member["id"]] = (tuple(shard["slots"]), *told.items())
+            reported = {
+                name: member[name] for name in ("port", "ip", "endpoint", "hostname", "role", "health")
+            }
+            view[member["id"]] = (tuple(shard["slots"]), *reported.items())
     return view
 
 
@@ -182,7 +184,7 @@ def _pairs(flat: list[Any]) -> dict[str, Any]:
 
 
 def saved(node: Node, wanted: str) -> dict[str, str]:
-    """An auxiliary field, shard-id or nodename, of each node in this one's nodes.conf that has it there."""
+    """Map node IDs to an auxiliary field of this node's nodes.conf, such as shard-id."""
     node.ask("CLUSTER", "SAVECONFIG")
     found = {}
     for line in (node.directory / "nodes.conf").read_text().splitlines():
@@ -195,7 +197,7 @@ def saved(node: Node, wanted: str) -> dict[str, str]:
 
 
 def agree(nodes: list[Node]) -> bool:
-    """Whether all nodes say the same."""
+    """Whether all nodes have the same views."""
     for view in (nodes_view, slots_view, shards_view):
         first, *others = [view(node) for node in nodes]
         if any(other != first for other in others):
@@ -204,11 +206,11 @@ def agree(nodes: list[Node]) -> bool:
 
 
 def wait_for_agreement(nodes: list[Node]) -> None:
-    """Until all are calm and say the same; tells what they differ in if that never comes."""
+    """Wait until all nodes are healthy and agree. On timeout, fail with the difference."""
     for node in nodes:
-        wait_until(partial(is_calm, node), f"node {node.port} is calm")
+        wait_until(partial(is_healthy, node), f"node {node.port} is healthy")
     with suppress(AssertionError):
-        wait_until(partial(agree, nodes), "all say the same")
+        wait_until(partial(agree, nodes), "all nodes agree")
         return
     for view in (nodes_view, slots_view, shards_view):
         first, *others = [view(node) for node in nodes]

@@ -1,4 +1,4 @@
-"""Real `shoal-server` processes on loopback: started on free ports, waited for, ended by pid.
+"""Starts and stops server processes on loopback.
 
 with running_node(directory) as node:
     assert node.ask("PING") == "PONG"
@@ -30,14 +30,14 @@ from tests.ports import HOST, free_port
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
 PATIENT_MS = 15_000
-"""A `cluster-node-timeout` that no living node exceeds, however busy the machine."""
+"""A `cluster-node-timeout` that no healthy node exceeds, even on a busy machine."""
 IMPATIENT_MS = 1000
 
 
 def wait_until(condition: Callable[[], object], what: str, seconds: float = DEADLINE_SECONDS) -> None:
-    """Poll until `condition` holds; a refused or broken connection counts as not yet.
+    """Poll until `condition` holds. A refused or broken connection counts as false.
 
-    Raises AssertionError naming what never happened.
+    Raises AssertionError with `what` after the deadline.
     """
     end = time.monotonic() + seconds
     while time.monotonic() < end:
@@ -48,19 +48,19 @@ def wait_until(condition: Callable[[], object], what: str, seconds: float = DEAD
     raise AssertionError(f"not within {seconds} s: {what}")
 
 
-def ask(port: int, *words: str | int | bytes) -> Any:
-    """One command on a connection of its own: the reply, texts decoded (bytes that are none, escaped).
+def ask(port: int, *args: str | int | bytes) -> Any:
+    """Run one command on a new connection. Strings in the reply are decoded with `surrogateescape`.
 
     Raises hiredis.ReplyError when the reply is an error.
     """
     reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")
     with socket.create_connection((HOST, port), timeout=DEADLINE_SECONDS) as connection:
-        connection.sendall(encode_command([w if isinstance(w, bytes) else str(w).encode() for w in words]))
+        connection.sendall(encode_command([w if isinstance(w, bytes) else str(w).encode() for w in args]))
         while (reply := reader.gets()) is False:
             data = connection.recv(65536)
             if not data:
                 raise ConnectionResetError(
-                    f"port {port} closed the connection instead of answering {words[0]!r}"
+                    f"port {port} closed the connection instead of answering {args[0]!r}"
                 )
             reader.feed(data)
     if isinstance(reply, hiredis.ReplyError):
@@ -69,9 +69,9 @@ def ask(port: int, *words: str | int | bytes) -> Any:
 
 
 def check_dataset(port: int, pid: int) -> None:
-    """Fail if the data of one of our nodes are corrupted; to be called before it is killed.
+    """Fail if a Shoal node's dataset is corrupt. Call this before killing the node.
 
-    A node that cannot answer is passed over: it has ended, it is stopped, or it wants a password.
+    Skips a node that cannot reply because it has exited, is stopped or requires a password.
     """
     with contextlib.suppress(OSError):
         if Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "TZ":
@@ -102,7 +102,7 @@ class Node:
 
     @property
     def log(self) -> str:
-        """All that the process wrote, to its standard output and error."""
+        """The process's standard output and standard error."""
         path = self.directory / "log"
         return path.read_text(errors="replace") if path.exists() else ""
 
@@ -111,12 +111,12 @@ class Node:
         return "\n".join(self.log.splitlines()[-40:])
 
     def start(self) -> None:
-        """Begin the process and return once it answers."""
+        """Start the process and wait until it replies."""
         self.launch()
         self.wait_ready()
 
     def launch(self) -> None:
-        """Begin the process without waiting for it."""
+        """Start the process without waiting for it."""
         self.directory.mkdir(parents=True, exist_ok=True)
         fixed = ("--port", str(self.port), "--bind", HOST, "--dir", str(self.directory), "--save", "")
         fixed += ("--repl-diskless-sync-delay", "0")
@@ -132,7 +132,7 @@ class Node:
             )
 
     def wait_ready(self) -> None:
-        """Return once the node answers PING, be it by asking for a password.
+        """Wait until the node replies to PING, with PONG or NOAUTH.
 
         Raises AssertionError with the end of its log if it does not.
         """
@@ -150,16 +150,16 @@ class Node:
         except hiredis.ReplyError as error:
             return str(error).startswith("NOAUTH")
 
-    def ask(self, *words: str | int | bytes) -> Any:
+    def ask(self, *args: str | int | bytes) -> Any:
         """One command; raises hiredis.ReplyError for an error."""
-        return ask(self.port, *words)
+        return ask(self.port, *args)
 
     def info(self, section: str = "default") -> dict[str, str]:
         """The fields of INFO."""
         return _fields(self.ask("INFO", section))
 
     def calls(self, command: str) -> int:
-        """How often a command has run, as INFO commandstats tells."""
+        """The command's call count in INFO commandstats."""
         counted = self.info("commandstats").get(f"cmdstat_{command}", "calls=0")
         return int(counted.split(",")[0].removeprefix("calls="))
 
@@ -167,7 +167,7 @@ class Node:
         return _fields(self.ask("CLUSTER", "INFO"))
 
     def stop(self) -> int:
-        """Ask the process to end (SIGTERM); returns its exit status. Kills it if it does not."""
+        """Send SIGTERM and return the exit status. Fails if the process does not exit."""
         assert self.process is not None
         self.process.terminate()
         try:
@@ -181,14 +181,14 @@ class Node:
             self.process = None
 
     def kill(self) -> None:
-        """End the process at once, as a crash would; nothing happens if it does not run."""
+        """Send SIGKILL if the process is running."""
         if self.process is not None:
             self.process.kill()
             self.process.wait(DEADLINE_SECONDS)
             self.process = None
 
     def end(self) -> None:
-        """`kill`, but fail if the data are corrupted."""
+        """Check the dataset, then kill the process."""
         try:
             if self.process is not None and self.command == SHOAL:
                 check_dataset(self.port, self.pid)
@@ -202,7 +202,7 @@ def _fields(text: str) -> dict[str, str]:
 
 @contextlib.contextmanager
 def running_node(directory: Path, *directives: str, command: tuple[str, ...] = SHOAL) -> Iterator[Node]:
-    """One node that answers; killed on the way out."""
+    """Run one node for the duration of the block."""
     with running_nodes(directory, 1, *directives, command=command) as nodes:
         yield nodes[0]
 
@@ -211,7 +211,7 @@ def running_node(directory: Path, *directives: str, command: tuple[str, ...] = S
 def running_nodes(
     directory: Path, count: int, *directives: str, command: tuple[str, ...] = SHOAL
 ) -> Iterator[list[Node]]:
-    """Nodes that answer, each in its own folder below `directory`; killed on the way out."""
+    """Run `count` nodes, each in its own subdirectory, for the duration of the block."""
     with ExitStack() as stack:
         nodes = []
         for number in range(count):
@@ -228,7 +228,7 @@ def running_nodes(
 def running_cluster(
     directory: Path, primaries: int = 3, replicas: int = 0, *directives: str, command: tuple[str, ...] = SHOAL
 ) -> Iterator[list[Node]]:
-    """A cluster that is ok everywhere: the primaries first, then so many replicas of each, in turn."""
+    """Run a cluster with `replicas` replicas per primary. The primaries come first in the list."""
     fixed = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000")
     options = (*fixed, *directives)
     with running_nodes(directory, primaries * (1 + replicas), *options, command=command) as nodes:
@@ -238,11 +238,11 @@ def running_cluster(
 
 @contextlib.contextmanager
 def quick_failovers(nodes: list[Node]) -> Iterator[None]:
-    """Within the block, the `cluster-node-timeout` of the nodes that run is a second.
+    """Lower the `cluster-node-timeout` of all running nodes to one second within the block.
 
-    It decides when a silent node counts as dead, and how soon voters let a shard have another failover.
-    For clusters whose timeout is `PATIENT_MS`: with a short one throughout, a busy machine would have
-    living nodes replaced between two lines of a test.
+    The timeout decides when a silent node counts as failed, and how soon a shard may fail over again.
+    Afterwards it is `PATIENT_MS`: with a short timeout throughout, a busy machine would cause failovers that
+    the test does not expect.
     """
     running = [node for node in nodes if node.process is not None]
     for node in running:
@@ -253,7 +253,7 @@ def quick_failovers(nodes: list[Node]) -> Iterator[None]:
 
 
 def form_cluster(nodes: list[Node], primaries: int) -> None:
-    """Join empty nodes: the first `primaries` share the slots evenly, the others follow them in turn."""
+    """Join empty nodes. The first `primaries` share the slots; the others become their replicas."""
     for index, node in enumerate(nodes[:primaries]):
         first, last = SLOT_COUNT * index // primaries, SLOT_COUNT * (index + 1) // primaries - 1
         node.ask("CLUSTER", "ADDSLOTSRANGE", first, last)
@@ -268,10 +268,9 @@ def form_cluster(nodes: list[Node], primaries: int) -> None:
 
 
 def _wait_for_replicas(nodes: list[Node], primaries: int) -> None:
-    """Return once every replica is in sync and every node tells clients of all of them.
+    """Wait until every replica is in sync and appears in every node's CLUSTER SLOTS.
 
-    CLUSTER SLOTS leaves out a replica whose offset, as its pings tell it, is still zero; so something is
-    written first.
+    CLUSTER SLOTS omits a replica whose offset is still zero, so each primary gets a write first.
     """
     for node in nodes[primaries:]:
         wait_until(partial(_follows, node), f"the replica {node.port} is in sync")
@@ -279,7 +278,7 @@ def _wait_for_replicas(nodes: list[Node], primaries: int) -> None:
         for node in nodes[:primaries]:
             node.ask("FLUSHALL")
     for node in nodes:
-        wait_until(partial(tells_of, node, len(nodes)), f"node {node.port} tells clients of every node")
+        wait_until(partial(lists_nodes, node, len(nodes)), f"node {node.port} lists every node")
 
 
 def _wait_for_all(nodes: list[Node], field_name: str, value: str) -> None:
@@ -295,7 +294,7 @@ def _follows(node: Node) -> bool:
     return node.info("replication").get("master_link_status") == "up"
 
 
-def tells_of(node: Node, count: int) -> bool:
-    """Whether CLUSTER SLOTS of this node names so many nodes."""
-    told = {port for _, _, *servers in node.ask("CLUSTER", "SLOTS") for _, port, *_ in servers}
-    return len(told) == count
+def lists_nodes(node: Node, count: int) -> bool:
+    """Whether this node's CLUSTER SLOTS lists `count` nodes."""
+    reported = {port for _, _, *servers in node.ask("CLUSTER", "SLOTS") for _, port, *_ in servers}
+    return len(reported) == count

@@ -1,4 +1,4 @@
-"""The processes of the other tests: how they end, and what they leave when they do not come up."""
+"""Tests of the helpers that start and stop nodes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_a_node_that_does_not_start_is_shown_with_its_log(tmp_path: Path) -> Non
         pass
 
 
-def test_what_was_saved_is_there_after_a_new_start(tmp_path: Path) -> None:
+def test_saved_data_survives_a_restart(tmp_path: Path) -> None:
     with running_node(tmp_path) as first:
         first.ask("SET", "key", "value")
         first.ask("SAVE")

@@ -1,4 +1,4 @@
-"""Real nodes that announce names, or that all come back at other addresses."""
+"""Nodes that announce host names or restart at new addresses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER, needs
 from tests.ports import free_port
 from tests.processes.local_cluster import shoal
-from tests.processes.mixed_cluster import id_of, introduce, is_calm, replicate, share_slots, started
+from tests.processes.mixed_cluster import id_of, introduce, is_healthy, replicate, share_slots, started
 from tests.processes.nodes import HOST, SHOAL, Node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -23,7 +23,7 @@ REAL = [REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER]
 def reaches(node: Node, others: list[Node], host: str = HOST) -> bool:
     """Whether it has links to these nodes at this host, and knows no other node."""
     lines = [line.split() for line in node.ask("CLUSTER", "NODES").splitlines() if "myself" not in line]
-    known = {(words[0], words[1].partition("@")[0], words[7]) for words in lines}
+    known = {(args[0], args[1].partition("@")[0], args[7]) for args in lines}
     return known == {(id_of(one), f"{host}:{one.port}", "connected") for one in others if one is not node}
 
 
@@ -35,7 +35,7 @@ def test_nodes_that_announce_a_host_name_form_a_cluster_and_accept_a_replica(tmp
         new.ask("CLUSTER", "MEET", HOST, nodes[0].port)
         for node in nodes:
             wait_until(partial(reaches, node, nodes, "localhost"), "all know each other by name")
-            wait_until(partial(is_calm, node), "all serve")
+            wait_until(partial(is_healthy, node), "all serve")
         with pytest.raises(hiredis.ReplyError, match=f"MOVED 15495 localhost:{nodes[2].port}"):
             new.ask("GET", "a")
         nodes[2].ask("SET", "a", 1)
@@ -76,6 +76,6 @@ def test_an_empty_primary_finds_its_replicas_at_new_addresses(kind: Path, tmp_pa
         wait_until(lambda: "staying silent" in primary.log, "the primary waits for its replicas")
         for replica in replicas:
             primary.ask("CLUSTER", "MEET", HOST, replica.port)
-        wait_until(partial(is_calm, primary), "the primary serves")
+        wait_until(partial(is_healthy, primary), "the primary serves")
         wait_until(lambda: primary.info("replication")["connected_slaves"] == "2", "all replicas follow")
         assert [node.cluster_info()["cluster_known_nodes"] for node in nodes] == ["3"] * 3

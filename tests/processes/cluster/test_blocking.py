@@ -1,4 +1,4 @@
-"""Clients that wait in a cluster are told where to go, or that nobody serves what they wait for."""
+"""Blocked clients in a cluster get MOVED or CLUSTERDOWN when their slot becomes unavailable."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ pytestmark = pytest.mark.processes
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
-    """Two primaries, each of which goes on where the other is gone."""
+    """Two primaries that do not require full coverage."""
     directory = tmp_path_factory.mktemp("cluster")
     with running_cluster(directory, 2, 0, "--cluster-require-full-coverage", "no") as nodes:
         yield nodes
 
 
 class Waiter:
-    """A connection whose command waits."""
+    """A blocked client."""
 
-    def __init__(self, node: Node, *words: str) -> None:
+    def __init__(self, node: Node, *args: str) -> None:
         self.socket = socket.create_connection((HOST, node.port), timeout=DEADLINE_SECONDS)
-        self.socket.sendall(encode_command([word.encode() for word in words]))
+        self.socket.sendall(encode_command([word.encode() for word in args]))
         wait_until(partial(_has_waiting, node), "the client waits")
 
     def reply(self) -> object:
@@ -45,8 +45,8 @@ def _has_waiting(node: Node) -> bool:
 
 
 @contextmanager
-def waiter(node: Node, *words: str) -> Iterator[Waiter]:
-    one = Waiter(node, *words)
+def waiter(node: Node, *args: str) -> Iterator[Waiter]:
+    one = Waiter(node, *args)
     try:
         yield one
     finally:
@@ -54,7 +54,7 @@ def waiter(node: Node, *words: str) -> Iterator[Waiter]:
         wait_until(lambda: not _has_waiting(node), "nobody waits")
 
 
-def test_who_waits_for_a_key_of_a_slot_that_moves_is_sent_after_it(nodes: list[Node]) -> None:
+def test_a_blocked_client_is_redirected_when_its_slot_moves(nodes: list[Node]) -> None:
     source, target = nodes
     slot = key_slot(b"k")
     with waiter(source, "BLPOP", "k", "0") as client:
@@ -66,7 +66,7 @@ def test_who_waits_for_a_key_of_a_slot_that_moves_is_sent_after_it(nodes: list[N
         assert client.reply() == f"MOVED {slot} {target.address}"
 
 
-def test_who_waits_for_a_key_of_a_slot_that_nobody_serves_is_told(nodes: list[Node]) -> None:
+def test_a_blocked_client_fails_when_its_slot_is_unassigned(nodes: list[Node]) -> None:
     slot = key_slot(b"c")
     with waiter(nodes[0], "BZPOPMIN", "c", "0") as client:
         nodes[0].ask("CLUSTER", "DELSLOTS", slot)
@@ -74,7 +74,7 @@ def test_who_waits_for_a_key_of_a_slot_that_nobody_serves_is_told(nodes: list[No
     nodes[0].ask("CLUSTER", "ADDSLOTS", slot)
 
 
-def test_who_waits_where_the_cluster_goes_down_is_told(nodes: list[Node]) -> None:
+def test_a_blocked_client_fails_when_the_cluster_goes_down(nodes: list[Node]) -> None:
     first, second = nodes
     with waiter(first, "BLPOP", "c", "0") as client:
         second.kill()

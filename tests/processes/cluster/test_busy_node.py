@@ -1,4 +1,4 @@
-"""A node that is busy for long stays what it is in its cluster; one that hangs is replaced."""
+"""A busy primary keeps its role. A hung primary is replaced."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ TIMEOUT_SECONDS = 1.5
 OPTIONS = ("--cluster-enabled", "yes", "--cluster-node-timeout", str(int(TIMEOUT_SECONDS * 1000)))
 OPTIONS += ("--enable-debug-command", "yes")
 KEY = "{06S}"
-"""Of slot 0, the first node's."""
+"""Hashes to slot 0, which the first node owns."""
 MEMBERS = 5000
 
 
 @pytest.fixture
 def nodes(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[list[Node]]:
-    """A primary of ours with a replica, and two more primaries, which decide whether it has failed."""
+    """A Shoal primary with a replica, and two more primaries that decide whether it has failed."""
     ours, judge = SHOAL, getattr(request, "param", SHOAL)
     with ExitStack() as stack:
         nodes = [
@@ -61,7 +61,7 @@ def keep_busy(node: Node, commands: int) -> float:
 
 
 def keep_busy_for(node: Node, timeouts: int) -> None:
-    """Let no command but one run for at least so many node timeouts."""
+    """Keep the node in one transaction for at least `timeouts` node timeouts."""
     scores = (word for number in range(MEMBERS) for word in (number, f"member {number}"))
     node.ask("ZADD", f"{KEY}scores", *scores)
     commands = 16
@@ -86,14 +86,14 @@ def test_a_node_busy_for_several_timeouts_is_never_suspected(nodes: list[Node]) 
     keep_busy_for(busy, timeouts=3)
     for node in nodes:
         assert "failing" not in node.log
-        assert node.log.count("Cluster state changed: fail") == 0, "nor does it take the others for dead"
+        assert node.log.count("Cluster state changed: fail") == 0, "the busy node suspects no other node"
     assert busy.info("replication")["role"] == "master"
     wait_until(lambda: replica.info("replication")["master_link_status"] == "up", "the replica stays")
     assert all(judge.cluster_info()["cluster_state"] == "ok" for judge in judges)
 
 
-def test_a_node_that_never_gets_done_is_replaced(nodes: list[Node]) -> None:
-    """It is given as long as its replicas' data stay young enough; here that is one timeout."""
+def test_a_node_that_stays_busy_too_long_is_replaced(nodes: list[Node]) -> None:
+    """Heartbeats last only as long as the replicas' data stays valid: here, one timeout."""
     busy, *_, replica = nodes
     busy.ask("CONFIG", "SET", "cluster-replica-validity-factor", 2)
     with suppress(hiredis.ReplyError):  # it may be a replica before that is over
@@ -110,7 +110,7 @@ def test_a_node_that_is_stopped_is_replaced(nodes: list[Node]) -> None:
     wait_until(lambda: stopped.info("replication")["role"] == "slave", "it follows its replica")
 
 
-def test_debug_sleep_plays_a_node_that_hangs(nodes: list[Node]) -> None:
+def test_debug_sleep_simulates_a_hung_node(nodes: list[Node]) -> None:
     asleep, *_, replica = nodes
     with socket.create_connection((HOST, asleep.port)) as connection:
         connection.sendall(b"DEBUG SLEEP 30\r\n")

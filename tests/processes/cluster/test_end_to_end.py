@@ -1,7 +1,7 @@
-"""The way a user goes: `shoal up`, clients, resharding under load, a primary killed and started again.
+"""End to end: `shoal up`, clients, resharding under load, and the crash and restart of a primary.
 
-Every write that a replica acknowledged must be readable afterwards, and no read may ever give a value that
-was not written to that key or is older than what was acknowledged before it.
+Every write that a replica acknowledged must be readable afterwards. No read may return a value that was never
+written to its key, or one older than the last acknowledged write.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI)]
 
 KEYS = 100_000
 MOVED_SLOTS = 2000
-BUILDING_UP = 20_000
-"""So many keys are there before the slots begin to move."""
+KEYS_BEFORE_RESHARD = 20_000
+"""The number of keys written before resharding starts."""
 DIRECTIVES = ("--enable-debug-command", "local", "--set-proc-title", "no")
 OPTIONS = ("--node-timeout", 2000, "--", *DIRECTIVES)
 OUTAGE = (
@@ -40,11 +40,11 @@ OUTAGE = (
     exceptions.ClusterDownError,
     exceptions.TryAgainError,
 )
-"""What a client may see while a primary is being replaced: it reconnects, or asks again."""
+"""Errors that a client may see during a failover."""
 
 
 class Writing:
-    """The load as background work: each key once, then rewritten for as long as it goes on."""
+    """Background load that writes each key once, then overwrites random keys."""
 
     def __init__(self, load: ClusterLoad) -> None:
         self.load = load
@@ -59,7 +59,7 @@ class Writing:
 
 
 def as_bytes(value: object) -> bytes | None:
-    """What a client that decodes nothing gives."""
+    """Check that a reply is an undecoded string or nil."""
     assert value is None or isinstance(value, bytes)
     return value
 
@@ -78,9 +78,7 @@ class Reading:
         self.client = RedisCluster(host=HOST, port=cluster.ports[1], socket_timeout=5)
 
     def step(self) -> None:
-        self.pause.wait(
-            0.01
-        )  # leaves the processor to the others; whoever ends the test does not wait for it
+        self.pause.wait(0.01)  # leaves CPU time for the nodes
         known = list(self.history.acknowledged)
         if not known:
             return
@@ -99,11 +97,13 @@ def test_writes_with_a_replica_survive_resharding_and_a_killed_primary(tmp_path:
         load = ClusterLoad(cluster.addresses, history, Random(1))
         writing, reading = Writing(load), Reading(cluster, history)
         with in_background(writing.step, reading.step) as (writer, _):
-            wait_until(lambda: writer.failure or writing.written >= BUILDING_UP, "the first keys are written")
+            wait_until(
+                lambda: writer.failure or writing.written >= KEYS_BEFORE_RESHARD, "the first keys are written"
+            )
             reshard(cluster)
             wait_until(lambda: writer.failure or writing.written >= KEYS, "all keys are written")
             kill_and_start_again(cluster, cluster.ports[0])
-        load.settle()
+        load.retry_pending()
         load.close()
         assert not load.unexpected
         assert not history.violations
@@ -125,8 +125,8 @@ def test_writes_with_a_replica_survive_resharding_and_a_killed_primary(tmp_path:
 def reshard(cluster: LocalCluster) -> None:
     """Move slots between primaries, first to last, as a user would."""
     source, target = cluster.node_id(cluster.ports[0]), cluster.node_id(cluster.ports[2])
-    words = ("--from", source, "--to", target, "--slots", MOVED_SLOTS, "--yes")
-    done = shoal("reshard", f"{HOST}:{cluster.ports[1]}", *words)
+    args = ("--from", source, "--to", target, "--slots", MOVED_SLOTS, "--yes")
+    done = shoal("reshard", f"{HOST}:{cluster.ports[1]}", *args)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

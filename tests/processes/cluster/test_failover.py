@@ -1,4 +1,4 @@
-"""A primary or a replica ends, or a replica is told to take over: with real processes and their files."""
+"""Automatic and manual failover with real processes and files."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
 
 @dataclass
 class Shard:
-    """A primary, its replica and a key that is theirs."""
+    """A primary, its replica and a key in one of their slots."""
 
     primary: Node
     replica: Node
@@ -46,9 +46,9 @@ turns = count()
 
 @pytest.fixture
 def shard(nodes: list[Node]) -> Shard:
-    """One shard after the other, for voters do not vote about one twice in a short time; all are settled."""
+    """The next shard of a healthy cluster. Voters refuse two quick failovers of the same shard."""
     for node in nodes:
-        wait_until(partial(is_settled, node), f"node {node.port} is settled")
+        wait_until(partial(is_healthy, node), f"node {node.port} is healthy")
     index = next(turns) % 3
     primary, replica = sorted((nodes[index], nodes[index + 3]), key=role)
     return Shard(primary, replica, next(f"k{n}" for n in range(1000) if accepts(primary, f"k{n}", "")), nodes)
@@ -58,8 +58,8 @@ def role(node: Node) -> str:
     return str(node.ask("ROLE")[0])
 
 
-def is_settled(node: Node) -> bool:
-    """It serves, counts nobody as failing, and follows its primary if it has one."""
+def is_healthy(node: Node) -> bool:
+    """Whether the node serves, suspects no node and, as a replica, is linked to its primary."""
     info = node.cluster_info()
     linked = node.info("replication").get("master_link_status", "up") == "up"
     calm = info["cluster_slots_pfail"] == info["cluster_slots_fail"] == "0"
@@ -67,7 +67,7 @@ def is_settled(node: Node) -> bool:
 
 
 def accepts(node: Node, key: str, value: str) -> bool:
-    """Whether the node takes this write, now."""
+    """Try a SET and return whether the node accepted it."""
     try:
         return bool(node.ask("SET", key, value) == "OK")
     except hiredis.ReplyError as error:
@@ -76,7 +76,7 @@ def accepts(node: Node, key: str, value: str) -> bool:
 
 
 def has_value(node: Node, key: str, value: str) -> bool:
-    """Whether the node holds this, be it a replica or not."""
+    """Whether a primary or replica has this value."""
     with closing(Connection((HOST, node.port))) as connection:
         connection.send(encode_command((b"READONLY",)) + encode_command((b"GET", key.encode())))
         connection.receive()
@@ -88,7 +88,7 @@ def follows(node: Node, primary: Node) -> bool:
 
 
 def await_takeover(shard: Shard, value: str) -> None:
-    """Until the replica accepts a write that was the primary's."""
+    """Wait until the replica accepts writes."""
     with quick_failovers(shard.cluster):
         wait_until(partial(accepts, shard.replica, shard.key, value), "the replica takes over")
     assert role(shard.replica) == "master"
@@ -104,7 +104,7 @@ def test_a_killed_primary_is_replaced_and_comes_back_as_a_replica(shard: Shard) 
     wait_until(partial(has_value, shard.primary, shard.key, "after"), "it has what was written meanwhile")
 
 
-def test_an_old_snapshot_of_a_killed_primary_gives_way_to_the_data_of_the_new_one(shard: Shard) -> None:
+def test_a_restarted_primary_replaces_its_stale_snapshot(shard: Shard) -> None:
     shard.write("saved")
     shard.primary.ask("SAVE")
     shard.primary.kill()
@@ -128,7 +128,7 @@ def test_a_primary_restarted_at_once_and_empty_does_not_wipe_its_replica(shard: 
         wait_until(partial(has_value, node, shard.key, "kept"), f"node {node.port} shows the data")
 
 
-def test_an_empty_primary_refuses_to_be_copied_from(shard: Shard) -> None:
+def test_an_empty_primary_refuses_a_full_sync(shard: Shard) -> None:
     shard.write("kept")
     (shard.primary.directory / "dump.rdb").unlink(missing_ok=True)
     shard.primary.kill()
@@ -140,9 +140,9 @@ def test_an_empty_primary_refuses_to_be_copied_from(shard: Shard) -> None:
     wait_until(partial(follows, shard.primary, shard.replica), "the empty primary follows it")
 
 
-def test_a_killed_replica_stops_nobody_and_catches_up(shard: Shard) -> None:
+def test_a_killed_replica_blocks_no_writes_and_catches_up(shard: Shard) -> None:
     shard.replica.kill()
-    wait_until(partial(accepts, shard.primary, shard.key, "alone"), "the primary goes on")
+    wait_until(partial(accepts, shard.primary, shard.key, "alone"), "the primary accepts writes")
     assert shard.primary.ask("WAIT", 1, 100) == 0
     shard.replica.start()
     wait_until(partial(follows, shard.replica, shard.primary), "the replica follows again")
@@ -150,9 +150,7 @@ def test_a_killed_replica_stops_nobody_and_catches_up(shard: Shard) -> None:
 
 
 @pytest.mark.parametrize("option", [(), ("FORCE",), ("TAKEOVER",)], ids=["plain", "force", "takeover"])
-def test_a_replica_takes_over_from_a_living_primary_when_told_to(
-    shard: Shard, option: tuple[str, ...]
-) -> None:
+def test_manual_failover_replaces_a_running_primary(shard: Shard, option: tuple[str, ...]) -> None:
     shard.write("before")
     with quick_failovers(shard.cluster):
         assert shard.replica.ask("CLUSTER", "FAILOVER", *option) == "OK"
@@ -164,7 +162,7 @@ def test_a_replica_takes_over_from_a_living_primary_when_told_to(
 
 
 @pytest.mark.parametrize("option", ["FORCE", "TAKEOVER"])
-def test_a_replica_takes_over_from_a_dead_primary_when_told_to(shard: Shard, option: str) -> None:
+def test_manual_failover_replaces_a_dead_primary(shard: Shard, option: str) -> None:
     shard.write("before")
     shard.primary.kill()
     with quick_failovers(shard.cluster):

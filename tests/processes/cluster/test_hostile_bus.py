@@ -1,4 +1,4 @@
-"""Whoever talks nonsense to the bus port, or nothing at all, is hung up on; the node stays as it was."""
+"""A node closes invalid or silent cluster bus links and is otherwise unaffected."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ def linked(node: Node) -> Iterator[socket.socket]:
         yield link
 
 
-def say(link: socket.socket, data: bytes) -> None:
-    """Send all of it, unless the node hangs up before."""
+def send(link: socket.socket, data: bytes) -> None:
+    """Send the data, unless the node closes the link first."""
     try:
         link.sendall(data)
     except (BrokenPipeError, ConnectionResetError):
@@ -73,9 +73,9 @@ def say(link: socket.socket, data: bytes) -> None:
     ],
     ids=repr,
 )
-def test_bytes_that_are_no_packet_end_the_link(node, packet):
+def test_an_invalid_header_closes_the_link(node, packet):
     with linked(node) as link:
-        say(link, packet + bytes(64))
+        send(link, packet + bytes(64))
         assert read_to_end(link) == b""
 
 
@@ -83,14 +83,14 @@ def test_noise_ends_the_link_or_is_dropped(node):
     rng = Random(7)
     for number in range(100):
         with linked(node) as link:
-            say(link, (b"RCmb" if number % 2 else b"") + rng.randbytes(rng.randrange(1, 5000)))
+            send(link, (b"RCmb" if number % 2 else b"") + rng.randbytes(rng.randrange(1, 5000)))
             stop_sending(link)
             read_to_end(link)
 
 
 @pytest.mark.parametrize("recording", RECORDED, ids=lambda path: path.stem)
 def test_recorded_packets_with_bytes_changed_are_dropped_or_understood(node, recording):
-    """Every packet a real node sent, each a few times with a few bytes of it replaced by others."""
+    """Sends each recorded packet ten times, with a few random bytes changed."""
     rng = Random(recording.stem)
     for packet in PacketReader().feed(recording.read_bytes()):
         for _ in range(10):
@@ -98,9 +98,9 @@ def test_recorded_packets_with_bytes_changed_are_dropped_or_understood(node, rec
             for _ in range(rng.randrange(1, 6)):
                 changed[rng.randrange(8, len(changed))] = rng.randrange(256)
             if unpack_from(">H", changed, TYPE_AT)[0] == MessageType.MEET:
-                pack_into(">H", changed, TYPE_AT, MessageType.PING)  # nobody is to be sought out
+                pack_into(">H", changed, TYPE_AT, MessageType.PING)  # MEET would start a handshake
             with linked(node) as link:  # one for each, because some changes end the link
-                say(link, bytes(changed))
+                send(link, bytes(changed))
                 stop_sending(link)
                 read_to_end(link)
 
@@ -109,18 +109,18 @@ def test_a_packet_cut_short_is_forgotten_with_its_link(node):
     packet = next(PacketReader().feed(RECORDED[0].read_bytes()))
     for size in (1, 3, 4, 8, 15, 16, 100, HEADER_BYTES, len(packet) - 1):
         with linked(node) as link:
-            say(link, packet[:size])
+            send(link, packet[:size])
 
 
-def test_a_packet_announced_as_long_costs_only_what_has_come_of_it(node):
+def test_a_declared_packet_length_allocates_no_memory(node):
     with ExitStack() as stack:
         for _ in range(50):
             link = stack.enter_context(linked(node))
-            say(link, pack(">4sIHHHH", b"RCmb", MAX_PACKET_BYTES, 1, 0, 0, 0) + bytes(100_000))
+            send(link, pack(">4sIHHHH", b"RCmb", MAX_PACKET_BYTES, 1, 0, 0, 0) + bytes(100_000))
         assert node.ask("PING") == "PONG"
 
 
-def test_links_that_say_nothing_are_closed_and_cost_no_client_its_place(node):
+def test_silent_links_are_closed_and_do_not_count_as_clients(node):
     with ExitStack() as stack:
         links = [stack.enter_context(linked(node)) for _ in range(MANY_LINKS)]
         for _ in range(20):

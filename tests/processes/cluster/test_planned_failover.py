@@ -1,4 +1,4 @@
-"""CLUSTER FAILOVER there and at once back."""
+"""Two manual failovers of one shard in quick succession."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.processes.nodes import Node, running_cluster, wait_until
 pytestmark = pytest.mark.processes
 
 
-def test_an_old_primary_may_be_told_to_take_its_place_back_as_soon_as_it_follows(tmp_path: Path) -> None:
+def test_a_demoted_primary_can_fail_back_at_once(tmp_path: Path) -> None:
     with running_cluster(tmp_path, primaries=3, replicas=1) as nodes:
         primary, replica = nodes[0], nodes[3]
         hand_over(primary, replica)
@@ -19,9 +19,9 @@ def test_an_old_primary_may_be_told_to_take_its_place_back_as_soon_as_it_follows
 
 
 def hand_over(primary: Node, replica: Node) -> None:
-    """Let the replica take over, and wait until it is followed by the old primary and knows it."""
+    """Promote the replica and wait until both nodes know their new roles."""
     assert replica.ask("CLUSTER", "FAILOVER") == "OK"
     wait_until(lambda: replica.info("replication")["role"] == "master", "the replica is primary")
-    heir = replica.ask("CLUSTER", "MYID")
-    wait_until(lambda: len(replica.ask("CLUSTER", "REPLICAS", heir)) == 1, "it knows its replica")
+    successor = replica.ask("CLUSTER", "MYID")
+    wait_until(lambda: len(replica.ask("CLUSTER", "REPLICAS", successor)) == 1, "it knows its replica")
     wait_until(lambda: primary.info("replication").get("master_link_status") == "up", "the old one follows")

@@ -1,4 +1,4 @@
-"""Scripts and functions in a cluster of ours and a real Redis: the same keys, the same answers from both."""
+"""Shoal and Redis route the keys of scripts and functions in the same way."""
 
 from __future__ import annotations
 
@@ -16,7 +16,15 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.resp.writer import encode_command
 from tests.peers import REDIS7_SERVER, needs
 from tests.processes.cluster_load import Connection
-from tests.processes.mixed_cluster import follows, id_of, introduce, is_calm, replicate, share_slots, started
+from tests.processes.mixed_cluster import (
+    follows,
+    id_of,
+    introduce,
+    is_healthy,
+    replicate,
+    share_slots,
+    started,
+)
 from tests.processes.nodes import HOST, SHOAL, Node, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_SERVER)]
@@ -68,18 +76,18 @@ CASES: dict[str, tuple[str, ...]] = {
 
 @dataclass
 class Side:
-    """One node, and tags of keys: two whose slots are its own, and one of another's."""
+    """A node, two hash tags in its own slots and one in the other node's."""
 
     node: Node
     first: str
     second: str
     foreign: str
 
-    def answer(self, words: tuple[str, ...], *, before: tuple[tuple[str, ...], ...] = ()) -> str:
-        """What it says, without what differs from node to node."""
+    def answer(self, args: tuple[str, ...], *, before: tuple[tuple[str, ...], ...] = ()) -> str:
+        """The reply, without slots, addresses and script digests."""
         reply: object = None
         with closing(Connection((HOST, self.node.port))) as connection:
-            for command in (*before, words):
+            for command in (*before, args):
                 connection.send(encode_command([self._name(word).encode() for word in command]))
                 reply = connection.receive()
         text = re.sub(r"(MOVED|ASK) \d+ \S+", r"\1", str(reply))
@@ -99,7 +107,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Side]]:
         share_slots(nodes)
         introduce(nodes)
         for node in nodes:
-            wait_until(partial(is_calm, node), f"node {node.port} is calm")
+            wait_until(partial(is_healthy, node), f"node {node.port} is healthy")
             node.ask("FUNCTION", "LOAD", LIBRARY)
         tags = [f"tag{number}" for number in range(40)]
         low = [tag for tag in tags if key_slot(tag.encode()) < SLOT_COUNT // 2]
@@ -108,7 +116,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Side]]:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_keys_of_scripts_are_judged_as_in_redis(sides: list[Side], case: str) -> None:
+def test_script_keys_are_checked_as_in_redis(sides: list[Side], case: str) -> None:
     ours, real = (side.answer(CASES[case]) for side in sides)
     assert ours == real
 
@@ -124,7 +132,7 @@ LEAVING: dict[str, tuple[str, ...]] = {
 
 
 @pytest.mark.parametrize("case", LEAVING)
-def test_scripts_meet_a_slot_that_leaves_as_in_redis(sides: list[Side], case: str) -> None:
+def test_scripts_treat_a_migrating_slot_as_in_redis(sides: list[Side], case: str) -> None:
     answers = []
     for side, other in (sides, reversed(sides)):
         slot = key_slot(side.first.encode())
@@ -147,7 +155,7 @@ ARRIVING: dict[str, tuple[str, ...]] = {
 
 @pytest.mark.parametrize("asking", [False, True], ids=["", "asking"])
 @pytest.mark.parametrize("case", ARRIVING)
-def test_scripts_meet_a_slot_that_arrives_as_in_redis(sides: list[Side], case: str, asking: bool) -> None:
+def test_scripts_treat_an_importing_slot_as_in_redis(sides: list[Side], case: str, asking: bool) -> None:
     answers = []
     for side, other in (sides, reversed(sides)):
         slot = key_slot(side.foreign.encode())
@@ -189,7 +197,7 @@ versions = count(1)
 
 
 def load(primary: Node, replica: Node) -> str:
-    """Give the primary a function and wait until its replica has it; what it answers."""
+    """Load a new function version, wait until the replica has it and return the version."""
     version = str(next(versions))
     primary.ask(
         "FUNCTION",

@@ -1,4 +1,4 @@
-"""Datasets drawn at random: commands that make keys of every type, size class and encoding."""
+"""Generates commands that create random keys of every type, size class and encoding."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from collections.abc import Iterator
 from random import Random
 
 FAR_AWAY_MS = 4_000_000_000_000
-"""Times to live end long after the test does."""
+"""An expiry long after the end of the test."""
 FIELD_DEADLINE_MS = 2_000_000_000_000
 FIELDS = ("first", "second", "third")
-"""Those that a hash whose fields expire has in any case."""
+"""Every hash with expiring fields has at least these."""
 LIBRARY = "#!lua name=lib{0}\nredis.register_function('f{0}', function(keys, args) return {0} end)"
 Word = bytes | str | int
 Command = tuple[Word, ...]
 
 
 def settings_of(rng: Random) -> dict[str, object]:
-    """Directives that decide which encodings there are, and how they are written."""
+    """Random values for the directives that affect encodings and the RDB format."""
     return {
         "hash-max-listpack-entries": rng.choice((0, 8, 512)),
         "hash-max-listpack-value": rng.choice((4, 64, 5000)),
@@ -53,7 +53,7 @@ def commands_of(rng: Random, dataset: int, *, fields_expire: bool) -> Iterator[C
 
 
 def _expiring_hash(rng: Random, key: str, others: list[bytes]) -> Iterator[Command]:
-    """A hash of which some fields have a deadline."""
+    """A hash in which some fields have an expiry."""
     names = (*FIELDS, *others)
     yield ("HSET", key, *(word for name in names for word in (name, _element(rng))))
     for name in FIELDS[: rng.randrange(1, 1 + len(FIELDS))]:
@@ -68,7 +68,7 @@ def _strings(rng: Random, key: str) -> Iterator[Command]:
 
 
 def _integers(rng: Random) -> list[int]:
-    """Of one size class, whose edges are the likeliest to be wrong."""
+    """Integers of one size class, including its boundaries."""
     bits = rng.choice((6, 7, 8, 12, 13, 15, 16, 23, 24, 31, 32, 63))
     edge = 1 << bits
     near = [edge - 1, -edge, edge - 2, 1 - edge]
@@ -96,7 +96,7 @@ def _element(rng: Random) -> bytes:
 
 
 def _score(rng: Random) -> Word:
-    """Such that 17 digits and the fewest that do look the same: servers digest them in either way."""
+    """A score whose shortest form equals its 17-digit form, because digests may use either."""
     if rng.random() < 0.05:
         return rng.choice(("inf", "-inf"))
     return repr(rng.randrange(-1 << 40, 1 << 40) / 8)

@@ -182,9 +182,7 @@ def restart_from_files(reader: Node, writer: Node) -> None:
 
 
 @pytest.mark.parametrize(("writer", "reader"), PAIRS)
-def test_a_replica_and_a_reader_of_the_append_only_file_have_the_same_data(
-    tmp_path: Path, writer: str, reader: str
-) -> None:
+def test_replication_and_the_aof_carry_the_same_data(tmp_path: Path, writer: str, reader: str) -> None:
     rng, families, hidden = Random(writer + reader), list(FAMILIES), not_sent_by(writer)
     with two_nodes(tmp_path, writer, reader) as (source, target):
         if {writer, reader} <= FIELD_FORMATS.keys():
@@ -235,7 +233,7 @@ ONLY_IN_REDIS_88 = """
 """
 
 
-def test_producers_and_released_entries_of_redis_8_8_arrive_by_every_way(tmp_path: Path) -> None:
+def test_redis_8_8_stream_state_arrives_by_sync_restore_and_aof(tmp_path: Path) -> None:
     hidden = (b"consumers",)  # one without a name holds the released entries here
     with two_nodes(tmp_path, "redis 8.8", "shoal") as (redis, ours):
         run(redis, *ONLY_IN_REDIS_88.replace("%", "copied").strip().splitlines())

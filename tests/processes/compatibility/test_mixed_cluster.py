@@ -1,7 +1,7 @@
-"""Nodes of ours and of Redis 7.0, 8.0, 8.2, Valkey 8.1 or 9.1 are one cluster, whatever happens to it.
+"""Shoal forms one cluster with Redis 7.0, 8.0 or 8.2, or Valkey 8.1 or 9.1.
 
-There are three shards, each with nodes of both kinds, so the majority of every election needs a vote of the
-other kind: with three primaries and one of them dead, both that are left have to agree.
+Each of the three shards has nodes of both kinds. With one primary dead, both others must vote, so every
+election needs a vote from the other kind.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tests.processes.mixed_cluster import (
     have_equal_data,
     id_of,
     introduce,
-    is_calm,
+    is_healthy,
     is_ours,
     key_of,
     nodes_view,
@@ -63,7 +63,7 @@ MOVED_SLOTS = 100
 
 @dataclass
 class Shard:
-    """A primary, its replica, and a key that is theirs."""
+    """A primary, its replica and a key in one of their slots."""
 
     primary: Node
     replica: Node
@@ -77,7 +77,7 @@ class Mixed:
     nodes: list[Node]
     spares: list[Node]
     has_extensions: bool
-    """Whether theirs tell and hear shard ids and forgotten nodes: from Redis 7.2 on."""
+    """Whether the other kind gossips shard IDs and forgotten nodes (Redis 7.2 and later)."""
 
     def shard(self, *, ours_leads: bool) -> Shard:
         """A shard whose primary is ours and its replica is theirs, or the other way round."""
@@ -106,18 +106,18 @@ def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
         for primary, replica in zip(nodes[:3], nodes[3:], strict=True):
             replicate(replica, primary)
         for node in nodes:
-            wait_until(partial(is_calm, node), f"node {node.port} serves")
+            wait_until(partial(is_healthy, node), f"node {node.port} serves")
         yield Mixed(nodes, spares, has_extensions=request.param != REDIS7_SERVER)
 
 
-def test_all_nodes_say_the_same_of_the_cluster(mixed: Mixed) -> None:
+def test_all_nodes_agree_about_the_cluster(mixed: Mixed) -> None:
     for primary in mixed.nodes[:3]:
-        accepts(primary, key_of(primary), "x")  # a replica that has nothing yet is not told to clients
+        accepts(primary, key_of(primary), "x")  # CLUSTER SLOTS omits a replica at offset 0
     wait_for_agreement(mixed.nodes)
     hosts = {fields[0].rpartition(",")[2] for fields in nodes_view(mixed.nodes[0]).values()}
     assert hosts == {f"node-{number}.shoal.example" for number in range(6)}
     if mixed.has_extensions:
-        # A node tells its shard and its name in the messages after those by which it became known.
+        # A node sends its shard ID and name only after the handshake.
         wait_until(partial(has_paired, mixed.nodes[0]), "replicas are in their primaries' shards")
         shards, names = (saved(mixed.nodes[0], field) for field in ("shard-id", "nodename"))
         assert set(names.values()) == {f"name-{number}" for number in range(6)}
@@ -191,7 +191,7 @@ def reshard(source: Node, target: Node, slots: int) -> None:
 
 @pytest.mark.parametrize("ours_leads", [True, False], ids=["theirs-takes-over", "ours-takes-over"])
 @pytest.mark.parametrize("option", [(), ("FORCE",), ("TAKEOVER",)], ids=["plain", "force", "takeover"])
-def test_a_replica_of_the_other_kind_takes_over_when_told_to(
+def test_manual_failover_promotes_a_replica_of_the_other_kind(
     mixed: Mixed, option: tuple[str, ...], ours_leads: bool
 ) -> None:
     shard = mixed.shard(ours_leads=ours_leads)
@@ -236,9 +236,7 @@ def votes_granted(node: Node) -> int:
 
 
 @pytest.mark.parametrize("ours_moves", [False, True], ids=["theirs-moves", "ours-moves"])
-def test_a_spare_replica_moves_to_an_orphan_of_the_other_kind_and_the_dead_one_is_forgotten(
-    mixed: Mixed, ours_moves: bool
-) -> None:
+def test_replica_migration_and_forget_work_across_kinds(mixed: Mixed, ours_moves: bool) -> None:
     if len(mixed.shards(ours_leads=not ours_moves)) < 2:
         take_over(mixed.shard(ours_leads=ours_moves), mixed.nodes)
     orphan, donor, *_ = mixed.shards(ours_leads=not ours_moves)
@@ -286,8 +284,8 @@ def take_over(shard: Shard, members: list[Node], *option: str) -> None:
         wait_until(partial(follows, shard.primary, shard.replica), "the roles are exchanged")
 
 
-def test_all_come_back_from_their_own_files(mixed: Mixed) -> None:
-    """In the same shards with the same slots. Who is up late may find that another leads its shard now."""
+def test_all_nodes_restart_from_their_own_files(mixed: Mixed) -> None:
+    """Shards and slots stay the same. A primary that starts late may have been replaced."""
     before = shards_of(nodes_view(mixed.nodes[0]))
     digests = [node.ask("DEBUG", "DIGEST") for node in mixed.nodes]
     for node in mixed.nodes:

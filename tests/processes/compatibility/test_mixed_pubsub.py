@@ -1,7 +1,7 @@
-"""One cluster of our nodes and those of Redis and Valkey: a message published on any is heard on all.
+"""Pub/Sub in a cluster of Shoal, Redis and Valkey nodes.
 
-Four primaries of different makes; one of ours has a real replica, a real one has one of ours. Valkey and we
-send each other light headers, the Redis nodes know only full ones.
+There are four primaries. The Shoal primary has a replica of another kind, and another primary has a Shoal
+replica. Shoal and Valkey exchange light headers; Redis only supports full ones.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.processes.cluster_load import Connection
 from tests.processes.mixed_cluster import (
     id_of,
     introduce,
-    is_calm,
+    is_healthy,
     is_ours,
     replicate,
     share_slots,
@@ -44,7 +44,7 @@ MAKES = {
 
 @dataclass
 class Shard:
-    """A primary, its replica, and a channel of theirs."""
+    """A primary, its replica and a channel in one of their slots."""
 
     primary: Node
     replica: Node
@@ -61,7 +61,7 @@ class Mixed:
 @pytest.fixture(scope="module", params=MAKES)
 def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mixed]:
     kinds = [SHOAL, *((str(path),) for path in MAKES[request.param]), SHOAL]
-    patient = ("--cluster-node-timeout", "15000")  # nobody is to fail here, however busy the machine
+    patient = ("--cluster-node-timeout", "15000")  # avoids failovers on a busy machine
     with started(tmp_path_factory.mktemp("mixed"), kinds, *patient) as nodes:
         share_slots(nodes[:4])
         introduce(nodes)
@@ -79,29 +79,29 @@ def channel_in(quarter: int, tag: str = "channel") -> str:
 
 
 def is_ready(node: Node, nodes: list[Node]) -> bool:
-    """Whether it serves, has a link to and from everybody, and knows who follows whom."""
+    """Whether the node is healthy, has links to and from all nodes, and knows both replicas."""
     lines = [line.split(" ") for line in node.ask("CLUSTER", "NODES").splitlines()]
-    followed = {words[0]: words[3] for words in lines if "slave" in words[2]}
+    followed = {args[0]: args[3] for args in lines if "slave" in args[2]}
     return (
-        is_calm(node)
+        is_healthy(node)
         and len(node.ask("CLUSTER", "LINKS")) == 2 * (len(nodes) - 1)
         and followed == {id_of(nodes[4]): id_of(nodes[0]), id_of(nodes[5]): id_of(nodes[1])}
     )
 
 
 class Listener:
-    """A connection that listens to one channel."""
+    """A connection subscribed to one channel."""
 
     def __init__(self, node: Node, word: str, channel: str) -> None:
         self.connection = Connection((HOST, node.port))
-        self.tell(word, channel)
+        self.send(word, channel)
         assert self.next() == [word.lower(), channel, 1]
 
-    def tell(self, *words: str) -> None:
-        self.connection.send(encode_command([word.encode() for word in words]))
+    def send(self, *args: str) -> None:
+        self.connection.send(encode_command([word.encode() for word in args]))
 
     def next(self) -> Any:
-        """What it is sent next, waited for."""
+        """Wait for the next message."""
         reply = self.connection.receive()
         return [part.decode() if isinstance(part, bytes) else part for part in reply]
 
@@ -123,7 +123,7 @@ def counted(node: Node, name: str) -> int:
     return int(node.cluster_info().get(f"cluster_stats_messages_{name}", 0))
 
 
-def test_a_message_published_anywhere_is_heard_everywhere(mixed: Mixed) -> None:
+def test_a_published_message_reaches_every_node(mixed: Mixed) -> None:
     nodes = mixed.nodes
     with (
         listening(nodes, "SUBSCRIBE", "news") as everybody,
@@ -141,7 +141,7 @@ def test_a_message_published_anywhere_is_heard_everywhere(mixed: Mixed) -> None:
 
 
 @pytest.mark.parametrize("name", ["ours", "theirs"])
-def test_a_sharded_message_is_heard_in_its_shard_alone(mixed: Mixed, name: str) -> None:
+def test_a_sharded_message_stays_in_its_shard(mixed: Mixed, name: str) -> None:
     shard: Shard = getattr(mixed, name)
     members = [shard.primary, shard.replica]
     before = {node.port: counted(node, "publishshard_received") for node in mixed.nodes}
@@ -157,23 +157,21 @@ def test_keyspace_notifications_stay_on_their_node(mixed: Mixed) -> None:
     primary, key = mixed.ours.primary, mixed.ours.channel
     primary.ask("CONFIG", "SET", "notify-keyspace-events", "KEA")
     here, elsewhere = primary, mixed.nodes[1]
-    with listening([here, elsewhere], "PSUBSCRIBE", "*") as (hears, does_not):
+    with listening([here, elsewhere], "PSUBSCRIBE", "*") as (local, remote):
         primary.ask("SET", key, "value")
         primary.ask("PUBLISH", "news", "end")
-        assert [hears.next()[2:] for _ in range(3)] == [
+        assert [local.next()[2:] for _ in range(3)] == [
             [f"__keyspace@0__:{key}", "set"],
             ["__keyevent@0__:set", key],
             ["news", "end"],
         ]
-        assert does_not.next()[2:] == ["news", "end"]
+        assert remote.next()[2:] == ["news", "end"]
     primary.ask("DEL", key)
     primary.ask("CONFIG", "SET", "notify-keyspace-events", "")
 
 
 @pytest.mark.parametrize("name", ["ours", "theirs"])
-def test_who_listens_to_a_slot_that_leaves_is_sent_away_on_primary_and_replica(
-    mixed: Mixed, name: str
-) -> None:
+def test_moving_a_slot_unsubscribes_clients_on_primary_and_replica(mixed: Mixed, name: str) -> None:
     shard: Shard = getattr(mixed, name)
     target = mixed.nodes[3]
     channel = channel_in(0 if name == "ours" else 1, "leaving")

@@ -1,4 +1,4 @@
-"""Our nodes.conf starts every Redis and Valkey, and theirs starts a node of ours."""
+"""Redis and Valkey load Shoal's nodes.conf, and Shoal loads theirs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files that we save start Redis and Valkey, and what those save starts a node of ours."""
+"""Redis and Valkey load Shoal's ACL and configuration files, and Shoal loads theirs."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ QUESTIONS = [
 
 
 def start_users(directory: Path, server: tuple[str, ...]) -> dict[str, list[str]]:
-    """What each user may do on a server that has started with the directory's users.acl."""
+    """Start a server with the directory's users.acl and return each user's permissions."""
     acl = str(directory / "users.acl")
     with running_node(directory, "--aclfile", acl, command=server) as node:
         return {user: [allowed(node, user, line) for line in QUESTIONS] for user in USERS}
@@ -90,15 +90,15 @@ def test_rules_that_name_a_private_command_or_a_newer_one(tmp_path: Path) -> Non
         assert node.log.count("does not know") == 1
 
 
-OF_THIS_MACHINE = """
+MACHINE_SPECIFIC = """
     activedefrag aclfile bind cluster-enabled daemonize dir logfile mptcp oom-score-adj pidfile port rdma-bind
     rdma-port repl-mptcp replicaof requirepass socket-mark-id supervised syslog-enabled unixsocket
     unixsocketgroup watchdog-period
 """
 """Directives that a test cannot set everywhere: they need rights, hardware or another server."""
 
-OF_THE_TEST = {"save", "repl-diskless-sync-delay"}
-"""Each test node is started with its own."""
+OVERRIDDEN = {"save", "repl-diskless-sync-delay"}
+"""`Node` overrides these on the command line."""
 
 VALUES = {
     "bind-source-addr": "127.0.0.1",
@@ -120,7 +120,7 @@ VALUES = {
 
 
 def another_value(parameter: Directive[Any]) -> Any:
-    """One that is not the default."""
+    """A valid value other than the default."""
     if parameter.name in VALUES:
         return VALUES[parameter.name]
     match parameter:
@@ -140,11 +140,11 @@ def another_value(parameter: Directive[Any]) -> Any:
 
 
 @pytest.mark.parametrize("there", SERVERS, ids=lambda path: path.parts[-3])
-def test_every_directive_is_written_as_it_is_read_there(there: Path, tmp_path: Path) -> None:
+def test_real_servers_read_every_rewritten_directive(there: Path, tmp_path: Path) -> None:
     changed = {
         parameter.name: parameter
         for parameter in DIRECTIVES.values()
-        if parameter.name not in OF_THIS_MACHINE.split() and not parameter.name.startswith("tls-")
+        if parameter.name not in MACHINE_SPECIFIC.split() and not parameter.name.startswith("tls-")
     }
     config = Config(**{one.attribute: another_value(one) for one in changed.values()})
     lines = [line for line in rewritten("", config).splitlines() if not line.startswith("#")]
@@ -156,5 +156,5 @@ def test_every_directive_is_written_as_it_is_read_there(there: Path, tmp_path: P
     file = tmp_path / "redis.conf"
     file.write_text("\n".join(line for line in lines if line.split()[0] in known))
     with running_node(tmp_path, command=(str(there), str(file))) as node:
-        shown = {name: node.ask("CONFIG", "GET", name)[1] for name in known - OF_THE_TEST}
+        shown = {name: node.ask("CONFIG", "GET", name)[1] for name in known - OVERRIDDEN}
     assert shown == {name: config.shown(name) for name in shown}

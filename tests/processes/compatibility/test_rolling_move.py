@@ -36,7 +36,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_SERVER, RED
 REDIS = (str(REDIS7_SERVER),)
 KEYS = 3000
 Step = Callable[[Node, Node], None]
-"""To join as a replica of a primary, or to leave a cluster that another node belongs to."""
+"""Adds a node as a replica of the second node, or removes it from that node's cluster."""
 
 
 def test_a_redis_cluster_moves_to_shoal_and_back_and_loses_nothing(tmp_path: Path) -> None:
@@ -63,13 +63,13 @@ def test_a_redis_cluster_moves_to_shoal_and_back_and_loses_nothing(tmp_path: Pat
 
 
 def write(load: ClusterLoad) -> None:
-    """A batch of writes and some reads, then a breath, which leaves the processor to the nodes."""
+    """Run one batch, then pause to leave CPU time for the nodes."""
     load.rewrite_some()
     threading.Event().wait(0.1)
 
 
 def check(load: ClusterLoad, members: list[Node]) -> None:
-    """The cluster is these nodes alone, and holds all that was acknowledged."""
+    """Check that the cluster consists of `members` and has every acknowledged write."""
     wait_for_agreement(members)
     assert members[0].cluster_info()["cluster_known_nodes"] == "6"
     load.read_all()
@@ -123,8 +123,8 @@ def leave_by_redis_cli(node: Node, member: Node) -> None:
     succeed(redis_cli("del-node", member.address, id_of(node)))
 
 
-def redis_cli(*words: str) -> subprocess.CompletedProcess[str]:
-    command = [str(REDIS7_CLI), "--cluster", *words]
+def redis_cli(*args: str) -> subprocess.CompletedProcess[str]:
+    command = [str(REDIS7_CLI), "--cluster", *args]
     return subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
 
 

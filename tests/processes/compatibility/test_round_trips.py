@@ -1,4 +1,4 @@
-"""What each server writes, every server that reads its RDB version loads: the same, key by key."""
+"""Every server loads the same data from each RDB file whose version it supports."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ REAL = {
 pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(*REAL.values())]
 
 FILES = 11
-"""From each writer; each is loaded by every reader."""
+"""Files per writer. Every reader loads each of them."""
 DATASETS_PER_FILE = 16
 """A dataset is a database of about forty keys, made under settings of its own, and perhaps a function.
 Seven writers make 1,232 datasets, each read by up to seven servers."""
@@ -54,19 +54,19 @@ READABLE = {
 }
 """The RDB versions that each claims to read."""
 EXPIRING_FIELDS = {12, 14, 80}
-"""Those in which a hash's fields may expire: Redis's form and Valkey's."""
+"""The RDB versions that support field expiry, in Redis's or Valkey's format."""
 ENCODINGS = {
     *("string int", "string embstr", "string raw", "list quicklist", "set intset", "set hashtable"),
     *("hash listpack", "hash hashtable", "zset listpack", "zset skiplist", "stream stream"),
 }
-"""What every server of these makes at least; Redis 7.2 and later have two more."""
+"""The encodings that all these servers use. Redis 7.2 and later have two more."""
 
-Picture = dict[tuple[int, bytes], tuple[Any, ...]]
+Summary = dict[tuple[int, bytes], tuple[Any, ...]]
 
 
 @dataclass
 class Server:
-    """One of the four, and a connection to it."""
+    """A running server and a connection to it."""
 
     name: str
     node: Node
@@ -104,7 +104,7 @@ class Server:
                 replies.append(reply)
             if len(replies) < len(commands):
                 data = self.connection.recv(1 << 20)
-                assert data, f"{self.name} hung up"
+                assert data, f"{self.name} closed the connection"
                 self.reader.feed(data)
         errors = [reply for reply in replies if isinstance(reply, hiredis.ReplyError)]
         assert not errors, (self.name, errors[:3])
@@ -118,9 +118,9 @@ class Server:
         (self.node.directory / "dump.rdb").write_bytes(data)
         self.ask(("DEBUG", "RELOAD", "NOSAVE"))
 
-    def picture(self) -> tuple[Picture, list[bytes]]:
-        """Every key with its digest (its type is part of it), time to live and what its digest leaves out."""
-        found: Picture = {}
+    def summary(self) -> tuple[Summary, list[bytes]]:
+        """Return each key's digest, expiry and undigested metadata, and the function libraries."""
+        found: Summary = {}
         for database in DATABASES:
             _, keys = self.ask(("SELECT", database), ("KEYS", "*"))
             keys.sort()
@@ -130,8 +130,8 @@ class Server:
             for key, digest, expiry in zip(keys, digests, expiries, strict=True):
                 found[database, key] = (digest, expiry)
             streams = [key for key in keys if key.startswith(b"stream:")]
-            told = self.ask(*(("XINFO", "STREAM", key, "FULL", "COUNT", 0) for key in streams))
-            for key, info in zip(streams, told, strict=True):
+            reported = self.ask(*(("XINFO", "STREAM", key, "FULL", "COUNT", 0) for key in streams))
+            for key, info in zip(streams, reported, strict=True):
                 found[database, key] += tuple(groups(pairs(info)))
             for key in keys:
                 if key.startswith(b"expiring hash:"):
@@ -140,17 +140,17 @@ class Server:
         return found, sorted(library[b"library_code"] for library in libraries)
 
     def expiring_hash(self, key: bytes) -> tuple[Any, ...]:
-        """Its fields and deadlines, of which Redis's digest tells in one of its encodings only."""
+        """The hash's fields and expiries. Redis's digest covers expiries in only one encoding."""
         content, *rest = self.ask(
             ("HGETALL", key), ("PEXPIRETIME", key), ("HPEXPIRETIME", key, "FIELDS", len(FIELDS), *FIELDS)
         )
         return (sorted(pairs(content).items()), *rest)
 
-    def encodings(self, picture: Picture) -> set[str]:
-        """How the keys of a picture are kept here."""
+    def encodings(self, summary: Summary) -> set[str]:
+        """The types and encodings of these keys on this server."""
         seen = set()
         for database in DATABASES:
-            keys = [key for place, key in picture if place == database]
+            keys = [key for place, key in summary if place == database]
             _, *kinds = self.ask(("SELECT", database), *(("TYPE", key) for key in keys))
             encodings = self.ask(*(("OBJECT", "ENCODING", key) for key in keys))
             seen |= {
@@ -160,20 +160,20 @@ class Server:
         return seen
 
 
-def encode(words: tuple[Any, ...]) -> bytes:
-    return encode_command([word if isinstance(word, bytes) else str(word).encode() for word in words])
+def encode(args: tuple[Any, ...]) -> bytes:
+    return encode_command([word if isinstance(word, bytes) else str(word).encode() for word in args])
 
 
 def groups(info: dict[bytes, Any]) -> list[Any]:
-    """What a stream knows beside its entries: its counters, its groups, who has what pending."""
-    told: list[Any] = [info[b"length"], info[b"last-generated-id"], info[b"max-deleted-entry-id"]]
-    told.append(info[b"entries-added"])
+    """A stream's metadata: counters, groups and pending entries."""
+    reported: list[Any] = [info[b"length"], info[b"last-generated-id"], info[b"max-deleted-entry-id"]]
+    reported.append(info[b"entries-added"])
     for group in map(pairs, info[b"groups"]):
-        told += [group[b"name"], group[b"last-delivered-id"], group[b"entries-read"]]
-        told.append([entry[:2] + entry[3:] for entry in group[b"pending"]])
+        reported += [group[b"name"], group[b"last-delivered-id"], group[b"entries-read"]]
+        reported.append([entry[:2] + entry[3:] for entry in group[b"pending"]])
         for consumer in map(pairs, group[b"consumers"]):
-            told += [consumer[b"name"], [entry[:1] + entry[2:] for entry in consumer[b"pending"]]]
-    return told
+            reported += [consumer[b"name"], [entry[:1] + entry[2:] for entry in consumer[b"pending"]]]
+    return reported
 
 
 def pairs(flat: Any) -> dict[bytes, Any]:
@@ -196,14 +196,14 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Serv
 
 
 @pytest.mark.parametrize("writer", PROGRAMS)
-def test_what_one_writes_all_others_read(servers: dict[str, Server], writer: str) -> None:
+def test_all_servers_load_each_others_rdb_files(servers: dict[str, Server], writer: str) -> None:
     source, seen, read_by = servers[writer], set(), set()
     for number in range(FILES):
         source.fill(number)
         data = source.save()
-        picture, libraries = source.picture()
-        assert len(picture) > 30 * DATASETS_PER_FILE
-        seen |= source.encodings(picture)
+        summary, libraries = source.summary()
+        assert len(summary) > 30 * DATASETS_PER_FILE
+        seen |= source.encodings(summary)
         version = int(data[:9].strip(b"REDISVALKEY"))
         assert version in EXPIRING_FIELDS or not source.has_expiring_fields(number)
         readers = [name for name in PROGRAMS if version in READABLE[name]]
@@ -211,8 +211,8 @@ def test_what_one_writes_all_others_read(servers: dict[str, Server], writer: str
         read_by |= set(readers)
         for name in readers:
             servers[name].load(data)
-            found, functions = servers[name].picture()
-            assert found == picture, (writer, name, number)
+            found, functions = servers[name].summary()
+            assert found == summary, (writer, name, number)
             assert functions == libraries, (writer, name, number)
     assert seen >= ENCODINGS
     if writer == "shoal":

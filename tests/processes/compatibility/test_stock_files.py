@@ -1,4 +1,4 @@
-"""Configurations of Redis and Valkey: the files that are shipped, and whatever CONFIG GET shows there."""
+"""Shoal accepts the stock configuration files and the CONFIG GET output of Redis and Valkey."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def each_of(paths: list[Path]) -> list[ParameterSet]:
 
 
 @pytest.mark.parametrize("file", each_of(FILES))
-def test_a_file_as_it_is_shipped_starts_a_node(file: Path, tmp_path: Path) -> None:
+def test_a_stock_file_starts_a_node(file: Path, tmp_path: Path) -> None:
     here = ("--daemonize", "no", "--logfile", "", "--pidfile", str(tmp_path / "pid"))
     with running_node(tmp_path, *here, command=(*SHOAL, str(file))) as node:
         assert node.ask("CONFIG", "GET", "tcp-backlog") == ["tcp-backlog", "511"]
@@ -45,9 +45,7 @@ def test_a_file_as_it_is_shipped_starts_a_node(file: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("server", each_of(SERVERS))
-def test_everything_that_config_get_shows_there_can_stand_in_a_file_here(
-    server: Path, tmp_path: Path
-) -> None:
+def test_config_get_output_of_real_servers_is_a_valid_file(server: Path, tmp_path: Path) -> None:
     with running_node(tmp_path, command=(str(server),)) as node:
         shown = node.ask("CONFIG", "GET", "*")
     values = dict(zip(shown[::2], shown[1::2], strict=True))

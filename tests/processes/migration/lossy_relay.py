@@ -1,4 +1,4 @@
-"""A connection that breaks after a command was carried out and before that was told."""
+"""A proxy that breaks the connection after a command has run, before its reply arrives."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tests.processes.nodes import HOST, Node
 
 
 class LossyRelay:
-    """Stands before a target. When told so, it closes the connection in place of giving the next answer."""
+    """Forwards to a target. If `drop_next_reply` is set, it disconnects instead of replying."""
 
     def __init__(self, target: Node) -> None:
-        self.loses_an_answer = False
+        self.drop_next_reply = False
         self._target = target
         self._listening = socket.create_server((HOST, 0))
         self.port = self._listening.getsockname()[1]
@@ -30,7 +30,7 @@ class LossyRelay:
         self._listening.close()
 
     def _serve(self) -> None:
-        with suppress(OSError):  # that is how it ends
+        with suppress(OSError):  # accept() fails after the shutdown
             while True:
                 source, _ = self._listening.accept()
                 with source, socket.create_connection((HOST, self._target.port)) as target:
@@ -42,8 +42,8 @@ class LossyRelay:
                 if ready is self._listening:
                     return
                 data = ready.recv(65536)
-                if ready is target and self.loses_an_answer:
-                    self.loses_an_answer = False
+                if ready is target and self.drop_next_reply:
+                    self.drop_next_reply = False
                     return
                 if not data:
                     return

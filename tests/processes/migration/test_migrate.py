@@ -1,4 +1,4 @@
-"""MIGRATE between real servers, ours and Redis, and what other clients see of it meanwhile."""
+"""MIGRATE between Shoal, Redis and Valkey, and its effect on other clients."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Node]:
         yield node
 
 
-def outcome(port: int, *words: str | int) -> str:
-    """The reply as text, an error's too."""
+def outcome(port: int, *args: str | int) -> str:
+    """The reply or error as text."""
     try:
-        return str(ask(port, *words))
+        return str(ask(port, *args))
     except hiredis.ReplyError as error:
         return str(error)
 
@@ -64,8 +64,8 @@ def test_keys_of_every_type_arrive_whole_and_leave(source: Node, target: Node) -
     fill(source)
     before = digests(source)
     source.ask("PEXPIRE", "hash", 100_000)
-    words = ("MIGRATE", HOST, target.port, "", 0, TIMEOUT_MS, "KEYS", *KEYS, "none")
-    assert source.ask(*words) == "OK"
+    args = ("MIGRATE", HOST, target.port, "", 0, TIMEOUT_MS, "KEYS", *KEYS, "none")
+    assert source.ask(*args) == "OK"
     assert source.ask("DBSIZE") == 0
     assert 0 < target.ask("PTTL", "hash") <= 100_000
     target.ask("PERSIST", "hash")
@@ -77,9 +77,7 @@ def test_keys_of_every_type_arrive_whole_and_leave(source: Node, target: Node) -
     "program",
     [pytest.param(path, id=path.parts[-3], marks=needs(path)) for path in (REDIS82_SERVER, VALKEY9_SERVER)],
 )
-def test_fields_of_hashes_keep_their_times_there_and_back(
-    source: Node, tmp_path: Path, program: Path
-) -> None:
+def test_field_expiries_survive_a_migrate_round_trip(source: Node, tmp_path: Path, program: Path) -> None:
     keys = ("one", "two")
     times = ("HPEXPIRETIME", "one", "FIELDS", 2, "a", "b")
     for key in keys:
@@ -103,7 +101,7 @@ def test_a_key_that_is_there_already_is_kept_unless_replaced(source: Node, targe
     assert (source.ask("GET", "a"), target.ask("GET", "a")) == ("new", "new")
 
 
-def test_nothing_to_move_is_told(source: Node, target: Node) -> None:
+def test_a_missing_key_gives_nokey(source: Node, target: Node) -> None:
     assert source.ask("MIGRATE", HOST, target.port, "none", 0, TIMEOUT_MS) == "NOKEY"
 
 
@@ -134,16 +132,16 @@ def test_a_target_that_is_not_there_loses_nothing(source: Node) -> None:
     assert source.ask("GET", "k") == "v"
 
 
-def test_while_a_key_is_on_its_way_it_is_read_but_not_written(source: Node) -> None:
-    """The target takes the connection and never answers: the key stays on its way until time is up."""
+def test_a_key_in_transit_can_be_read_but_not_written(source: Node) -> None:
+    """The target accepts but never replies, so the key is in transit until the timeout."""
     with socket.create_server((HOST, 0)) as silent:
         port = silent.getsockname()[1]
         source.ask("SET", "moving", "1")
         source.ask("SET", "other", "1")
         answers: dict[str, str] = {}
 
-        def send(name: str, *words: str | int) -> threading.Thread:
-            thread = threading.Thread(target=lambda: answers.update({name: outcome(source.port, *words)}))
+        def send(name: str, *args: str | int) -> threading.Thread:
+            thread = threading.Thread(target=lambda: answers.update({name: outcome(source.port, *args)}))
             thread.start()
             return thread
 
@@ -162,7 +160,7 @@ def test_while_a_key_is_on_its_way_it_is_read_but_not_written(source: Node) -> N
 
 
 def scripted_target(listening: socket.socket, keeps: list[int], answered: list[int]) -> None:
-    """Takes one connection after the other, answers so many commands on each, and closes it at the next."""
+    """For each count in `keeps`, accept a connection, answer that many commands and close at the next."""
     for count in keeps:
         connection, _ = listening.accept()
         with connection:
@@ -176,8 +174,8 @@ def scripted_target(listening: socket.socket, keeps: list[int], answered: list[i
                 connection.recv(65536)
 
 
-def test_a_kept_connection_that_went_stale_is_replaced_by_a_new_one(source: Node) -> None:
-    """The target closes a kept connection just as the next keys come: nobody has to hear of it."""
+def test_a_stale_cached_connection_is_replaced(source: Node) -> None:
+    """The target closes a cached connection as the next keys arrive. The client sees no error."""
     answered: list[int] = []
     with socket.create_server((HOST, 0)) as listening:
         port = listening.getsockname()[1]
@@ -188,7 +186,7 @@ def test_a_kept_connection_that_went_stale_is_replaced_by_a_new_one(source: Node
         assert source.ask("MIGRATE", HOST, port, "a", 0, TIMEOUT_MS) == "OK"
         assert source.ask("MIGRATE", HOST, port, "b", 0, TIMEOUT_MS) == "OK"
         assert source.ask("DBSIZE") == 0
-        # The kept one is about to end, and there will be no other: the key stays, and the client hears of it.
+        # The cached connection breaks and reconnecting fails: the key stays and the client gets an error.
         listening.close()
         source.ask("SET", "c", 3)
         answer = outcome(source.port, "MIGRATE", HOST, port, "c", 0, TIMEOUT_MS)
@@ -209,30 +207,30 @@ def test_a_target_that_closes_in_the_middle_gets_the_rest_once_more(
         target = threading.Thread(target=scripted_target, args=(listening, keeps, answered))
         target.start()
         source.ask("MSET", "a", 1, "b", 2)
-        told = outcome(source.port, "MIGRATE", HOST, port, "", 0, TIMEOUT_MS, "KEYS", "a", "b")
+        reported = outcome(source.port, "MIGRATE", HOST, port, "", 0, TIMEOUT_MS, "KEYS", "a", "b")
         target.join(20)
-    assert told.startswith(answer) and source.ask("EXISTS", "a") == 0 and source.ask("EXISTS", "b") == left
+    assert (
+        reported.startswith(answer) and source.ask("EXISTS", "a") == 0 and source.ask("EXISTS", "b") == left
+    )
 
 
-def test_keys_whose_arrival_was_not_told_are_recognised(source: Node, target: Node) -> None:
-    """Were they kept, clients would go on writing to them here, and each would have two values."""
+def test_keys_that_arrived_are_recognised_after_a_lost_reply(source: Node, target: Node) -> None:
+    """If the source kept them, clients would keep writing there and the two copies would diverge."""
     fill(source)
     source.ask("PEXPIRE", "hash", 100_000)
     before = digests(source)
     with LossyRelay(target) as relay:
-        relay.loses_an_answer = True
-        told = outcome(source.port, "MIGRATE", HOST, relay.port, "", 0, TIMEOUT_MS, "KEYS", *KEYS)
-    assert (told, source.ask("DBSIZE"), relay.loses_an_answer) == ("OK", 0, False)
+        relay.drop_next_reply = True
+        reported = outcome(source.port, "MIGRATE", HOST, relay.port, "", 0, TIMEOUT_MS, "KEYS", *KEYS)
+    assert (reported, source.ask("DBSIZE"), relay.drop_next_reply) == ("OK", 0, False)
     assert digests(target) == before
 
 
-def test_another_value_that_the_target_had_before_is_kept_when_the_connection_breaks(
-    source: Node, target: Node
-) -> None:
+def test_a_lost_reply_does_not_overwrite_the_targets_own_value(source: Node, target: Node) -> None:
     source.ask("MSET", "a", 1, "b", 2)
     target.ask("SET", "b", "other")
     with LossyRelay(target) as relay:
-        relay.loses_an_answer = True
-        told = outcome(source.port, "MIGRATE", HOST, relay.port, "", 0, TIMEOUT_MS, "KEYS", "a", "b")
-    assert "BUSYKEY" in told
+        relay.drop_next_reply = True
+        reported = outcome(source.port, "MIGRATE", HOST, relay.port, "", 0, TIMEOUT_MS, "KEYS", "a", "b")
+    assert "BUSYKEY" in reported
     assert (source.ask("MGET", "a", "b"), target.ask("MGET", "a", "b")) == ([None, "2"], ["1", "other"])

@@ -1,4 +1,4 @@
-"""Moving a slot between our nodes key by key: what goes along, what stays, and who is told what."""
+"""`cluster-migrate-ahead`: when MIGRATE also moves the rest of an open slot."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
 
 @pytest.fixture
 def ends(cluster: list[Node]) -> tuple[Node, Node]:
-    """Owner of the slot, which holds the keys, and the node it is open towards."""
+    """The source, which holds the keys, and the target of an open slot."""
     source, target = sorted(cluster, key=lambda node: not owns(node))
     for node in cluster:
         node.ask("CLUSTER", "SETSLOT", SLOT, "STABLE")
@@ -68,9 +68,9 @@ def listed(client: redis.Redis, count: int = 10) -> list[str]:
 
 
 def move(client: redis.Redis, target: Node | LossyRelay, keys: list[str], *options: str) -> str:
-    words = ("MIGRATE", HOST, target.port, "", 0, TIMEOUT_MS, *options, "KEYS", *keys)
+    args = ("MIGRATE", HOST, target.port, "", 0, TIMEOUT_MS, *options, "KEYS", *keys)
     try:
-        return str(client.execute_command(*words))
+        return str(client.execute_command(*args))
     except redis.ResponseError as error:
         return str(error)
 
@@ -81,7 +81,7 @@ def count(node: Node) -> int:
 
 
 def empty(source: Node, target: Node) -> int:
-    """As redis-cli does it: ask for keys and move them until there are none; how many moves it took."""
+    """List and move keys until the slot is empty, like redis-cli. Returns the number of moves."""
     moves = 0
     with client_of(source) as client:
         while keys := listed(client):
@@ -91,7 +91,7 @@ def empty(source: Node, target: Node) -> int:
 
 
 def contents(node: Node) -> dict[str, bytes]:
-    """What each key holds, at a node that may have to be asked twice."""
+    """DUMP every key, with ASKING in case the node is importing the slot."""
     found = {}
     with redis.Redis(HOST, node.port, single_connection_client=True) as client:
         for key in KEYS:
@@ -100,10 +100,10 @@ def contents(node: Node) -> dict[str, bytes]:
     return found
 
 
-def test_who_empties_a_slot_has_the_rest_of_it_taken_along(ends: tuple[Node, Node]) -> None:
+def test_emptying_a_slot_migrates_the_remaining_keys_ahead(ends: tuple[Node, Node]) -> None:
     source, target = ends
     before = contents(source)
-    # One move finds out that the target is one of ours, the next takes everything along.
+    # The first move detects a Shoal target. The second moves all remaining keys.
     assert empty(source, target) <= 2
     assert (count(source), count(target)) == (0, len(KEYS))
     assert contents(target) == before
@@ -112,22 +112,22 @@ def test_who_empties_a_slot_has_the_rest_of_it_taken_along(ends: tuple[Node, Nod
         assert 900_000 < int(client.execute_command("PTTL", KEYS[1])) <= 1_000_000
 
 
-def test_what_arrived_and_was_not_confirmed_is_recognised_also_if_it_only_went_along(
+def test_keys_migrated_ahead_are_recognised_after_a_lost_reply(
     ends: tuple[Node, Node],
 ) -> None:
     source, target = ends
     before = contents(source)
     with LossyRelay(target) as relay, client_of(source) as client:
         assert move(client, relay, listed(client)) in ("OK", "True")
-        relay.loses_an_answer = True
+        relay.drop_next_reply = True
         while keys := listed(client):
             assert move(client, relay, keys) in ("OK", "True")
-    assert not relay.loses_an_answer
+    assert not relay.drop_next_reply
     assert (count(source), contents(target)) == (0, before)
 
 
-def test_a_key_that_is_sent_again_replaces_the_copy_that_nobody_changed(ends: tuple[Node, Node]) -> None:
-    """A source that dies between arrival and deletion leaves keys on both nodes: its successor has them."""
+def test_a_resent_key_replaces_its_unchanged_copy(ends: tuple[Node, Node]) -> None:
+    """If a source dies before it deletes moved keys, both its successor and the target have them."""
     source, target = ends
     with client_of(source) as client, client_of(target) as other, LossyRelay(target) as new_connection:
         assert move(client, new_connection, KEYS[1:4], "COPY") in ("OK", "True")
@@ -142,7 +142,7 @@ def test_a_key_that_is_sent_again_replaces_the_copy_that_nobody_changed(ends: tu
 
 
 @pytest.mark.parametrize("is_restarted", [True, False], ids=["restart", "failover"])
-def test_a_target_that_starts_again_or_is_replaced_knows_which_keys_are_as_they_came(
+def test_unchanged_imports_are_remembered_after_restart_or_failover(
     tmp_path: Path, is_restarted: bool
 ) -> None:
     with running_cluster(tmp_path, 2, 1, "--appendonly", "yes") as nodes:
@@ -169,16 +169,16 @@ def test_a_target_that_starts_again_or_is_replaced_knows_which_keys_are_as_they_
 
 
 def test_a_key_of_a_closed_slot_is_never_replaced_unasked(ends: tuple[Node, Node]) -> None:
-    """Who still has keys of it may have been away for long."""
+    """A node that still has keys of the slot may have been offline for a long time."""
     source, target = ends
     with client_of(source) as client:
         assert move(client, target, KEYS[1:2], "COPY") in ("OK", "True")
         target.ask("CLUSTER", "SETSLOT", SLOT, "NODE", target.ask("CLUSTER", "MYID"))
-        wait_until(lambda: not owns(source), "the source has heard of it")
+        wait_until(lambda: not owns(source), "the source knows the new owner")
         assert "BUSYKEY" in move(client, target, KEYS[1:2])
 
 
-def test_who_picks_keys_moves_only_these(ends: tuple[Node, Node]) -> None:
+def test_hand_picked_keys_move_alone(ends: tuple[Node, Node]) -> None:
     source, target = ends
     with client_of(source) as client:
         for number in range(3):
@@ -188,7 +188,7 @@ def test_who_picks_keys_moves_only_these(ends: tuple[Node, Node]) -> None:
     assert (count(source), count(target)) == (60, 40)
 
 
-def test_a_copy_takes_nothing_along(ends: tuple[Node, Node]) -> None:
+def test_copy_does_not_migrate_ahead(ends: tuple[Node, Node]) -> None:
     source, target = ends
     with client_of(source) as client:
         for _ in range(2):
@@ -196,7 +196,7 @@ def test_a_copy_takes_nothing_along(ends: tuple[Node, Node]) -> None:
     assert (count(source), count(target)) == (100, 10)
 
 
-def test_where_nothing_is_to_be_taken_along_nothing_is(ends: tuple[Node, Node]) -> None:
+def test_migrate_ahead_can_be_disabled(ends: tuple[Node, Node]) -> None:
     source, target = ends
     source.ask("CONFIG", "SET", "cluster-migrate-ahead", "no")
     try:
@@ -205,7 +205,7 @@ def test_where_nothing_is_to_be_taken_along_nothing_is(ends: tuple[Node, Node]) 
         source.ask("CONFIG", "SET", "cluster-migrate-ahead", "yes")
 
 
-def test_a_key_that_is_there_already_is_told_only_when_it_is_named(ends: tuple[Node, Node]) -> None:
+def test_busykey_is_reported_only_for_named_keys(ends: tuple[Node, Node]) -> None:
     source, target = ends
     with client_of(source) as client, client_of(target) as other:
         assert move(client, target, KEYS[:2]) in ("OK", "True")  # the target is known from now on
@@ -222,7 +222,7 @@ def test_a_key_that_is_there_already_is_told_only_when_it_is_named(ends: tuple[N
     assert (count(source), count(target)) == (0, len(KEYS))
 
 
-def test_what_is_taken_along_overwrites_nothing(ends: tuple[Node, Node]) -> None:
+def test_migrating_ahead_overwrites_nothing(ends: tuple[Node, Node]) -> None:
     source, target = ends
     with client_of(source) as client, client_of(target) as other:
         assert move(client, target, KEYS[:2]) in ("OK", "True")
@@ -235,7 +235,7 @@ def test_what_is_taken_along_overwrites_nothing(ends: tuple[Node, Node]) -> None
         assert other.execute_command("GET", keys[-1]) == "theirs"
 
 
-def test_what_was_taken_along_is_asked_for_where_it_went(ends: tuple[Node, Node]) -> None:
+def test_a_key_migrated_ahead_gets_an_ask_redirect(ends: tuple[Node, Node]) -> None:
     source, target = ends
     assert empty(source, target) <= 2
     with client_of(source) as client, pytest.raises(redis.exceptions.AskError):
@@ -247,7 +247,7 @@ def test_what_was_taken_along_is_asked_for_where_it_went(ends: tuple[Node, Node]
 
 @pytest.mark.peers
 @needs(REDIS7_SERVER)
-def test_a_target_that_is_no_shoal_node_gets_what_is_named(tmp_path: Path) -> None:
+def test_a_redis_target_gets_only_the_named_keys(tmp_path: Path) -> None:
     (tmp_path / "ours").mkdir()
     (tmp_path / "theirs").mkdir()
     options = ("--cluster-enabled", "yes")

@@ -1,6 +1,6 @@
-"""A slot whose keys are half moved, and what happens to them when either end dies, changes or starts again.
+"""A half-migrated slot survives a crash, failover or restart of its source or target.
 
-Ours and Valkey tell each other's replicas of open slots, so the same holds where a shard has one of each.
+Shoal and Valkey both replicate open slots, so this also holds in a shard with one of each.
 """
 
 from __future__ import annotations
@@ -49,26 +49,26 @@ class HalfMoved:
     source: Node
     target: Node
     voter: Node
-    heirs: dict[int, Node]
+    successors: dict[int, Node]
     """The replica of each of the two, by its port."""
     slot: int
     counters: list[str]
 
     def alive(self) -> list[Node]:
-        nodes = [self.source, self.target, self.voter, *self.heirs.values()]
+        nodes = [self.source, self.target, self.voter, *self.successors.values()]
         return [node for node in nodes if node.process is not None]
 
     def increments(self) -> list[int]:
-        """Raise every counter once, as a client that follows redirections."""
+        """Increment every counter once, following redirects."""
         return [follow_redirections(self.voter, "INCR", counter) for counter in self.counters]
 
 
-def follow_redirections(node: Node, *words: str) -> int:
-    """Have a command answered by whoever can; starts again at `node` when the way leads nowhere."""
+def follow_redirections(node: Node, *args: str) -> int:
+    """Run a command and follow its redirects. After any other error, retry from `node`."""
     replies: list[int] = []
 
     def try_once() -> bool:
-        port, commands = node.port, [words]
+        port, commands = node.port, [args]
         for _ in range(5):
             with closing(Connection((HOST, port))) as connection:
                 connection.send(b"".join(encode_command([w.encode() for w in each]) for each in commands))
@@ -80,10 +80,10 @@ def follow_redirections(node: Node, *words: str) -> int:
             if kind not in {"MOVED", "ASK"}:
                 return False
             port = int(rest[1].rpartition(":")[2])
-            commands = [("ASKING",), words] if kind == "ASK" else [words]
+            commands = [("ASKING",), args] if kind == "ASK" else [args]
         return False
 
-    wait_until(try_once, f"somebody answers {' '.join(words)}")
+    wait_until(try_once, f"somebody answers {' '.join(args)}")
     return replies[0]
 
 
@@ -94,10 +94,10 @@ def half_moved(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[HalfM
         source, target, voter, *replicas = nodes
         mixed_cluster.share_slots([source, target, voter])
         mixed_cluster.introduce(nodes)
-        for node, heir in zip((source, target), replicas, strict=True):
-            mixed_cluster.replicate(heir, node)
+        for node, successor in zip((source, target), replicas, strict=True):
+            mixed_cluster.replicate(successor, node)
         for node in nodes:
-            wait_until(partial(mixed_cluster.is_calm, node), f"node {node.port} is calm")
+            wait_until(partial(mixed_cluster.is_healthy, node), f"node {node.port} is healthy")
         tag = mixed_cluster.key_of(source)
         source.ask("DEL", tag)
         moved = HalfMoved(
@@ -132,22 +132,22 @@ def leads(node: Node) -> bool:
 def test_clients_find_every_key_when_an_end_of_the_move_dies(half_moved: HalfMoved, end: str) -> None:
     dead: Node = getattr(half_moved, end)
     dead.kill()
-    wait_until(partial(leads, half_moved.heirs[dead.port]), "the replica has taken over")
+    wait_until(partial(leads, half_moved.successors[dead.port]), "the replica has taken over")
     assert half_moved.increments() == 6 * [101]
 
 
 @pytest.mark.parametrize("half_moved", KINDS, indirect=True)
-def test_no_key_is_lost_when_the_target_is_handed_over_and_started_again(half_moved: HalfMoved) -> None:
+def test_no_key_is_lost_when_the_target_fails_over_and_restarts(half_moved: HalfMoved) -> None:
     """A planned failover and a clean restart, while the keys are in a slot that another node owns."""
-    target, heir = half_moved.target, half_moved.heirs[half_moved.target.port]
-    heir.ask("CLUSTER", "FAILOVER")
-    wait_until(partial(leads, heir), "the replica has taken over")
-    wait_until(partial(mixed_cluster.follows, target, heir), "the former primary follows")
+    target, successor = half_moved.target, half_moved.successors[half_moved.target.port]
+    successor.ask("CLUSTER", "FAILOVER")
+    wait_until(partial(leads, successor), "the replica has taken over")
+    wait_until(partial(mixed_cluster.follows, target, successor), "the former primary follows")
     mark = f"[{half_moved.slot}-<-{mixed_cluster.id_of(half_moved.source)}]"
-    assert mark in heir.ask("CLUSTER", "NODES")
-    heir.stop()
-    heir.start()
-    assert heir.ask("DBSIZE") == 3
+    assert mark in successor.ask("CLUSTER", "NODES")
+    successor.stop()
+    successor.start()
+    assert successor.ask("DBSIZE") == 3
     assert half_moved.increments() == 6 * [101]
 
 
@@ -167,21 +167,21 @@ def test_a_move_between_two_kinds_is_finished_after_failovers(half_moved: HalfMo
     nodes, count = half_moved.alive(), 100
     for end in ends:
         old: Node = getattr(half_moved, end)
-        heir = half_moved.heirs[old.port]
+        successor = half_moved.successors[old.port]
         mixed_cluster.wait_for_agreement(nodes)
-        heir.ask("CLUSTER", "FAILOVER")
-        wait_until(partial(mixed_cluster.follows, old, heir), "the roles are exchanged")
-        setattr(half_moved, end, heir)
+        successor.ask("CLUSTER", "FAILOVER")
+        wait_until(partial(mixed_cluster.follows, old, successor), "the roles are exchanged")
+        setattr(half_moved, end, successor)
         count += 1
         assert half_moved.increments() == 6 * [count]
     source, target = half_moved.source, half_moved.target
     source.ask("MIGRATE", HOST, target.port, "", 0, 60_000, "KEYS", *half_moved.counters[3:])
     for node in (target, source):
         node.ask("CLUSTER", "SETSLOT", half_moved.slot, "NODE", mixed_cluster.id_of(target))
-    wait_until(partial(is_sound, source), "all agree, and no primary or replica has an open slot")
+    wait_until(partial(passes_check, source), "all agree, and no primary or replica has an open slot")
     assert target.ask("MGET", *half_moved.counters) == 6 * [str(count)]
 
 
-def is_sound(node: Node) -> bool:
+def passes_check(node: Node) -> bool:
     check = [str(VALKEY9_CLI), "--cluster", "check", node.address]
     return subprocess.run(check, capture_output=True, timeout=DEADLINE_SECONDS, check=False).returncode == 0

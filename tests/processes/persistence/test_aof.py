@@ -1,4 +1,4 @@
-"""The append-only file of real nodes: crashes, restarts, and the same files under a real Redis."""
+"""The AOF across crashes and restarts, and exchanged with Redis and Valkey."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CHECK_AOF = REDIS7_SERVER.with_name("redis-check-aof")
 
 
 class Writer(threading.Thread):
-    """Counts a key up, one request at a time, until the node is gone; remembers what was acknowledged."""
+    """Increments a key, one request at a time, until the node dies. Records the last reply."""
 
     def __init__(self, node: Node, key: str) -> None:
         super().__init__()
@@ -65,15 +65,15 @@ def test_a_process_killed_under_load_loses_no_write_it_acknowledged(tmp_path: Pa
             for node, writers in zip(nodes, all_writers, strict=True):
                 node.wait_ready()
                 found = [int(node.ask("GET", writer.key) or 0) for writer in writers]
-                told = [writer.acknowledged for writer in writers]
-                # One more than was acknowledged may have been on its way, and no more than one.
-                if not all(0 <= here - there <= 1 for here, there in zip(found, told, strict=True)):
-                    lost.append((round_number, node.port, found, told))
+                reported = [writer.acknowledged for writer in writers]
+                # At most one unacknowledged write was in flight.
+                if not all(0 <= here - there <= 1 for here, there in zip(found, reported, strict=True)):
+                    lost.append((round_number, node.port, found, reported))
     assert lost == []
 
 
 def write_until_killed(node: Node, *, rewrites: bool) -> list[Writer]:
-    """Load a node, perhaps while it rewrites its file, and kill it at some moment; who wrote until then."""
+    """Kill a node under load at a random time, optionally during a rewrite. Returns the writers."""
     writers = [Writer(node, f"counter:{number}") for number in range(WRITERS)]
     for writer in writers:
         writer.start()
@@ -90,7 +90,7 @@ def write_until_killed(node: Node, *, rewrites: bool) -> list[Writer]:
 
 
 def fill(node: Node) -> None:
-    """Every type, times to live, and commands of which only the effects stand in the file."""
+    """Write every type, TTLs, and commands that are propagated as their effects."""
     node.ask("SET", "string", "x" * 3000)
     node.ask("SETEX", "expiring", 1000, "1")
     node.ask("RPUSH", "list", *range(300))
@@ -117,7 +117,7 @@ def check_files(node: Node) -> None:
 
 @needs(REDIS7_SERVER, CHECK_AOF)
 @pytest.mark.parametrize("preamble", ["yes", "no"])
-def test_redis_goes_on_with_our_files_and_we_with_those_of_redis(tmp_path: Path, preamble: str) -> None:
+def test_redis_and_shoal_continue_each_others_aof(tmp_path: Path, preamble: str) -> None:
     with running_node(tmp_path, *APPEND_ONLY, "--aof-use-rdb-preamble", preamble) as node:
         fill(node)
         for step, command in enumerate([(str(REDIS7_SERVER),), node.command] * 2):
@@ -145,10 +145,8 @@ def test_redis_goes_on_with_our_files_and_we_with_those_of_redis(tmp_path: Path,
         pytest.param(VALKEY9_SERVER, "valkey", id="valkey", marks=needs(VALKEY9_SERVER)),
     ],
 )
-def test_fields_of_hashes_keep_their_times_in_files_that_go_there_and_back(
-    tmp_path: Path, program: Path, form: str
-) -> None:
-    """Some times are in the base, others in the increment."""
+def test_field_expiries_survive_an_aof_round_trip(tmp_path: Path, program: Path, form: str) -> None:
+    """Some expiries are in the base file, others in the incremental file."""
     times = ("HPEXPIRETIME", "hash", "FIELDS", 3, "a", "b", "c")
     with running_node(tmp_path, *APPEND_ONLY) as node:
         ours = node.command
@@ -171,7 +169,7 @@ def test_fields_of_hashes_keep_their_times_in_files_that_go_there_and_back(
         assert expected == [5_000_000_000_000, 5_000_000_000_000, 6_000_000_000_000]
 
 
-def test_a_replica_has_what_its_primary_sent_in_a_file_of_its_own(tmp_path: Path) -> None:
+def test_a_replica_writes_replicated_data_to_its_own_aof(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2, *APPEND_ONLY) as (primary, replica):
         replica.ask("SET", "from before", "1")
         fill(primary)
@@ -189,7 +187,7 @@ def test_a_replica_has_what_its_primary_sent_in_a_file_of_its_own(tmp_path: Path
         assert replica.ask("PTTL", "streamed") > 900000
 
 
-def test_shutdown_writes_all_there_is_and_a_node_with_rdb_prefers_the_append_only_file(
+def test_shutdown_syncs_the_aof_and_startup_prefers_it_to_the_rdb(
     tmp_path: Path,
 ) -> None:
     with running_node(tmp_path, *APPEND_ONLY, "--save", "3600 1", "--appendfsync", "no") as node:
@@ -203,7 +201,7 @@ def test_shutdown_writes_all_there_is_and_a_node_with_rdb_prefers_the_append_onl
         assert node.ask("DEBUG", "DIGEST") == digest
 
 
-def test_damage_is_told_last_so_that_it_is_seen(tmp_path: Path) -> None:
+def test_a_corrupt_aof_is_reported_at_the_end_of_the_log(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY) as node:
         node.ask("SET", "a", "1")
         node.kill()
@@ -215,7 +213,7 @@ def test_damage_is_told_last_so_that_it_is_seen(tmp_path: Path) -> None:
         assert "Bad file format reading the append only file" in node.log_tail.splitlines()[-2]
 
 
-def test_a_cluster_node_answers_for_the_slots_of_the_data_it_found(tmp_path: Path) -> None:
+def test_a_cluster_node_claims_the_slots_of_loaded_keys(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY) as node:
         node.ask("SET", "{slot}a", "1")
         node.ask("SET", "{slot}b", "1")
@@ -231,7 +229,7 @@ def test_a_cluster_node_answers_for_the_slots_of_the_data_it_found(tmp_path: Pat
         assert node.cluster_info()["cluster_slots_assigned"] == "1", "nodes.conf has it"
 
 
-def test_a_start_counts_as_a_save_so_that_the_first_write_causes_no_snapshot(tmp_path: Path) -> None:
+def test_startup_counts_as_the_last_save(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY) as node:
         started = int(node.info("server")["server_time_usec"]) // 1_000_000
         assert started - DEADLINE_SECONDS < node.ask("LASTSAVE") <= started

@@ -1,7 +1,6 @@
-"""Real nodes whose disk takes no more: no file may grow beyond a size, or the whole file system is full.
+"""Nodes that hit a file size limit or a full file system.
 
-Each call of the disk fails in its turn in tests/unit: test_append_only_faults, test_snapshot_faults and
-test_nodes_file.
+The unit tests inject a failure into each individual disk operation.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ def limit_files(node: Node, size: int) -> None:
 
 
 def count_up(node: Node) -> int | None:
-    """The count, once it is acknowledged; None if the node refuses to write. OSError if it is gone."""
+    """INCR the counter. Returns None if the node refuses writes; raises OSError if it has exited."""
     try:
         return int(node.ask("INCR", "count"))
     except hiredis.ReplyError as error:
@@ -48,7 +47,7 @@ def incremental_file(node: Node) -> Path:
     return node.directory / "appendonlydir" / "appendonly.aof.1.incr.aof"
 
 
-def test_with_everysec_a_full_disk_stops_writes_until_there_is_room_and_loses_none(tmp_path: Path) -> None:
+def test_with_everysec_a_full_disk_refuses_writes_and_loses_none(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY, "--appendfsync", "everysec") as node:
         fill(node)
         limit_files(node, incremental_file(node).stat().st_size + 200)
@@ -67,7 +66,7 @@ def test_with_everysec_a_full_disk_stops_writes_until_there_is_room_and_loses_no
         assert node.ask("GET", "count") == str(acknowledged + 1)
 
 
-def test_with_always_a_node_ends_before_it_acknowledges_what_is_not_on_disk(tmp_path: Path) -> None:
+def test_with_always_a_full_disk_ends_the_node_before_it_replies(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY, "--appendfsync", "always") as node:
         fill(node)
         limit_files(node, incremental_file(node).stat().st_size + 200)
@@ -81,7 +80,7 @@ def test_with_always_a_node_ends_before_it_acknowledges_what_is_not_on_disk(tmp_
         assert node.ask("GET", "count") == str(acknowledged)
 
 
-def test_without_room_for_a_snapshot_or_a_rewrite_the_old_files_stay_and_writes_stop(tmp_path: Path) -> None:
+def test_a_full_disk_keeps_the_old_snapshot_and_stops_writes(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY) as node:
         fill(node)
         node.ask("SAVE")
@@ -114,7 +113,7 @@ SMALL_DISK = 'mount -t tmpfs -o size=1m none "$0" && exec "$@"'
 
 
 def on_small_disk(directory: Path) -> tuple[str, ...]:
-    """How to start a node whose folder is a file system of a megabyte, which ends with the process."""
+    """The command line of a node whose directory is a private 1 MB file system."""
     alone = ("unshare", "--mount", "--map-root-user")
     if subprocess.run([*alone, "true"], capture_output=True, check=False).returncode:
         pytest.skip("this user may not mount anything")
@@ -122,7 +121,7 @@ def on_small_disk(directory: Path) -> tuple[str, ...]:
 
 
 def fill_disk(node: Node) -> Path:
-    """Leave no room on a node's own file system. Returns the file that takes it."""
+    """Fill the node's file system and return the filler file."""
     filler = own_file(node, "filler")
     with pytest.raises(OSError, match="No space"), filler.open("wb", buffering=0) as file:
         while True:
@@ -150,7 +149,7 @@ def nodes(tmp_path: Path) -> Iterator[list[Node]]:
         yield nodes
 
 
-def test_a_voter_with_a_full_disk_votes_in_the_room_that_it_keeps(nodes: list[Node]) -> None:
+def test_a_voter_with_a_full_disk_uses_its_reserved_space(nodes: list[Node]) -> None:
     first, full, _, replica = nodes
     fill_disk(full)
     first.kill()
@@ -159,7 +158,7 @@ def test_a_voter_with_a_full_disk_votes_in_the_room_that_it_keeps(nodes: list[No
     assert full.ask("CLUSTER", "SAVECONFIG") == "OK"
 
 
-def test_a_voter_that_can_save_nothing_serves_on_and_votes_when_there_is_room(nodes: list[Node]) -> None:
+def test_a_voter_that_cannot_save_votes_only_once_space_is_free(nodes: list[Node]) -> None:
     first, full, _, replica = nodes
     own_file(full, "nodes.conf.reserve").unlink()
     filler = fill_disk(full)

@@ -1,7 +1,7 @@
-"""Large collections that shrank go on shrinking while a snapshot and copies share them: nothing comes back.
+"""Elements removed from a large collection stay removed while snapshots and copies share it.
 
-A value of more than 4,096 elements is not saved at once but kept as it is, and clients change a copy. Both
-share what is not changed.
+A snapshot keeps a value of more than 4,096 elements instead of saving it at once. Clients then modify a copy,
+which shares all unchanged parts.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ KEYS = ("first", "second", "third")
 MOST, KEPT, LEFT = 12_000, 5000, 200
 """Elements at first, when the snapshot begins, and afterwards."""
 AT_ONCE = 100
-"""So many are removed before the next copy is made."""
+"""The number of elements removed between two copies."""
 
 
 def add(client: redis.client.Pipeline, kind: str, key: str, elements: list[str]) -> None:
@@ -39,7 +39,7 @@ def remove(client: redis.client.Pipeline, kind: str, key: str, elements: list[st
 
 
 def elements_of(client: redis.Redis, kind: str, key: str) -> list[str]:
-    """In order, each as often as the reply has it."""
+    """The sorted elements, including any duplicates in the reply."""
     match kind:
         case "set":
             return sorted(client.execute_command("SMEMBERS", key))
@@ -49,7 +49,7 @@ def elements_of(client: redis.Redis, kind: str, key: str) -> list[str]:
 
 
 @pytest.mark.parametrize("kind", ["set", "hash", "zset"])
-def test_what_is_removed_during_a_save_or_after_a_copy_stays_removed(kind: str, tmp_path: Path) -> None:
+def test_elements_removed_during_a_save_or_after_a_copy_stay_removed(kind: str, tmp_path: Path) -> None:
     rng = Random(kind)
     elements = {key: rng.sample([f"m{number}" for number in range(MOST)], MOST) for key in KEYS}
     with running_node(tmp_path) as node:
@@ -59,7 +59,7 @@ def test_what_is_removed_during_a_save_or_after_a_copy_stays_removed(kind: str, 
             add(pipeline, kind, key, elements[key])
             remove(pipeline, kind, key, elements[key][KEPT:])
         pipeline.execute()
-        client.config_set("rdb-key-save-delay", 10_000_000)  # the save goes on until this is taken back
+        client.config_set("rdb-key-save-delay", 10_000_000)  # stalls the save until it is reset
         client.bgsave()
         for key in KEYS:
             for start in range(0, KEPT - LEFT, AT_ONCE):

@@ -1,4 +1,4 @@
-"""A node that is still loading its data answers, says so, and neither serves nor spoils anything."""
+"""While a node loads its data, it replies LOADING and leaves its files intact."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.processes
 
 KEYS = 2000
 SLOWLY = ("--key-load-delay", "1000000", "--loading-process-events-interval-bytes", "1024")
-"""A second a key: it loads for as long as the test needs."""
+"""One second per key, so that loading lasts as long as the test needs."""
 ON_DISK = {
     "snapshot": ("--appendonly", "no"),
     "append-only file": ("--appendonly", "yes", "--aof-use-rdb-preamble", "no"),
@@ -26,7 +26,7 @@ DEBUG = ("--enable-debug-command", "yes")
 
 
 def restart_slowly(node: Node) -> str:
-    """Fill a node, and start it again so that it loads for ever; returns the data's digest."""
+    """Fill a node and restart it with slow loading. Returns the dataset's digest."""
     node.ask("DEBUG", "POPULATE", KEYS, "key", 100)
     node.ask("FUNCTION", "LOAD", "#!lua name=mine\nredis.register_function('f', function() return 1 end)")
     node.ask("BGREWRITEAOF")
@@ -40,25 +40,25 @@ def restart_slowly(node: Node) -> str:
     return digest
 
 
-def refusal(node: Node, *words: str | int) -> str:
+def refusal(node: Node, *args: str | int) -> str:
     with pytest.raises(hiredis.ReplyError) as refused:
-        node.ask(*words)
+        node.ask(*args)
     return str(refused.value)
 
 
 @pytest.mark.parametrize("kept", ON_DISK)
-def test_clients_are_told_and_served_once_all_is_there(tmp_path: Path, kept: str) -> None:
+def test_clients_get_loading_until_the_data_is_loaded(tmp_path: Path, kept: str) -> None:
     with running_node(tmp_path, *ON_DISK[kept], *DEBUG) as node:
         digest = restart_slowly(node)
         loading = "LOADING Redis is loading the dataset in memory"
-        for words in (
+        for args in (
             ("PING",),
             ("GET", "key:1"),
             ("SET", "key:1", "x"),
             ("BGSAVE",),
             ("REPLICAOF", HOST, 1),
         ):
-            assert refusal(node, *words) == loading
+            assert refusal(node, *args) == loading
         assert refusal(node, "CONFIG", "SET", "appendonly", "no") == loading
         assert node.ask("CONFIG", "GET", "appendonly")
         facts = node.info("persistence")
@@ -97,7 +97,7 @@ def contents(directory: Path) -> dict[str, bytes]:
     }
 
 
-def test_a_script_in_the_append_only_file_that_takes_long_keeps_nobody_waiting(tmp_path: Path) -> None:
+def test_a_slow_script_in_the_aof_does_not_block_replies(tmp_path: Path) -> None:
     slow = "redis.call('set', KEYS[1], 'y') for i = 1, 3000000 do redis.call('type', 'x') end"
     with running_node(tmp_path, *ON_DISK["append-only file"], "--busy-reply-threshold", "1") as node:
         node.stop()
@@ -106,7 +106,7 @@ def test_a_script_in_the_append_only_file_that_takes_long_keeps_nobody_waiting(t
                 encode_command((b"SELECT", b"0")) + encode_command((b"EVAL", slow.encode(), b"1", b"x"))
             )
         node.launch()
-        wait_until(lambda: "Slow script detected" in node.log, "it is told")
+        wait_until(lambda: "Slow script detected" in node.log, "the slow script is logged")
         assert refusal(node, "GET", "x").startswith("LOADING")
         with pytest.raises(ConnectionError):
             node.ask("SHUTDOWN", "NOSAVE")
@@ -118,7 +118,7 @@ def test_a_replica_waits_for_a_primary_that_is_loading(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2, *DEBUG) as (primary, replica):
         digest = restart_slowly(primary)
         replica.ask("REPLICAOF", HOST, primary.port)
-        wait_until(lambda: "LOADING Redis is loading" in replica.log, "it was told")
+        wait_until(lambda: "LOADING Redis is loading" in replica.log, "the replica got LOADING")
         assert replica.info("replication")["master_link_status"] == "down"
         primary.ask("CONFIG", "SET", "key-load-delay", 0)
         wait_until(lambda: replica.info("replication")["master_link_status"] == "up", "it follows")
@@ -140,22 +140,22 @@ def test_a_replica_that_loads_slowly_serves_what_it_had(tmp_path: Path) -> None:
         assert replica.ask("GET", "old") is None
 
 
-def test_loading_anew_keeps_others_out(tmp_path: Path) -> None:
+def test_debug_reload_and_loadaof_reply_after_loading(tmp_path: Path) -> None:
     with running_node(tmp_path, "--appendonly", "yes", *DEBUG) as node:
         node.ask("DEBUG", "POPULATE", KEYS, "key", 100)
         node.ask("SET", "written", "1")
         node.ask("SAVE")
         digest = node.ask("DEBUG", "DIGEST")
-        for words in (("DEBUG", "RELOAD", "NOSAVE"), ("DEBUG", "LOADAOF")):
-            assert node.ask(*words) == "OK"
+        for args in (("DEBUG", "RELOAD", "NOSAVE"), ("DEBUG", "LOADAOF")):
+            assert node.ask(*args) == "OK"
             assert node.info("persistence")["loading"] == "0"
-            if words[1] == "RELOAD":
+            if args[1] == "RELOAD":
                 assert node.ask("DEBUG", "DIGEST") == digest
             assert node.ask("GET", "written") == "1"
 
 
 @pytest.mark.parametrize("kept", ON_DISK)
-def test_with_little_data_the_first_question_is_answered_and_not_refused(tmp_path: Path, kept: str) -> None:
+def test_a_small_dataset_is_loaded_before_the_first_reply(tmp_path: Path, kept: str) -> None:
     with running_node(tmp_path, *ON_DISK[kept], *DEBUG) as node:
         node.ask("DEBUG", "POPULATE", KEYS, "key", 100)
         node.ask("BGREWRITEAOF")

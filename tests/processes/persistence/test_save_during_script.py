@@ -1,4 +1,4 @@
-"""A snapshot holds all of a script or nothing, whenever it was asked for."""
+"""A snapshot contains all writes of a script or none."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from tests.processes.nodes import HOST, running_node
 pytestmark = pytest.mark.processes
 
 SCRIPT = b"redis.call('SET','first',1) for i=1,5e6 do end redis.call('SET','second',1)"
-"""It takes long enough to be suspended between its two writes, for it is said to be slow after 10 ms."""
+"""Exceeds the busy threshold of 10 ms, so it is suspended between its two writes."""
 
 
 ATTEMPTS = 10
 
 
-def test_save_asked_for_just_before_a_long_script_holds_all_of_it_or_nothing(tmp_path: Path) -> None:
-    """Both are sent while the node sleeps, so that one turn finds them. If they miss it, SAVE is first.
+def test_save_just_before_a_slow_script_holds_all_of_it_or_nothing(tmp_path: Path) -> None:
+    """Both commands are sent during DEBUG SLEEP, so that one turn reads them. Otherwise SAVE runs first.
 
-    Where the script overtakes SAVE, that is refused, and they try again.
+    If the script overtakes SAVE, SAVE gets BUSY and the test tries again.
     """
     with running_node(tmp_path, "--enable-debug-command", "yes", "--busy-reply-threshold", "10") as node:
         assert any(save_before_script(node.port) for _ in range(ATTEMPTS))
@@ -32,7 +32,7 @@ def test_save_asked_for_just_before_a_long_script_holds_all_of_it_or_nothing(tmp
 
 
 def save_before_script(port: int) -> bool:
-    """Whether the node took SAVE before the script, which it was told in this order."""
+    """Send SAVE, then the script. Returns whether the node ran them in that order."""
     clients = [socket.create_connection((HOST, port), timeout=DEADLINE_SECONDS) for _ in range(3)]
     holder, saver, runner = clients
     for client in clients:

@@ -1,4 +1,4 @@
-"""Real nodes and the process that writes their snapshots: hung, killed, or left without its node."""
+"""The process that writes snapshots hangs, is killed or loses its node."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def writer_pid(node: Node) -> int:
 
 @contextmanager
 def hung(pid: int) -> Iterator[None]:
-    """A process that stands still, as one does whose disk does not answer."""
+    """Suspend a process within the block, as a hung disk would."""
     os.kill(pid, signal.SIGSTOP)
     try:
         yield
@@ -61,13 +61,13 @@ def temporary_files(node: Node) -> list[Path]:
 
 
 def begin(node: Node, command: str) -> int:
-    """Have a snapshot begun that stays unfinished for as long as nobody says otherwise; its writer."""
+    """Start a snapshot that stalls until the delay is reset. Returns the writer's pid."""
     node.ask("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)
     node.ask(command)
     return writer_pid(node)
 
 
-def test_a_disk_that_hangs_holds_up_nobody(node: Node) -> None:
+def test_a_hung_disk_blocks_no_client(node: Node) -> None:
     node.ask("SET", "when", "before")
     node.ask("CONFIG", "SET", "rdb-key-save-delay", 1)
     node.ask("BGSAVE")
@@ -85,7 +85,7 @@ def test_a_disk_that_hangs_holds_up_nobody(node: Node) -> None:
     assert node.ask("DBSIZE") == KEYS + 1
 
 
-def test_who_kills_the_writer_fails_the_snapshot_and_nothing_else(node: Node) -> None:
+def test_killing_the_writer_fails_only_the_snapshot(node: Node) -> None:
     node.ask("SET", "key", "first")
     node.ask("SAVE")
     node.ask("SET", "key", "second")
@@ -104,7 +104,7 @@ def test_who_kills_the_writer_fails_the_snapshot_and_nothing_else(node: Node) ->
     assert node.ask("GET", "key") == "second"
 
 
-def test_who_kills_the_writer_of_a_rewrite_loses_no_write(node: Node) -> None:
+def test_killing_the_writer_of_a_rewrite_loses_no_write(node: Node) -> None:
     node.ask("CONFIG", "SET", "appendfsync", "always")
     node.ask("CONFIG", "SET", "appendonly", "yes")
     wait_until(lambda: node.info("persistence")["aof_rewrite_in_progress"] == "0", "the first base is there")
@@ -131,17 +131,17 @@ def test_the_first_rewrite_is_begun_again_after_its_writer_was_killed(node: Node
     assert node.ask("DBSIZE") == KEYS + 1
 
 
-def test_a_writer_whose_node_is_gone_goes_too(node: Node) -> None:
+def test_the_writer_exits_when_its_node_dies(node: Node) -> None:
     pid = begin(node, "BGSAVE")
     assert is_running(pid)
     node.kill()
     wait_until(lambda: not is_running(pid), "it has gone")
     node.start()
-    assert node.ask("DBSIZE") == 0, "half a snapshot is none"
+    assert node.ask("DBSIZE") == 0, "an incomplete snapshot is not loaded"
 
 
-@pytest.mark.skipif(not Path("/proc/self/oom_score_adj").exists(), reason="of Linux only")
-def test_when_memory_runs_out_the_writer_is_ended_before_its_node(node: Node) -> None:
+@pytest.mark.skipif(not Path("/proc/self/oom_score_adj").exists(), reason="requires Linux")
+def test_the_writer_has_a_higher_oom_score_than_its_node(node: Node) -> None:
     given = int(Path("/proc/self/oom_score_adj").read_text())
     node.ask("CONFIG", "SET", "oom-score-adj-values", "10 20 30", "oom-score-adj", "yes")
     score = Path(f"/proc/{begin(node, 'BGSAVE')}/oom_score_adj")

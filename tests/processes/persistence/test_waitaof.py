@@ -1,4 +1,4 @@
-"""WAITAOF: told once it is durable here, and there, whoever the replica is."""
+"""WAITAOF replies once a write is durable locally and on Shoal or Valkey replicas."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PAIRS = [
 
 
 @pytest.mark.parametrize("policy", ["always", "everysec"])
-def test_a_write_is_durable_here_when_it_says_so(tmp_path: Path, policy: str) -> None:
+def test_a_write_confirmed_by_waitaof_survives_a_crash(tmp_path: Path, policy: str) -> None:
     with running_node(tmp_path, *APPEND_ONLY, "--appendfsync", policy) as node:
         with redis.Redis(port=node.port) as client:
             client.set("key", 1)
@@ -35,7 +35,7 @@ def test_a_write_is_durable_here_when_it_says_so(tmp_path: Path, policy: str) ->
         assert node.ask("GET", "key") == "1"
 
 
-def test_without_fsync_it_waits_in_vain(tmp_path: Path) -> None:
+def test_waitaof_times_out_without_fsync(tmp_path: Path) -> None:
     with (
         running_node(tmp_path, *APPEND_ONLY, "--appendfsync", "no") as node,
         redis.Redis(port=node.port) as client,
@@ -47,7 +47,7 @@ def test_without_fsync_it_waits_in_vain(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("first", "second"), PAIRS)
-def test_replicas_say_how_far_their_files_are(
+def test_replicas_acknowledge_their_aof_offset(
     tmp_path: Path, first: tuple[str, ...], second: tuple[str, ...]
 ) -> None:
     with running_nodes(tmp_path, 2, *APPEND_ONLY) as (primary, replica):
@@ -63,16 +63,16 @@ def test_replicas_say_how_far_their_files_are(
                 assert client.execute_command("WAITAOF", 1, 1, 20000) == [1, 1]
 
 
-def test_what_cannot_be_waited_for_is_refused(tmp_path: Path) -> None:
+def test_invalid_waitaof_requests_are_refused(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2) as (node, replica):
-        for words, text in (
+        for args, text in (
             (("1", "0", "0"), "appendonly is disabled"),
             (("2", "0", "0"), "value must between 0 and 1"),
             (("0", "-1", "0"), "must be positive"),
             (("0", "0", "-1"), "timeout is negative"),
         ):
             with pytest.raises(hiredis.ReplyError, match=text):
-                node.ask("WAITAOF", *words)
+                node.ask("WAITAOF", *args)
         assert node.ask("WAITAOF", 0, 0, 0) == [0, 0]
         replica.ask("REPLICAOF", HOST, node.port)
         with pytest.raises(hiredis.ReplyError, match="cannot be used with replica instances"):

@@ -1,4 +1,4 @@
-"""Servers that replicate each other, ours and real ones, and what it takes to see that they agree."""
+"""Sets up replication between Shoal, Redis and Valkey servers and compares their data."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ OURS = (sys.executable, "-m", "shoal.node.runtime.main")
 
 @contextmanager
 def server(program: tuple[str, ...], directory: Path, *options: str) -> Iterator[redis.Redis]:
-    """A client of a fresh server; ours or a real one, by the words that start it."""
+    """Start a server with the command line `program` and yield a client for it."""
     port = free_port()
     directory.mkdir(parents=True)
     command = [*program, "--port", str(port), "--bind", "127.0.0.1", "--dir", str(directory), "--save", ""]
@@ -41,10 +41,10 @@ def server(program: tuple[str, ...], directory: Path, *options: str) -> Iterator
 
 
 def until(condition: Callable[[], bool], what: str) -> None:
-    """Wait until something is so."""
+    """Poll until `condition` holds. Unlike `wait_until`, this lets connection errors through."""
     deadline = time.monotonic() + DEADLINE_SECONDS
     while not condition():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
         time.sleep(0.01)
 
 
@@ -60,7 +60,7 @@ def port_of(client: redis.Redis) -> int:
 
 
 def follow(replica: redis.Redis, primary: redis.Redis) -> None:
-    """Make one follow the other and wait until the link is up on both sides."""
+    """Attach a replica and wait until both sides report the link as up."""
     replica.execute_command("REPLICAOF", "127.0.0.1", port_of(primary))
     until_linked(replica)
     until(lambda: "state=online" in str(primary.info("replication")) or _online(primary), "it is online")
@@ -103,9 +103,9 @@ def contents(client: redis.Redis) -> dict[bytes, tuple[object, ...]]:
 
 
 def stream_facts(info: dict[bytes, object]) -> dict[bytes, object]:
-    """Of XINFO STREAM FULL what a replica has too: not when a consumer asked, nor how nodes are kept.
+    """The replicated part of XINFO STREAM FULL: no consumer times and no node layout.
 
-    How many entries a group has read it does not know from Redis 7.0, which does not send it.
+    A group's `entries-read` is omitted too, because Redis 7.0 does not propagate it.
     """
     facts = {name: fact for name, fact in info.items() if name not in _NOT_REPLICATED}
     for nested in (b"groups", b"consumers"):
@@ -130,7 +130,7 @@ _READERS: dict[bytes, Callable[[redis.Redis, bytes], object]] = {
 
 
 def fill(client: redis.Redis, keys: int = 300) -> None:
-    """Some keys of every type and encoding, written by commands that also change in the stream."""
+    """Write keys of every type and encoding, partly with commands that propagation rewrites."""
     pipeline = client.pipeline(transaction=False)
     for number in range(keys):
         pipeline.set(f"string:{number}", b"x" * number)
@@ -177,7 +177,7 @@ def fill(client: redis.Redis, keys: int = 300) -> None:
 
 
 def change(client: redis.Redis, times: int = 50) -> None:
-    """Writes whose propagation differs from what is sent: transactions, chance, relative expiry."""
+    """Run writes that propagation rewrites: transactions, random choices and relative TTLs."""
     for number in range(times):
         client.incr("counter")
         client.spop("set")
@@ -190,7 +190,7 @@ def change(client: redis.Redis, times: int = 50) -> None:
 
 
 def change_streams(client: redis.Redis, number: int) -> None:
-    """Entries come, are read, acknowledged, claimed and deleted: what consumers get depends on the rest."""
+    """Add, read, acknowledge, claim and delete stream entries."""
     with suppress(redis.exceptions.ResponseError):
         client.xgroup_create("stream", "readers", "$", mkstream=True)
     entry = client.xadd("stream", {"number": number}, maxlen=250, approximate=True)

@@ -1,4 +1,4 @@
-"""FAILOVER: the role of a primary handed to its replica, ours or a real server's, and no write lost."""
+"""FAILOVER swaps a primary and its replica without losing a write, also with Redis and Valkey."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ def state(node: Node) -> str:
     return node.info("replication")["master_failover_state"]
 
 
-def refusal(node: Node, *words: str | int) -> str:
+def refusal(node: Node, *args: str | int) -> str:
     with pytest.raises(hiredis.ReplyError) as refused:
-        node.ask(*words)
+        node.ask(*args)
     return str(refused.value)
 
 
 @pytest.mark.parametrize(("first", "second"), PAIRS)
-def test_the_role_is_handed_over_without_a_lost_write_or_a_copy(
+def test_failover_needs_no_full_sync_and_loses_no_write(
     tmp_path: Path, first: tuple[str, ...], second: tuple[str, ...]
 ) -> None:
     with running_nodes(tmp_path, 2, *FAST) as (old, new):
@@ -65,11 +65,11 @@ def test_the_role_is_handed_over_without_a_lost_write_or_a_copy(
         new.ask("INCR", "count")
         new.ask("WAIT", 1, 10000)
         assert int(old.ask("GET", "count")) == writer.acknowledged + 1
-        assert int(new.info("stats")["sync_full"]) == copies, "it went on from where it was"
+        assert int(new.info("stats")["sync_full"]) == copies, "a partial resync was enough"
 
 
 class Writer(threading.Thread):
-    """Counts up until it is refused."""
+    """Increments a counter until the node refuses."""
 
     def __init__(self, node: Node) -> None:
         super().__init__()
@@ -85,7 +85,7 @@ class Writer(threading.Thread):
                 self.refusal = str(error)
 
 
-def test_who_may_hand_over_to_whom(tmp_path: Path) -> None:
+def test_invalid_failover_requests_are_refused(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2, *FAST) as (primary, replica):
         assert "requires connected replicas" in refusal(primary, "FAILOVER")
         follow(replica, primary)
@@ -102,7 +102,7 @@ def test_who_may_hand_over_to_whom(tmp_path: Path) -> None:
         assert "replid must match" in refusal(replica, "PSYNC", "a" * 40, 1, "FAILOVER")
 
 
-def test_a_replica_that_lags_is_waited_for_until_time_is_up_or_somebody_aborts(tmp_path: Path) -> None:
+def test_failover_waits_for_a_lagging_replica_until_timeout_or_abort(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2, *FAST) as (primary, replica):
         follow(replica, primary)
         with stopped(replica):
@@ -122,7 +122,7 @@ def test_a_replica_that_lags_is_waited_for_until_time_is_up_or_somebody_aborts(t
 
 @contextmanager
 def stopped(node: Node) -> Iterator[None]:
-    """Let a process do nothing for a while."""
+    """Suspend the process within the block."""
     assert node.process is not None
     node.process.send_signal(signal.SIGSTOP)
     try:

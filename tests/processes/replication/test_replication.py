@@ -1,4 +1,4 @@
-"""Real processes replicate each other: ours from Redis, Redis from ours, ours from ours."""
+"""Replication from Redis to Shoal, from Shoal to Redis, and between Shoal nodes."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_we_follow_a_primary_through_snapshot_stream_and_a_cut_link(
 
 
 @pytest.mark.parametrize("program", [*REAL, OWN])
-def test_a_primary_followed_before_its_first_write_is_counted_as_it_counts(
+def test_offsets_match_when_a_replica_attaches_before_the_first_write(
     program: tuple[str, ...], tmp_path: Path
 ) -> None:
     with (
@@ -143,7 +143,7 @@ def test_wait_returns_once_the_replica_has_the_write(program: tuple[str, ...], t
         connection.close()
 
 
-def test_after_a_failover_everybody_goes_on_without_a_snapshot(tmp_path: Path) -> None:
+def test_after_a_failover_all_replicas_resync_partially(tmp_path: Path) -> None:
     """The promoted replica's second ID lets its sibling, its sub-replica and its old primary continue."""
     with ExitStack() as stack:
         names = ("old primary", "promoted", "sibling", "below")
@@ -169,7 +169,7 @@ def test_after_a_failover_everybody_goes_on_without_a_snapshot(tmp_path: Path) -
         assert len(ids) == 1
 
 
-def test_an_old_primary_that_wrote_on_needs_a_snapshot(tmp_path: Path) -> None:
+def test_a_diverged_old_primary_needs_a_full_sync(tmp_path: Path) -> None:
     with server(OURS, tmp_path / "old") as old, server(OURS, tmp_path / "promoted") as promoted:
         fill(old)
         follow(promoted, old)
@@ -196,7 +196,7 @@ def test_min_replicas_to_write_refuses_writes_without_them(tmp_path: Path) -> No
         assert primary.set("key", "value")
 
 
-def test_a_stale_replica_may_be_told_not_to_answer(tmp_path: Path) -> None:
+def test_a_replica_can_refuse_to_serve_stale_data(tmp_path: Path) -> None:
     with server(OURS, tmp_path / "replica", "--replica-serve-stale-data", "no") as replica:
         replica.set("key", "value")
         replica.execute_command("REPLICAOF", "127.0.0.1", 1)
@@ -219,7 +219,7 @@ def test_redis_cli_fetches_a_snapshot_that_redis_loads(tmp_path: Path) -> None:
         assert contents(loads) == expected
 
 
-def test_users_of_a_file_are_there_from_the_start_and_a_replica_logs_in_as_one(tmp_path: Path) -> None:
+def test_a_replica_authenticates_as_a_user_from_the_acl_file(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.write_text(
         "user default on nopass +ping +info +role\nuser copier on >secret +psync +replconf +ping\n"

@@ -1,4 +1,4 @@
-"""A restart costs no copy of the data: what was saved says how far in the stream it is."""
+"""A restart needs no full sync, because the snapshot stores the replication offset."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.processes
 
 
 def syncs(client: redis.Redis) -> tuple[int, int]:
-    """How many full and partial synchronizations this primary gave."""
+    """The primary's counts of full syncs and partial resyncs."""
     statistics = client.info("stats")
     return int(statistics["sync_full"]), int(statistics["sync_partial_ok"])
 
@@ -33,7 +33,7 @@ def second_database(client: redis.Redis) -> redis.Redis:
     return redis.Redis(port=port_of(client), db=1)
 
 
-def test_a_replica_restarted_with_its_snapshot_goes_on_from_there(tmp_path: Path) -> None:
+def test_a_restarted_replica_resyncs_partially(tmp_path: Path) -> None:
     with server(OURS, tmp_path / "primary") as primary, second_database(primary) as in_second:
         fill(primary)
         with server(OURS, tmp_path / "replica") as replica:
@@ -51,7 +51,7 @@ def test_a_replica_restarted_with_its_snapshot_goes_on_from_there(tmp_path: Path
             assert syncs(primary) == (1, 1)
 
 
-def test_a_replica_goes_on_after_its_primary_was_restarted_with_its_snapshot(tmp_path: Path) -> None:
+def test_a_restarted_primary_accepts_a_partial_resync(tmp_path: Path) -> None:
     with server(OURS, tmp_path / "replica") as replica:
         with server(OURS, tmp_path / "primary") as primary:
             fill(primary)
@@ -66,7 +66,7 @@ def test_a_replica_goes_on_after_its_primary_was_restarted_with_its_snapshot(tmp
             assert syncs(primary) == (0, 1)
 
 
-def test_what_a_primary_wrote_after_its_snapshot_is_not_mistaken_for_what_it_writes_now(
+def test_a_primary_restarted_from_an_older_snapshot_forces_a_full_sync(
     tmp_path: Path,
 ) -> None:
     with server(OURS, tmp_path / "replica") as replica:

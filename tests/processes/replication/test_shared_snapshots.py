@@ -1,4 +1,4 @@
-"""Two replicas, one of them a real Redis, are given one snapshot by us, come what may to the other."""
+"""A Redis replica and a Shoal replica share one snapshot, and each survives the loss of the other."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from tests.processes.replication.pairs import (
 pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_SERVER)]
 REDIS = (str(REDIS7_SERVER),)
 SHARED = ("--repl-diskless-sync-delay", "60", "--repl-diskless-sync-max-replicas", "2")
-"""The delay never passes here: what begins the snapshot is that both are there."""
-LOADS_BESIDE = ("--repl-diskless-load", "swapdb", "--loading-process-events-interval-bytes", "1024")
-"""And looks at its clients after each kilobyte of a snapshot, rather than after two megabytes."""
+"""The delay never elapses here. The snapshot starts when both replicas are waiting."""
+ASYNC_LOADING = ("--repl-diskless-load", "swapdb", "--loading-process-events-interval-bytes", "1024")
+"""Redis serves clients after each kilobyte that it loads, instead of every two megabytes."""
 
 LARGE = 8000
-"""So many keys of 10 KB are more than sockets hold, so that a snapshot lasts while one side does not read."""
+"""Enough 10 KB keys to overflow the socket buffers, so that a slow reader stalls the snapshot."""
 
 
 def states(primary: redis.Redis) -> list[str]:
@@ -45,7 +45,7 @@ def ask_to_follow(replica: redis.Redis, primary: redis.Redis) -> None:
 
 @contextmanager
 def writing(primary: redis.Redis) -> Iterator[None]:
-    """Somebody writes all the while."""
+    """Write continuously within the block."""
     is_over = threading.Event()
 
     def write() -> None:
@@ -63,20 +63,20 @@ def writing(primary: redis.Redis) -> Iterator[None]:
 
 
 @contextmanager
-def trio_of_servers(folder: Path, *options: str) -> Iterator[tuple[redis.Redis, redis.Redis, redis.Redis]]:
-    """A primary of ours with data, a real replica and one of ours."""
+def three_servers(folder: Path, *options: str) -> Iterator[tuple[redis.Redis, redis.Redis, redis.Redis]]:
+    """A Shoal primary with data, and a Redis and a Shoal server to become its replicas."""
     with ExitStack() as stack:
         primary = stack.enter_context(
             server(OURS, folder / "primary", *SHARED, "--enable-debug-command", "yes", *options)
         )
-        real = stack.enter_context(server(REDIS, folder / "real", *LOADS_BESIDE))
+        real = stack.enter_context(server(REDIS, folder / "real", *ASYNC_LOADING))
         ours = stack.enter_context(server(OURS, folder / "ours"))
         fill(primary)
         yield primary, real, ours
 
 
 def test_a_real_replica_and_one_of_ours_share_a_snapshot_while_clients_write(tmp_path: Path) -> None:
-    with trio_of_servers(tmp_path) as (primary, real, ours):
+    with three_servers(tmp_path) as (primary, real, ours):
         begun = int(primary.info("stats")["total_forks"])
         ask_to_follow(real, primary)
         until(lambda: states(primary) == ["wait_bgsave"], "the first waits for others")
@@ -94,8 +94,8 @@ def test_a_real_replica_and_one_of_ours_share_a_snapshot_while_clients_write(tmp
         assert int(statistics["sync_full"]) == 2
 
 
-def test_megabytes_written_meanwhile_reach_both_while_clients_go_on_writing(tmp_path: Path) -> None:
-    with trio_of_servers(tmp_path, "--rdb-key-save-delay", "10000") as (primary, real, ours):
+def test_writes_during_the_snapshot_reach_both_replicas(tmp_path: Path) -> None:
+    with three_servers(tmp_path, "--rdb-key-save-delay", "10000") as (primary, real, ours):
         for replica in (real, ours):
             ask_to_follow(replica, primary)
         until(lambda: states(primary) == ["send_bulk", "send_bulk"], "the snapshot is on its way")
@@ -116,8 +116,8 @@ def test_megabytes_written_meanwhile_reach_both_while_clients_go_on_writing(tmp_
 
 
 @pytest.mark.parametrize("leaves", ["real", "ours"])
-def test_one_that_drops_out_in_the_middle_leaves_the_other_unharmed(tmp_path: Path, leaves: str) -> None:
-    with trio_of_servers(tmp_path) as (primary, real, ours):
+def test_a_replica_that_drops_out_does_not_affect_the_other(tmp_path: Path, leaves: str) -> None:
+    with three_servers(tmp_path) as (primary, real, ours):
         gone, stays = (real, ours) if leaves == "real" else (ours, real)
         primary.execute_command("DEBUG", "POPULATE", LARGE, "large", 10_000)
         stays.config_set("key-load-delay", 1000)

@@ -1,4 +1,4 @@
-"""Every form a copy takes between ours and real servers: by way of disk or not, whole or the rest of it."""
+"""Disk-based, diskless and partial syncs between Shoal and Redis or Valkey."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ REAL = [
     pytest.param((str(VALKEY8_SERVER),), id="valkey8", marks=needs(VALKEY8_SERVER)),
     pytest.param((str(VALKEY9_SERVER),), id="valkey9", marks=needs(VALKEY9_SERVER)),
 ]
-KNOWING_EXPIRING_FIELDS = [real for real in REAL if real.id not in ("redis7", "valkey8")]
+WITH_FIELD_EXPIRY = [real for real in REAL if real.id not in ("redis7", "valkey8")]
 LOADS = ("disabled", "on-empty-db", "swapdb")
 DEBUGGED = ("--enable-debug-command", "local")
 TWO_CHANNELS = {
@@ -42,17 +42,17 @@ TWO_CHANNELS = {
     str(VALKEY8_SERVER): ("--dual-channel-replication-enabled", "yes"),
     str(VALKEY9_SERVER): ("--dual-channel-replication-enabled", "yes"),
 }
-"""What has newer servers copy and stream over two connections. We use one, and they have to agree to it."""
+"""Enables dual-channel replication. Shoal uses one connection, so these servers must fall back."""
 
 
 def syncs(client: redis.Redis) -> tuple[int, int]:
-    """How many full and partial synchronizations this primary gave."""
+    """The primary's counts of full syncs and partial resyncs."""
     statistics = client.info("stats")
     return int(statistics["sync_full"]), int(statistics["sync_partial_ok"])
 
 
 @pytest.mark.parametrize("program", REAL)
-def test_real_replicas_load_what_we_send_whichever_way_they_load(program: Program, tmp_path: Path) -> None:
+def test_real_replicas_sync_from_shoal_in_every_load_mode(program: Program, tmp_path: Path) -> None:
     with ExitStack() as stack:
         primary = stack.enter_context(server(OURS, tmp_path / "primary"))
         fill(primary)
@@ -67,7 +67,7 @@ def test_real_replicas_load_what_we_send_whichever_way_they_load(program: Progra
 
 
 @pytest.mark.parametrize("program", REAL)
-def test_we_load_what_real_primaries_send_by_way_of_disk_or_not(program: Program, tmp_path: Path) -> None:
+def test_shoal_syncs_from_real_primaries_with_and_without_disk(program: Program, tmp_path: Path) -> None:
     options = (*DEBUGGED, *TWO_CHANNELS.get(program[0], ()))
     with (
         server(program, tmp_path / "primary", *options) as primary,
@@ -119,7 +119,7 @@ def pairs(programs: list[Any] = REAL) -> list[object]:
 
 
 @pytest.mark.parametrize(("program", "following"), pairs())
-def test_after_a_restart_from_its_file_either_side_goes_on_without_a_copy(
+def test_a_restart_of_either_side_needs_only_a_partial_resync(
     program: Program, following: Program, tmp_path: Path
 ) -> None:
     with server(program, tmp_path / "primary") as primary:
@@ -163,11 +163,11 @@ def test_an_announced_replica_is_shown_as_it_announced_itself(
 
 
 @pytest.mark.parametrize("diskless", ["yes", "no"])
-@pytest.mark.parametrize(("program", "following"), pairs(KNOWING_EXPIRING_FIELDS))
+@pytest.mark.parametrize(("program", "following"), pairs(WITH_FIELD_EXPIRY))
 def test_hash_fields_expire_alike_on_both_sides(
     program: Program, following: Program, diskless: str, tmp_path: Path
 ) -> None:
-    """In the copy, in the stream, and when their time has come."""
+    """Covers the full sync, the replication stream and the expiry itself."""
     with (
         server(program, tmp_path / "primary", "--repl-diskless-sync", diskless) as primary,
         server(following, tmp_path / "replica") as replica,
@@ -191,7 +191,7 @@ def test_hash_fields_expire_alike_on_both_sides(
         assert replica.hgetall("hash") == primary.hgetall("hash")
 
 
-def test_a_command_that_the_replica_does_not_know_ends_the_stream_before_it(tmp_path: Path) -> None:
+def test_an_unknown_command_in_the_stream_forces_a_full_sync(tmp_path: Path) -> None:
     with (
         server(OURS, tmp_path / "primary") as primary,
         server(OURS, tmp_path / "replica", "--rename-command", "HSET", "") as replica,
@@ -202,6 +202,6 @@ def test_a_command_that_the_replica_does_not_know_ends_the_stream_before_it(tmp_
         primary.hset("hash", "field", "value")
         primary.set("key", "after it")
         until(lambda: "a command this version does not know" in log.read_text(), "the command is refused")
-        until(lambda: replica.get("key") == b"after it", "all data have come anew")
+        until(lambda: replica.get("key") == b"after it", "the second full sync is done")
         assert replica.hgetall("hash") == {b"field": b"value"}
         assert syncs(primary) == (2, 0)

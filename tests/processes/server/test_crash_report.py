@@ -1,4 +1,4 @@
-"""What the log of a node says of signals, and which of them end it: the same as end redis-server."""
+"""Crash reports and signal handling. The same signals are fatal as in redis-server."""
 
 from __future__ import annotations
 
@@ -24,8 +24,14 @@ def test_an_aborted_node_leaves_a_stack_its_info_and_its_clients(tmp_path: Path)
     with running_node(tmp_path) as node:
         os.kill(node.pid, signal.SIGABRT)
         assert status_of(node) == -signal.SIGABRT
-        for said in ("crashed by signal: 6", "STACK TRACE", "in run", "redis_version:", "CLIENT LIST OUTPUT"):
-            assert said in node.log
+        for output in (
+            "crashed by signal: 6",
+            "STACK TRACE",
+            "in run",
+            "redis_version:",
+            "CLIENT LIST OUTPUT",
+        ):
+            assert output in node.log
 
 
 def test_a_fault_in_c_code_leaves_the_stack_that_led_to_it(tmp_path: Path) -> None:
@@ -40,7 +46,7 @@ def test_a_fault_in_c_code_leaves_the_stack_that_led_to_it(tmp_path: Path) -> No
         assert "in _segfault" in log
 
 
-def test_no_report_is_written_where_none_is_wanted(tmp_path: Path) -> None:
+def test_crash_log_enabled_no_suppresses_the_report(tmp_path: Path) -> None:
     with running_node(tmp_path) as node:
         node.ask("CONFIG", "SET", "crash-log-enabled", "no")
         os.kill(node.pid, signal.SIGABRT)

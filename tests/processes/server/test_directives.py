@@ -1,4 +1,4 @@
-"""Directives that reach the process: changed while it runs, or heeded when it starts and ends."""
+"""Directives that affect the process at startup, at run time and at shutdown."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_the_log_level_changes_what_is_logged(tmp_path: Path) -> None:
         assert "DB saved on disk" in node.log
 
 
-def test_the_form_of_log_lines_changes_while_a_node_runs_and_they_name_its_role(tmp_path: Path) -> None:
+def test_the_log_format_changes_at_run_time_and_shows_the_role(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2, "--log-format", "json") as (primary, replica):
         assert json.loads(replica.log.splitlines()[-1])["role"] == "primary"
         replica.ask("REPLICAOF", HOST, primary.port)
@@ -130,7 +130,7 @@ def test_a_node_that_would_listen_nowhere_does_not_start(tmp_path: Path) -> None
         pass
 
 
-def test_a_node_that_is_to_encrypt_does_not_start_and_is_not_talked_into_it(tmp_path: Path) -> None:
+def test_tls_is_refused_at_startup_and_in_config_set(tmp_path: Path) -> None:
     with (
         pytest.raises(AssertionError, match="TLS is not supported"),
         running_node(tmp_path / "one", "--tls-port", "1"),
@@ -143,14 +143,14 @@ def test_a_node_that_is_to_encrypt_does_not_start_and_is_not_talked_into_it(tmp_
         assert "io-threads has no effect: a node is one thread by design" in node.log
 
 
-def test_a_replica_comes_from_the_address_it_is_told_to(tmp_path: Path) -> None:
+def test_a_replica_connects_from_bind_source_addr(tmp_path: Path) -> None:
     with running_nodes(tmp_path, 2) as (primary, replica):
         replica.ask("CONFIG", "SET", "bind-source-addr", "127.0.0.2")
         replica.ask("REPLICAOF", HOST, primary.port)
         wait_until(lambda: "ip=127.0.0.2" in primary.info("replication").get("slave0", ""), "came from there")
 
 
-def test_a_client_that_has_not_said_who_it_is_is_owed_little(tmp_path: Path) -> None:
+def test_an_unauthenticated_client_has_a_small_output_limit(tmp_path: Path) -> None:
     with (
         running_node(tmp_path, "--requirepass", "secret") as node,
         socket.create_connection((HOST, node.port)) as client,
@@ -226,7 +226,7 @@ def test_a_failed_snapshot_stops_writes_until_one_succeeds(tmp_path: Path) -> No
         assert node.ask("SET", "key", "third") == "OK"
 
 
-def test_a_save_point_saves_and_its_time_is_told(tmp_path: Path) -> None:
+def test_a_save_point_saves_and_updates_lastsave(tmp_path: Path) -> None:
     with running_node(tmp_path) as node:
         before = node.ask("LASTSAVE")
         node.ask("CONFIG", "SET", "save", "1 1")
@@ -237,7 +237,7 @@ def test_a_save_point_saves_and_its_time_is_told(tmp_path: Path) -> None:
         assert keys_on_disk(node) == 1
 
 
-def test_what_flushall_deletes_does_not_come_back(tmp_path: Path) -> None:
+def test_flushall_also_empties_the_snapshot(tmp_path: Path) -> None:
     with running_node(tmp_path) as node:
         node.ask("CONFIG", "SET", "save", "3600 1")
         node.ask("SET", "key", "value")
@@ -248,7 +248,7 @@ def test_what_flushall_deletes_does_not_come_back(tmp_path: Path) -> None:
         assert keys_on_disk(node) == 0
 
 
-def test_a_damaged_snapshot_is_not_started_from(tmp_path: Path) -> None:
+def test_a_corrupt_snapshot_prevents_startup(tmp_path: Path) -> None:
     with running_node(tmp_path) as node:
         node.ask("SET", "key", "a value of some length")
         node.ask("SAVE")
@@ -268,8 +268,8 @@ def test_a_damaged_snapshot_is_not_started_from(tmp_path: Path) -> None:
             assert path.read_bytes() == damaged
 
 
-def test_a_snapshot_in_the_background_is_of_one_moment(tmp_path: Path) -> None:
-    """Two counters far apart are always raised together, one after the other in one transaction."""
+def test_bgsave_captures_one_point_in_time(tmp_path: Path) -> None:
+    """Each transaction increments two counters that are far apart in the keyspace."""
     with running_node(tmp_path) as node:
         with socket.create_connection((HOST, node.port)) as client:
             reader = hiredis.Reader()
@@ -286,7 +286,7 @@ def test_a_snapshot_in_the_background_is_of_one_moment(tmp_path: Path) -> None:
         try:
             first, last = again.ask("MGET", "first", "last")
             assert first == last
-            assert int(first) < 2000, "the picture was taken long after it was asked for"
+            assert int(first) < 2000, "the snapshot started long after BGSAVE"
             assert again.ask("DBSIZE") == 50_002
         finally:
             again.kill()
@@ -305,8 +305,8 @@ def _read(client: socket.socket, reader: hiredis.Reader, count: int) -> None:
 # --- counters ----------------------------------------------------------------------------------------
 
 
-def test_what_is_sent_is_counted_however_it_goes_out(tmp_path: Path) -> None:
-    """A long answer to a client that is slow to read leaves in many pieces; each byte counts once."""
+def test_output_statistics_count_partial_writes_once(tmp_path: Path) -> None:
+    """A large reply to a slow reader is sent in many pieces."""
     size, times = 1_000_000, 20
     with running_node(tmp_path) as node:
         node.ask("SET", "long", b"x" * size)
@@ -322,7 +322,7 @@ def test_what_is_sent_is_counted_however_it_goes_out(tmp_path: Path) -> None:
         assert int(found["total_reads_processed"]) > 2
 
 
-def test_a_client_too_many_is_counted(tmp_path: Path) -> None:
+def test_a_rejected_connection_is_counted(tmp_path: Path) -> None:
     with running_node(tmp_path) as node, socket.create_connection((HOST, node.port)) as client:
         client.sendall(b"CONFIG SET maxclients 1\r\n")
         assert client.recv(100) == b"+OK\r\n"
@@ -335,16 +335,16 @@ def test_a_client_too_many_is_counted(tmp_path: Path) -> None:
 # --- the end -----------------------------------------------------------------------------------------
 
 
-def end(node: Node, *words: str) -> int:
-    """SHUTDOWN, which answers only when it fails; the exit status."""
+def end(node: Node, *args: str) -> int:
+    """Send SHUTDOWN, which replies only on failure, and return the exit status."""
     assert node.process is not None
     with suppress(ConnectionResetError):
-        node.ask("SHUTDOWN", *words)
+        node.ask("SHUTDOWN", *args)
     return node.process.wait(START_SECONDS)
 
 
 @pytest.mark.parametrize(
-    ("directives", "words", "keys"),
+    ("directives", "args", "keys"),
     [
         (("--save", "3600 1"), (), 1),
         (("--save", "3600 1"), ("NOSAVE",), 0),
@@ -353,11 +353,11 @@ def end(node: Node, *words: str) -> int:
     ],
 )
 def test_shutdown_saves_as_asked_or_configured(
-    tmp_path: Path, directives: tuple[str, ...], words: tuple[str, ...], keys: int
+    tmp_path: Path, directives: tuple[str, ...], args: tuple[str, ...], keys: int
 ) -> None:
     with running_node(tmp_path, *directives) as node:
         node.ask("SET", "key", "value")
-        assert end(node, *words) == 0
+        assert end(node, *args) == 0
         assert keys_on_disk(node) == keys
 
 
@@ -380,11 +380,11 @@ def test_signals_end_the_node_as_configured(
         assert keys_on_disk(node) == keys
 
 
-def test_a_snapshot_under_way_gives_way_to_the_last_one(tmp_path: Path) -> None:
+def test_shutdown_replaces_a_running_bgsave(tmp_path: Path) -> None:
     with running_node(tmp_path) as node:
         _populate(node)
         node.ask("BGSAVE")
-        node.ask("SET", "last", "words")
+        node.ask("SET", "last", "args")
         assert end(node, "SAVE") == 0
         assert not list(node.directory.glob("temp-*"))
         assert keys_on_disk(node) == 20_001
@@ -405,7 +405,7 @@ def test_a_node_that_cannot_save_stays_unless_forced(tmp_path: Path) -> None:
         assert end(node, "SAVE", "FORCE") == 0
 
 
-def test_a_primary_waits_for_its_replica_and_can_be_called_back(tmp_path: Path) -> None:
+def test_shutdown_waits_for_replicas_and_can_be_aborted(tmp_path: Path) -> None:
     directives = ("--shutdown-timeout", "60", "--repl-diskless-sync-delay", "0")
     with running_nodes(tmp_path, 2, *directives) as (primary, replica):
         with pytest.raises(hiredis.ReplyError, match=r"^ERR No shutdown in progress"):
@@ -432,8 +432,8 @@ def oom_score(node: Node) -> int:
     return int(Path(f"/proc/{node.pid}/oom_score_adj").read_text())
 
 
-@pytest.mark.skipif(not Path("/proc/self/oom_score_adj").exists(), reason="of Linux only")
-def test_the_score_for_when_memory_runs_out_is_that_of_the_role(tmp_path: Path) -> None:
+@pytest.mark.skipif(not Path("/proc/self/oom_score_adj").exists(), reason="requires Linux")
+def test_the_oom_score_follows_the_role(tmp_path: Path) -> None:
     with running_node(tmp_path, "--oom-score-adj", "yes", "--oom-score-adj-values", "10", "20", "30") as node:
         given = int(Path("/proc/self/oom_score_adj").read_text())
         assert oom_score(node) == given + 10

@@ -1,4 +1,4 @@
-"""A node among its surroundings: systemd, sockets, pid files, and systems that lack something."""
+"""A node and its environment: systemd, sockets, pid files and missing system features."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def create(self, family=-1, *rest, real=socket.socket.__init__, **named):
 socket.socket.__init__ = create
 """
 NOT_LINUX = """
-from shoal.node.runtime import heap, process_memory
+from shoal.node.runtime.process import heap, process_memory
 heap.heap_meter = lambda: None
 process_memory._IS_LINUX = False
 """
@@ -109,7 +109,7 @@ def test_a_pid_file_that_cannot_be_written_or_removed_stops_nothing(tmp_path: Pa
 
 
 def test_a_daemon_removes_the_default_pid_file(tmp_path: Path) -> None:
-    command = on_system("from shoal.node.runtime import daemon\ndaemon.DEFAULT_PIDFILE = 'pid'")
+    command = on_system("from shoal.node.runtime.process import daemon\ndaemon.DEFAULT_PIDFILE = 'pid'")
     port, pidfile = free_port(), tmp_path / "pid"
     options = ("--port", str(port), "--bind", HOST, "--daemonize", "yes")
     subprocess.run([*command, *options], cwd=tmp_path, check=True)
@@ -122,8 +122,8 @@ def test_a_daemon_removes_the_default_pid_file(tmp_path: Path) -> None:
 def test_an_optional_address_that_is_in_use_stops_the_start(tmp_path: Path) -> None:
     port = free_port()
     with socket.create_server(("127.0.0.2", port)):
-        said = refused(tmp_path, "--port", str(port), "--bind", HOST, "-127.0.0.2")
-    assert f"127.0.0.2:{port}: Address already in use" in said
+        output = refused(tmp_path, "--port", str(port), "--bind", HOST, "-127.0.0.2")
+    assert f"127.0.0.2:{port}: Address already in use" in output
 
 
 def test_missing_optional_addresses_and_unsupported_protocols_are_skipped(tmp_path: Path) -> None:
@@ -170,7 +170,7 @@ def test_on_other_systems_memory_that_was_freed_counts_as_free(tmp_path: Path) -
         client.setrange("large", 100_000_000, "x")
         wait_until(lambda: not accepts_writes(client), "the limit is reached")
         client.flushall()
-        wait_until(lambda: accepts_writes(client), "there is room again")
+        wait_until(lambda: accepts_writes(client), "the node is below its limit again")
 
 
 def accepts_writes(client: redis.Redis) -> bool:

@@ -1,4 +1,4 @@
-"""Clients that talk nonsense, fall silent, never read, or come in thousands hurt nobody but themselves."""
+"""Malformed input, silent clients, slow readers and crowds do not affect other clients."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PING = encode_command([b"PING"])
 PAGE_SIZE = resource.getpagesize()
 IDLE_CLIENTS = 10_000
 BYTES_PER_IDLE_CLIENT = 8 * 1024
-FILES_BESIDE_CLIENTS = 200
+OTHER_FILES = 200
 
 
 def resident_bytes(node: Node) -> int:
@@ -45,7 +45,7 @@ def connected(node: Node) -> Iterator[socket.socket]:
 
 
 def read_replies(client: socket.socket, count: int) -> list[object]:
-    """So many replies; ConnectionError if the connection ends before."""
+    """Read `count` replies. Raises ConnectionError if the connection closes first."""
     reader = hiredis.Reader()
     replies: list[object] = []
     while len(replies) < count:
@@ -70,14 +70,14 @@ def stop_sending(sock: socket.socket) -> None:
 
 
 def read_to_end(client: socket.socket) -> bytes:
-    """Everything until the server hangs up."""
-    said = b""
+    """Read until the server closes the connection."""
+    output = b""
     try:
         while data := client.recv(65536):
-            said += data
+            output += data
     except ConnectionResetError:
         pass
-    return said
+    return output
 
 
 @pytest.fixture(scope="module")
@@ -106,13 +106,13 @@ def test_random_bytes_leave_the_node_as_it_was(node):
     assert resident_bytes(node) - before < 32 * MIB
 
 
-def test_a_broken_protocol_is_named_and_the_connection_closed(node):
+def test_a_protocol_error_is_reported_and_closes_the_connection(node):
     with connected(node) as client:
         client.sendall(PING + b"*1\r\n$-1\r\n" + PING)
         assert read_to_end(client) == b"+PONG\r\n-ERR Protocol error: invalid bulk length\r\n"
 
 
-def test_an_announcement_of_two_thousand_million_words_costs_nothing(node):
+def test_a_huge_declared_argument_count_costs_nothing(node):
     before, spent = resident_bytes(node), processor_seconds(node)
     with ExitStack() as stack:
         for _ in range(20):
@@ -124,10 +124,10 @@ def test_an_announcement_of_two_thousand_million_words_costs_nothing(node):
     assert processor_seconds(node) - spent < 5
 
 
-@pytest.mark.parametrize("words", [b"POST / HTTP/1.1\r\n", b"GET / HTTP/1.1\r\nHost: localhost\r\n"])
-def test_a_browser_made_to_talk_to_us_is_hung_up_on_before_its_body_is_read(node, words):
+@pytest.mark.parametrize("args", [b"POST / HTTP/1.1\r\n", b"GET / HTTP/1.1\r\nHost: localhost\r\n"])
+def test_an_http_request_is_closed_before_its_body_runs(node, args):
     with connected(node) as client:
-        client.sendall(words + b"\r\nSET forged 1\r\n")
+        client.sendall(args + b"\r\nSET forged 1\r\n")
         assert read_to_end(client) == b""
     assert node.ask("EXISTS", "forged") == 0
     assert "attack" in node.log
@@ -136,7 +136,7 @@ def test_a_browser_made_to_talk_to_us_is_hung_up_on_before_its_body_is_read(node
 # --- silence -------------------------------------------------------------------------------------------
 
 
-def test_half_a_command_may_be_finished_whenever_the_client_likes_and_others_are_served_meanwhile(node):
+def test_incomplete_commands_do_not_block_other_clients(node):
     half, rest = (
         encode_command([b"SET", b"half", b"x" * 100])[:30],
         encode_command([b"SET", b"half", b"x" * 100])[30:],
@@ -155,7 +155,7 @@ def test_half_a_command_may_be_finished_whenever_the_client_likes_and_others_are
 
 
 def send_until_blocked(client: socket.socket, data: bytes, most: int) -> int:
-    """Send `data` again and again without reading, until the other side takes no more for a while."""
+    """Send `data` repeatedly without reading, until the socket blocks for a second."""
     client.settimeout(1)
     sent = 0
     try:
@@ -168,7 +168,7 @@ def send_until_blocked(client: socket.socket, data: bytes, most: int) -> int:
 
 
 def test_a_client_that_asks_for_gigabytes_and_never_reads_costs_a_few_megabytes(node):
-    """Ten thousand answers of a mebibyte are asked for. The bound: unsent answers and reads ahead."""
+    """Requests 10,000 replies of 1 MiB. The bound covers unsent replies and buffered input."""
     node.ask("SET", "big", b"x" * MIB)
     before = resident_bytes(node)
     with connected(node) as client:
@@ -182,7 +182,7 @@ def test_a_client_that_asks_for_gigabytes_and_never_reads_costs_a_few_megabytes(
 
 
 @pytest.mark.parametrize("name", ["a..b", "a" * 64, b"\xe9"], ids=["empty label", "long label", "no text"])
-def test_a_host_name_that_cannot_be_looked_up_is_one_that_cannot_be_reached(node, name):
+def test_an_invalid_host_name_counts_as_unreachable(node, name):
     assert node.ask("SET", "moving", "x") == "OK"
     with pytest.raises(hiredis.ReplyError, match=r"^IOERR "):
         node.ask("MIGRATE", name, 1, "moving", 0, 1000)
@@ -192,7 +192,7 @@ def test_a_host_name_that_cannot_be_looked_up_is_one_that_cannot_be_reached(node
     assert node.ask("REPLICAOF", "NO", "ONE") == "OK"
 
 
-def test_what_a_client_sent_before_it_left_is_run(node):
+def test_commands_sent_before_a_disconnect_still_run(node):
     with connected(node) as client:
         client.sendall(encode_command([b"INCR", b"counter"]) * 50_000)
         client.shutdown(socket.SHUT_WR)
@@ -200,8 +200,8 @@ def test_what_a_client_sent_before_it_left_is_run(node):
     assert node.ask("GET", "counter") == "50000"
 
 
-def test_a_client_that_sends_a_whole_pipeline_before_it_reads_gets_all_its_answers(node):
-    """As client libraries do: it would wait for ever if its commands were not read while answers wait."""
+def test_a_pipeline_sent_before_any_read_gets_all_replies(node):
+    """Client libraries do this. They would deadlock if unsent replies stopped the node from reading."""
     count, value = 300_000, b"v" * 100
     node.ask("SET", "value", value)
     before = resident_bytes(node)
@@ -212,7 +212,7 @@ def test_a_client_that_sends_a_whole_pipeline_before_it_reads_gets_all_its_answe
     assert replies == [value] * count
 
 
-def test_output_beyond_the_configured_limit_closes_the_client_that_does_not_take_it(tmp_path):
+def test_exceeding_the_output_buffer_limit_closes_the_client(tmp_path):
     limit = ("--client-output-buffer-limit", "normal 500kb 0 0")
     with running_node(tmp_path, *limit) as node, connected(node) as client:
         node.ask("SET", "big", b"x" * 8 * MIB)
@@ -232,7 +232,7 @@ def crowd(node: Node, count: int) -> Iterator[list[socket.socket]]:
 
 
 def allow_files(count: int) -> None:
-    """Let this process, and those it starts, open so many files; skip where that is forbidden."""
+    """Raise the open file limit of this process and its children, or skip the test."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft >= count:
         return
@@ -242,7 +242,7 @@ def allow_files(count: int) -> None:
 
 
 def requests_cost(node: Node, count: int) -> float:
-    """Seconds of the node's processor for so many requests, each answered before the next is sent."""
+    """The node's CPU seconds for `count` sequential requests."""
     with connected(node) as client:
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         before = processor_seconds(node)
@@ -253,7 +253,7 @@ def requests_cost(node: Node, count: int) -> float:
 
 
 def test_ten_thousand_idle_clients_cost_little_memory_and_no_time(tmp_path):
-    allow_files(IDLE_CLIENTS + FILES_BESIDE_CLIENTS)
+    allow_files(IDLE_CLIENTS + OTHER_FILES)
     with running_node(tmp_path, "--maxclients", "20000") as node:
         requests_cost(node, 500)
         alone = requests_cost(node, 4000)
@@ -265,23 +265,23 @@ def test_ten_thousand_idle_clients_cost_little_memory_and_no_time(tmp_path):
         wait_until(lambda: node.info("clients")["connected_clients"] == "1", "all have left")
 
 
-def has_room(node: Node) -> bool:
+def accepts_clients(node: Node) -> bool:
     with connected(node) as client:
         client.sendall(PING)
         return client.recv(100) == b"+PONG\r\n"
 
 
 def connected_clients(client):
-    """How many clients the node counts, as one of them is told."""
+    """Read `connected_clients` over an existing connection."""
     client.sendall(b"INFO clients\r\n")
     [text] = read_replies(client, 1)
     return int(text.partition(b"connected_clients:")[2].split(b"\r\n")[0])
 
 
-def test_one_client_too_many_is_told_so_and_the_others_are_served(tmp_path):
+def test_maxclients_refuses_only_the_extra_client(tmp_path):
     with running_node(tmp_path, "--maxclients", "10") as node, ExitStack() as stack:
         clients = [stack.enter_context(connected(node))]
-        # Until the one connection that asked whether the node is up has gone, it is one of the ten.
+        # The readiness probe counts as a client until the node has closed it.
         wait_until(lambda: connected_clients(clients[0]) == 1, "nobody else is connected")
         clients += [stack.enter_context(connected(node)) for _ in range(9)]
         for client in clients:
@@ -290,7 +290,7 @@ def test_one_client_too_many_is_told_so_and_the_others_are_served(tmp_path):
         with connected(node) as refused:
             assert read_to_end(refused) == b"-ERR max number of clients reached\r\n"
         clients[0].close()
-        wait_until(lambda: has_room(node), "there is room again")
+        wait_until(lambda: accepts_clients(node), "the node is below its limit again")
 
 
 def test_idle_clients_are_closed_after_timeout_seconds(tmp_path):
@@ -301,7 +301,7 @@ def test_idle_clients_are_closed_after_timeout_seconds(tmp_path):
 
 @pytest.mark.skipif(not Path("/proc/net/tcp").exists(), reason="timers of sockets are not shown here")
 @pytest.mark.parametrize(("seconds", "watched"), [(300, True), (0, False)])
-def test_dead_peers_are_looked_for_as_tcp_keepalive_says(tmp_path, seconds, watched):
+def test_tcp_keepalive_controls_the_socket_timer(tmp_path, seconds, watched):
     with running_node(tmp_path, "--tcp-keepalive", str(seconds)) as node, connected(node) as client:
         client.sendall(PING)
         assert read_replies(client, 1) == [b"PONG"]
@@ -309,12 +309,12 @@ def test_dead_peers_are_looked_for_as_tcp_keepalive_says(tmp_path, seconds, watc
 
         def timer() -> str:
             for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
-                words = line.split()
-                if words[1].endswith(f":{here}") and words[2].endswith(f":{there}"):
-                    return words[5][:2]
+                args = line.split()
+                if args[1].endswith(f":{here}") and args[2].endswith(f":{there}"):
+                    return args[5][:2]
             raise AssertionError("the connection is not listed")
 
-        wait_until(lambda: timer() == ("02" if watched else "00"), "the keepalive timer is as told")
+        wait_until(lambda: timer() == ("02" if watched else "00"), "the keepalive timer matches")
 
 
 def test_clients_that_come_and_go_by_the_hundred_leave_nothing_behind(node):

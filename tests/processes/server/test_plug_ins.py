@@ -1,4 +1,4 @@
-"""Commands of one's own: the example in deploy/plug-ins is one like any other, and what is broken is told."""
+"""Plug-in commands behave like built-in ones, and a broken plug-in is reported."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def python_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def refusal(*directives: str) -> tuple[int, str]:
-    """How a node ends that does not start, and its last line."""
+    """The exit status and last error line of a node that fails to start."""
     ended = subprocess.run(
         [*SHOAL, "--port", "0", *directives], capture_output=True, text=True, timeout=START_SECONDS
     )
@@ -99,7 +99,7 @@ def test_a_module_that_cannot_be_loaded_keeps_the_node_from_starting(python_path
         "Cannot load commands (load-commands taken): ValueError: the command GET is declared twice",
     )
     assert refusal("--load-commands", "broken")[1].endswith("ZeroDivisionError: division by zero")
-    assert refusal("--load-commands", "two", "words")[1] == "Bad directive or wrong number of arguments"
+    assert refusal("--load-commands", "two", "args")[1] == "Bad directive or wrong number of arguments"
 
 
 BLOCKING = """

@@ -1,4 +1,4 @@
-"""How a real node ends: what it still does while its last snapshot is written, and who may call it off."""
+"""Shutdown: serving clients during the final snapshot, and aborting."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ KEYS = 20
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    """Holds what would take a minute to save; a snapshot of one key less is on disk."""
+    """A node that needs a minute to save. Its snapshot on disk lacks the last key."""
     with running_node(tmp_path, *SAVING) as node:
         for key in range(KEYS - 1):
             node.ask("SET", key, "x")
@@ -34,10 +34,10 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 
 @contextmanager
-def asked(node: Node, *words: str) -> Iterator[socket.socket]:
-    """A connection over which a command was sent, whose answer is not awaited."""
+def asked(node: Node, *args: str) -> Iterator[socket.socket]:
+    """Send a command and yield the connection without reading the reply."""
     with socket.create_connection((HOST, node.port), timeout=DEADLINE_SECONDS) as connection:
-        connection.sendall(encode_command([word.encode() for word in words]))
+        connection.sendall(encode_command([word.encode() for word in args]))
         yield connection
 
 
@@ -45,7 +45,7 @@ def is_saving(node: Node) -> bool:
     return any(node.directory.glob("temp-*.rdb"))
 
 
-def test_a_second_interrupt_ends_a_node_at_once_and_leaves_the_snapshot_before(node: Node) -> None:
+def test_a_second_sigint_exits_at_once_and_keeps_the_old_snapshot(node: Node) -> None:
     assert node.process is not None
     node.process.send_signal(signal.SIGINT)
     wait_until(lambda: is_saving(node), "it saves")
@@ -57,7 +57,7 @@ def test_a_second_interrupt_ends_a_node_at_once_and_leaves_the_snapshot_before(n
     assert node.ask("DBSIZE") == KEYS - 1
 
 
-def test_while_it_saves_for_the_last_time_a_node_reads_and_can_be_called_back(node: Node) -> None:
+def test_the_final_save_allows_reads_and_can_be_aborted(node: Node) -> None:
     with asked(node, "SHUTDOWN") as ending, asked(node, "CLIENT", "ID"):
         wait_until(lambda: is_saving(node), "it saves")
         assert node.ask("GET", "last") == "x"
@@ -70,7 +70,7 @@ def test_while_it_saves_for_the_last_time_a_node_reads_and_can_be_called_back(no
     assert node.ask("DBSIZE") == KEYS + 1
 
 
-def test_a_node_that_cannot_save_stays_unless_it_need_not(node: Node) -> None:
+def test_a_node_that_cannot_save_exits_only_with_nosave(node: Node) -> None:
     node.ask("CONFIG", "SET", "rdb-key-save-delay", 0)
     snapshot = node.directory / "dump.rdb"
     snapshot.rename(node.directory / "kept.rdb")
@@ -86,20 +86,20 @@ def test_a_node_that_cannot_save_stays_unless_it_need_not(node: Node) -> None:
     node.process.wait(DEADLINE_SECONDS)
 
 
-def test_a_signal_can_be_called_back_until_the_cron_obeys(node: Node) -> None:
+def test_shutdown_by_signal_can_be_aborted_before_the_next_tick(node: Node) -> None:
     assert node.process is not None
     node.ask("DEBUG", "PAUSE-CRON", 1)
     node.process.terminate()
-    wait_until(lambda: "Received SIGTERM" in node.log, "it heard")
+    wait_until(lambda: "Received SIGTERM" in node.log, "the signal is logged")
     assert node.ask("SHUTDOWN", "ABORT") == "OK"
     node.ask("DEBUG", "PAUSE-CRON", 0)
-    wait_until(lambda: "Shutdown manually aborted." in node.log, "it says so")
+    wait_until(lambda: "Shutdown manually aborted." in node.log, "the abort is logged")
     with pytest.raises(hiredis.ReplyError, match="No shutdown in progress"):
         node.ask("SHUTDOWN", "ABORT")
     assert not is_saving(node)
 
 
-def test_the_snapshot_of_a_shutdown_holds_the_last_write_acknowledged_before_it(node: Node) -> None:
+def test_the_final_snapshot_holds_the_last_acknowledged_write(node: Node) -> None:
     node.ask("CONFIG", "SET", "rdb-key-save-delay", 20_000)
     assert node.stop() == 0
     node.start()

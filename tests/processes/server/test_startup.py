@@ -1,4 +1,4 @@
-"""What a node is started with: it is understood, or it is refused by file and line with nothing changed."""
+"""Startup accepts its input, or names the bad file and line and changes nothing."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def start(folder: Path, *arguments: str, text: str = "") -> subprocess.Completed
 
 
 def refused(folder: Path, *arguments: str, text: str = "") -> str:
-    """What a node says that refuses to start."""
+    """Start a node that must fail, and return its standard error."""
     ended = start(folder, *arguments, text=text)
     assert ended.returncode == 1, ended
     assert "Traceback" not in ended.stdout + ended.stderr
@@ -53,20 +53,20 @@ def refused(folder: Path, *arguments: str, text: str = "") -> str:
         ("sentinel monitor a b 1 2", "There is no Sentinel mode"),
     ],
 )
-def test_a_line_that_makes_no_sense_is_named_with_its_file_and_number(tmp_path, line, reason):
+def test_an_invalid_line_is_reported_with_file_and_line_number(tmp_path, line, reason):
     file = tmp_path / "redis.conf"
     file.write_text(f"# a comment\nport {free_port()}\n{line}\n")
-    said = refused(tmp_path, str(file))
-    assert f"redis.conf', at line 3\n>>> '{line}'\n" in said
-    assert reason in said
+    output = refused(tmp_path, str(file))
+    assert f"redis.conf', at line 3\n>>> '{line}'\n" in output
+    assert reason in output
 
 
 def test_a_log_file_that_cannot_be_written_ends_the_start(tmp_path):
-    said = refused(tmp_path, "--logfile", "missing/log", "--port", str(free_port()))
-    assert said == "Can't open the log file 'missing/log': No such file or directory\n"
+    output = refused(tmp_path, "--logfile", "missing/log", "--port", str(free_port()))
+    assert output == "Can't open the log file 'missing/log': No such file or directory\n"
 
 
-def test_a_file_that_is_no_text_is_refused_with_what_to_do(tmp_path):
+def test_a_utf_16_file_is_refused_with_advice(tmp_path):
     file = tmp_path / "redis.conf"
     file.write_bytes("port 1\n".encode("utf-16-le"))
     assert "UTF-16 and damaged files do; save it as plain text in UTF-8" in refused(tmp_path, str(file))
@@ -98,9 +98,9 @@ def test_names_in_an_old_code_page_are_taken_byte_by_byte(tmp_path):
     assert b"requirepass B\xfcro\n" in file.read_bytes()
 
 
-def test_a_wrong_option_is_named_as_the_command_lines(tmp_path):
-    said = refused(tmp_path, "--port", str(free_port()), "--no-such-directive", "1")
-    assert "Reading the command line, at line 2\n>>> 'no-such-directive \"1\"'" in said
+def test_an_invalid_option_is_attributed_to_the_command_line(tmp_path):
+    output = refused(tmp_path, "--port", str(free_port()), "--no-such-directive", "1")
+    assert "Reading the command line, at line 2\n>>> 'no-such-directive \"1\"'" in output
 
 
 def test_a_configuration_file_that_is_missing_or_a_folder_is_named(tmp_path):
@@ -132,10 +132,10 @@ def test_directives_come_from_standard_input_when_asked_for(tmp_path):
         process.wait()
 
 
-def test_a_wrong_line_of_standard_input_is_named_as_its(tmp_path):
-    said = refused(tmp_path, "-", text="port 0\nnonsense\n")
-    assert "standard input" in said
-    assert "at line 2\n>>> 'nonsense'" in said
+def test_an_invalid_line_is_attributed_to_standard_input(tmp_path):
+    output = refused(tmp_path, "-", text="port 0\nnonsense\n")
+    assert "standard input" in output
+    assert "at line 2\n>>> 'nonsense'" in output
 
 
 # --- nodes.conf ----------------------------------------------------------------------------------------
@@ -143,7 +143,7 @@ def test_a_wrong_line_of_standard_input_is_named_as_its(tmp_path):
 
 @pytest.fixture(scope="module")
 def saved_nodes_conf(tmp_path_factory):
-    """The file of a node that lived."""
+    """A nodes.conf written by a real node."""
     folder = tmp_path_factory.mktemp("saved")
     with running_node(folder, *CLUSTER) as node:
         node.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -175,14 +175,14 @@ def test_a_damaged_nodes_conf_is_refused_and_left_byte_for_byte(tmp_path, saved_
     assert content != saved_nodes_conf
     file = tmp_path / "nodes.conf"
     file.write_bytes(content)
-    said = refused(tmp_path, "--port", str(free_port()), "--bind", HOST, "--dir", str(tmp_path), *CLUSTER)
-    assert "nodes.conf" in said
-    assert "line " in said
+    output = refused(tmp_path, "--port", str(free_port()), "--bind", HOST, "--dir", str(tmp_path), *CLUSTER)
+    assert "nodes.conf" in output
+    assert "line " in output
     assert file.read_bytes() == content
     assert [path.name for path in tmp_path.iterdir()] == ["nodes.conf"]
 
 
-def test_the_whole_file_is_accepted_again(tmp_path, saved_nodes_conf):
+def test_an_intact_nodes_conf_is_accepted(tmp_path, saved_nodes_conf):
     (tmp_path / "0").mkdir()
     (tmp_path / "0" / "nodes.conf").write_bytes(saved_nodes_conf)
     with running_node(tmp_path, *CLUSTER) as node:
@@ -203,7 +203,7 @@ def test_a_nodes_conf_in_use_by_another_node_is_refused(tmp_path):
 # --- a service -----------------------------------------------------------------------------------------
 
 
-def test_a_daemon_goes_to_the_background_writes_its_pidfile_and_removes_it_at_the_end(tmp_path):
+def test_a_daemon_detaches_and_manages_its_pid_file(tmp_path):
     port, pidfile = free_port(), tmp_path / "shoal.pid"
     options = ("--port", str(port), "--bind", HOST, "--dir", str(tmp_path), "--save", "")
     ended = start(
@@ -239,9 +239,9 @@ def test_a_unix_socket_has_the_permissions_asked_for_and_serves(tmp_path):
         assert node.stop() == 0
 
 
-def test_a_file_that_is_no_socket_is_not_removed_to_make_room_for_one(tmp_path):
+def test_unixsocket_does_not_overwrite_a_regular_file(tmp_path):
     path = tmp_path / "precious"
     path.write_text("data")
-    said = refused(tmp_path, "--port", "0", "--unixsocket", str(path))
-    assert str(path) in said
+    output = refused(tmp_path, "--port", "0", "--unixsocket", str(path))
+    assert str(path) in output
     assert path.read_text() == "data"

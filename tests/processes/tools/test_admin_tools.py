@@ -1,4 +1,4 @@
-"""Every operation of `redis-cli --cluster` and `valkey-cli --cluster` works on a cluster of ours."""
+"""Every operation of `redis-cli --cluster` and `valkey-cli --cluster` works on a Shoal cluster."""
 
 from __future__ import annotations
 
@@ -37,31 +37,31 @@ TOOLS = [
 
 @dataclass
 class Tool:
-    """One of the two command lines, and the cluster it works on."""
+    """redis-cli or valkey-cli, and the cluster it works on."""
 
     program: Path
     nodes: list[Node]
 
-    def run(self, command: str, *words: str, status: int = 0) -> subprocess.CompletedProcess[str]:
+    def run(self, command: str, *args: str, status: int = 0) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
-            [str(self.program), "--cluster", command, *words, "--cluster-yes"],
+            [str(self.program), "--cluster", command, *args, "--cluster-yes"],
             input="yes\n" * 5, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False,
         )  # fmt: skip
         assert done.returncode == status, done.stdout + done.stderr
         return done
 
-    def on(self, command: str, *words: str) -> str:
-        """What a command about the cluster of our nodes printed."""
-        return self.run(command, self.nodes[0].address, *words).stdout
+    def on(self, command: str, *args: str) -> str:
+        """Run a command on the cluster and return its output."""
+        return self.run(command, self.nodes[0].address, *args).stdout
 
-    def is_sound(self) -> bool:
+    def passes_check(self) -> bool:
         check = [str(self.program), "--cluster", "check", self.nodes[0].address]
         return (
             subprocess.run(check, capture_output=True, timeout=DEADLINE_SECONDS, check=False).returncode == 0
         )
 
     def owner(self) -> Node:
-        """Who says of itself that it has the slot the tests play with."""
+        """The node that claims `SLOT`."""
         (owner,) = [node for node in self.nodes if SLOT in own_slots(node)]
         return owner
 
@@ -77,7 +77,7 @@ def own_slots(node: Node) -> set[int]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
-    """Three primaries of ours, each with a configuration file to rewrite."""
+    """Three primaries, each with a configuration file to rewrite."""
     with ExitStack() as stack:
         nodes = []
         for number in range(3):
@@ -100,7 +100,7 @@ def tool(request: pytest.FixtureRequest, cluster: list[Node]) -> Tool:
     for node in cluster:
         node.ask("FLUSHALL")
         node.ask("CLUSTER", "SETSLOT", SLOT, "STABLE")
-    wait_until(chosen.is_sound, "the cluster is sound")
+    wait_until(chosen.passes_check, "the cluster is sound")
     return chosen
 
 
@@ -114,7 +114,7 @@ def test_reshard_moves_slots_with_their_keys_there_and_back(tool: Tool) -> None:
     for start, end in ((0, 1), (1, 0)):
         moved = ("--cluster-from", ids[start], "--cluster-to", ids[end], "--cluster-slots", "20")
         tool.on("reshard", *moved)
-        wait_until(tool.is_sound, "the cluster is sound")
+        wait_until(tool.passes_check, "the cluster is sound")
         assert tool.nodes[end].ask("DBSIZE") == len(keys)
         assert own_slots(tool.nodes[end]) >= set(slots)
 
@@ -126,40 +126,40 @@ def test_fix_finishes_an_interrupted_move(tool: Tool) -> None:
     target.ask("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.ask("CLUSTER", "MYID"))
     source.ask("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.ask("CLUSTER", "MYID"))
     assert f"Fixing open slot {SLOT}" in tool.on("fix")
-    wait_until(tool.is_sound, "the cluster is sound")
+    wait_until(tool.passes_check, "the cluster is sound")
     assert tool.owner() is target
     assert target.ask("GET", KEY) == "value"
 
 
-def test_fix_takes_a_copy_of_equal_value_back_and_covers_a_slot_that_nobody_has(tool: Tool) -> None:
+def test_fix_resolves_an_equal_copy_and_covers_an_unassigned_slot(tool: Tool) -> None:
     source = tool.owner()
     target = next(node for node in tool.nodes if node is not source)
     source.ask("SET", KEY, "value")
     target.ask("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.ask("CLUSTER", "MYID"))
     source.ask("MIGRATE", "127.0.0.1", target.port, KEY, 0, 5000, "COPY")
     tool.on("fix")
-    wait_until(tool.is_sound, "the cluster is sound")
+    wait_until(tool.passes_check, "the cluster is sound")
     assert sum(node.ask("DBSIZE") for node in tool.nodes) == 1
     tool.owner().ask("DEL", KEY)
     for node in tool.nodes:
         node.ask("CLUSTER", "DELSLOTS", SLOT)
     assert f"Covering slot {SLOT}" in tool.on("fix")
-    wait_until(tool.is_sound, "the cluster is sound")
+    wait_until(tool.passes_check, "the cluster is sound")
 
 
-def test_rebalance_goes_by_weight_and_back(tool: Tool) -> None:
+def test_rebalance_honours_weights_and_evens_out_again(tool: Tool) -> None:
     ids = tool.ids()
     tool.on("rebalance", "--cluster-weight", f"{ids[0]}=1.05", f"{ids[1]}=1", f"{ids[2]}=1")
-    wait_until(tool.is_sound, "the cluster is sound")
+    wait_until(tool.passes_check, "the cluster is sound")
     assert (
         abs(len(own_slots(tool.nodes[0])) - SLOT_COUNT * 1.05 / 3.05) < 2
     )  # the tool adds what rounding leaves
     tool.on("rebalance", "--cluster-threshold", "1")
-    wait_until(tool.is_sound, "the cluster is sound")
+    wait_until(tool.passes_check, "the cluster is sound")
     assert max(len(own_slots(node)) for node in tool.nodes) <= 5463
 
 
-def test_import_brings_keys_from_a_server_of_ours_outside_the_cluster(tool: Tool, tmp_path: Path) -> None:
+def test_import_takes_keys_from_a_standalone_server(tool: Tool, tmp_path: Path) -> None:
     with running_node(tmp_path) as outside:
         for key, value in KEYS.items():
             outside.ask("SET", key, value)
@@ -182,17 +182,17 @@ def test_backup_fetches_a_snapshot_of_each_node_that_a_server_loads(tool: Tool, 
 
 
 def test_set_timeout_reaches_every_node_and_its_file(tool: Tool) -> None:
-    told = tool.on("set-timeout", "5001")
-    assert "3 OK, 0 ERR" in told
+    reported = tool.on("set-timeout", "5001")
+    assert "3 OK, 0 ERR" in reported
     for node in tool.nodes:
         assert node.ask("CONFIG", "GET", "cluster-node-timeout")[1] == "5001"
         assert "cluster-node-timeout 5001" in (node.directory / "node.conf").read_text()
 
 
 def test_call_asks_every_node(tool: Tool) -> None:
-    told = tool.on("call", "cluster", "myid")
+    reported = tool.on("call", "cluster", "myid")
     for node, node_id in zip(tool.nodes, tool.ids(), strict=True):
-        assert f"{node.address}: {node_id}" in told
+        assert f"{node.address}: {node_id}" in reported
 
 
 def test_a_replica_joins_and_leaves(tool: Tool, tmp_path: Path) -> None:
@@ -202,7 +202,7 @@ def test_a_replica_joins_and_leaves(tool: Tool, tmp_path: Path) -> None:
         tool.run("add-node", new.address, tool.nodes[0].address, option, "--cluster-master-id", primary)
         wait_until(partial(follows, new), "the replica follows")
         tool.on("del-node", new.ask("CLUSTER", "MYID"))
-    wait_until(tool.is_sound, "the cluster is sound")
+    wait_until(tool.passes_check, "the cluster is sound")
 
 
 def follows(node: Node) -> bool:
@@ -245,7 +245,7 @@ def test_import_logs_in_to_its_source(tool: Tool, tmp_path: Path) -> None:
 
 
 @needs(VALKEY9_CLI)
-def test_valkey_cli_9_creates_a_cluster_adds_a_primary_and_replaces_it_when_it_is_lost(
+def test_valkey_cli_9_creates_grows_and_repairs_a_cluster(
     tmp_path: Path,
 ) -> None:
     with started(tmp_path, [SHOAL] * 7, "--cluster-ping-interval", "500") as nodes:
@@ -279,4 +279,4 @@ def test_valkey_cli_9_creates_a_cluster_adds_a_primary_and_replaces_it_when_it_i
 
         new.kill()
         tool.on("fix", "--cluster-fix-with-unreachable-primaries")
-        wait_until(tool.is_sound, "the other primaries cover all slots")
+        wait_until(tool.passes_check, "the other primaries cover all slots")

@@ -1,4 +1,4 @@
-"""`redis-cli --cluster` builds, checks, grows, reshapes and shrinks a cluster of ours."""
+"""`redis-cli --cluster` creates, checks, grows, reshards and shrinks a Shoal cluster."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ OPTIONS = ("--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--repl
 KEYS = 300
 
 
-def redis_cli(*words: str, typed: str = "") -> subprocess.CompletedProcess[str]:
-    command = [str(REDIS7_CLI), *words]
+def redis_cli(*args: str, typed: str = "") -> subprocess.CompletedProcess[str]:
+    command = [str(REDIS7_CLI), *args]
     return subprocess.run(
         command, input=typed, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
     )
 
 
-def succeed(command: str, *words: str) -> str:
+def succeed(command: str, *args: str) -> str:
     """Run a cluster command that asks nothing; returns what it printed."""
-    done = redis_cli("--cluster", command, *words, "--cluster-yes")
+    done = redis_cli("--cluster", command, *args, "--cluster-yes")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
 def wait_for_agreement(node: Node) -> None:
-    """Until redis-cli, beginning at this node, finds a whole cluster whose nodes all say the same."""
+    """Wait until `redis-cli --cluster check` passes on this node."""
     wait_until(lambda: redis_cli("--cluster", "check", node.address).returncode == 0, "all nodes agree")
 
 
@@ -51,7 +51,7 @@ def slot_count(node: Node) -> int:
 
 
 def ask_anywhere(node: Node, commands: list[str]) -> list[str]:
-    """The replies to these commands, wherever `redis-cli -c` had to follow them to."""
+    """Run the commands with `redis-cli -c` and return the replies."""
     printed = redis_cli("-c", "-p", str(node.port), typed="\n".join(commands)).stdout
     return [line for line in printed.splitlines() if not line.startswith("->")]
 

@@ -1,4 +1,4 @@
-"""What redis-cli, valkey-cli and redis-benchmark do beyond sending a command, against a node of ours."""
+"""The special modes of redis-cli, valkey-cli and redis-benchmark work against Shoal."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI, VALKEY
 
 CLIENTS = (REDIS7_CLI, VALKEY8_CLI)
 BENCHMARK_DEFAULTS = 20
-"""How many figures redis-benchmark prints when it is not told which to take."""
+"""The number of results that redis-benchmark prints without `-t`."""
 
 
 @pytest.fixture(scope="module")
@@ -42,20 +42,20 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         yield node
 
 
-def run(program: Path, node: Node, *words: str, feed: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-    command = [str(program), "-p", str(node.port), *words]
+def run(program: Path, node: Node, *args: str, feed: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    command = [str(program), "-p", str(node.port), *args]
     return subprocess.run(command, input=feed, capture_output=True, timeout=DEADLINE_SECONDS, check=False)
 
 
-def printed(program: Path, node: Node, *words: str, feed: bytes = b"") -> str:
-    done = run(program, node, *words, feed=feed)
+def printed(program: Path, node: Node, *args: str, feed: bytes = b"") -> str:
+    done = run(program, node, *args, feed=feed)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.decode()
 
 
-def first_lines(program: Path, node: Node, count: int, *words: str) -> list[str]:
-    """The first lines of a program that prints for ever; it is ended then."""
-    command = [str(program), "-p", str(node.port), *words]
+def first_lines(program: Path, node: Node, count: int, *args: str) -> list[str]:
+    """Read the first lines of a program that never exits, then kill it."""
+    command = [str(program), "-p", str(node.port), *args]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
@@ -94,8 +94,8 @@ class TestClients:
 
     def test_a_pipe_of_commands_is_taken_and_counted(self, cli: Path, node: Node) -> None:
         feed = b"".join(b"*3\r\n$3\r\nSET\r\n$9\r\npipe:%04d\r\n$1\r\nx\r\n" % i for i in range(3000))
-        said = run(cli, node, "--pipe", feed=feed + b"*1\r\n$4\r\nNOPE\r\n").stdout
-        assert b"errors: 1, replies: 3001" in said
+        output = run(cli, node, "--pipe", feed=feed + b"*1\r\n$4\r\nNOPE\r\n").stdout
+        assert b"errors: 1, replies: 3001" in output
         assert node.ask("DEL", *(f"pipe:{i:04}" for i in range(3000))) == 3000
 
     def test_a_snapshot_is_fetched_as_a_replica_would(self, cli: Path, node: Node, tmp_path: Path) -> None:
@@ -147,7 +147,7 @@ class TestClients:
 
 
 def typed(cli: Path, node: Node, text: str) -> str:
-    """What a terminal shows once these letters were typed, and no more."""
+    """Type `text` without pressing Enter and return the terminal's output."""
     child, terminal = pty.fork()
     if child == 0:
         fcntl.ioctl(0, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 120, 0, 0))
@@ -175,8 +175,8 @@ def read_until(terminal: int, wanted: str) -> str:
 def test_a_command_is_called_on_every_node_of_a_cluster(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3) as nodes:
         command = [str(REDIS7_CLI), "--cluster", "call", nodes[0].address, "ping"]
-        said = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS).stdout
-        assert said.count("PONG") == 3
+        output = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS).stdout
+        assert output.count("PONG") == 3
         figures = printed(REDIS7_BENCHMARK, nodes[0], "--cluster", "-t", "get,set,incr", "-n", "300", "-q")
         assert figures.count("requests per second") == 3
 
@@ -206,9 +206,9 @@ def test_memtier_runs(node: Node) -> None:
 def test_a_script_is_debugged(program: Path, node: Node, tmp_path: Path) -> None:
     script = tmp_path / "script.lua"
     script.write_text("local number = 5\nredis.call('SET', KEYS[1], ARGV[1])\nreturn number\n")
-    words = ("--ldb-sync-mode", "--eval", str(script), "debugged", ",", "value")
+    args = ("--ldb-sync-mode", "--eval", str(script), "debugged", ",", "value")
     text = printed(
-        program, node, *words, feed=b"step\nprint number\nstep\nredis get debugged\ncontinue\nquit\n"
+        program, node, *args, feed=b"step\nprint number\nstep\nredis get debugged\ncontinue\nquit\n"
     )
     for line in ("-> 1   local number = 5", "<value> 5", '<reply> "value"', "(integer) 5"):
         assert line in text
