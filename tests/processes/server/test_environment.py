@@ -37,9 +37,9 @@ def create(self, family=-1, *rest, real=socket.socket.__init__, **named):
 socket.socket.__init__ = create
 """
 NOT_LINUX = """
-from shoal.node.runtime.process import heap, process_memory
+from shoal.node.runtime.process import heap, memory
 heap.heap_meter = lambda: None
-process_memory._IS_LINUX = False
+memory._IS_LINUX = False
 """
 
 
