@@ -1,4 +1,4 @@
-"""The files under deploy/ say what they should, as far as can be told without starting a container."""
+"""Checks the files under deploy/ without starting a container."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def services(compose: dict[str, Any]) -> dict[str, Any]:
 
 
 def command_of(service: dict[str, Any], **environment: str) -> CommandLine:
-    """The command line a node is started with, its variables replaced as compose does."""
+    """A service's command line, with variables substituted as compose does."""
 
     def value(match: re.Match[str]) -> str:
         return environment.get(match[1], match[2])
@@ -72,8 +72,8 @@ def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
 def test_nothing_is_announced_unless_asked_for(services: dict[str, Any]) -> None:
     config = config_from(command_of(services["node-0"]).options)
     assert (config.cluster_announce_ip, config.cluster_preferred_endpoint_type) == ("", "ip")
-    told = command_of(services["node-0"], SHOAL_HOST="192.0.2.7", SHOAL_ENDPOINT="unknown-endpoint")
-    config = config_from(told.options)
+    command = command_of(services["node-0"], SHOAL_HOST="192.0.2.7", SHOAL_ENDPOINT="unknown-endpoint")
+    config = config_from(command.options)
     assert config.cluster_announce_ip == "192.0.2.7"
     assert config.cluster_preferred_endpoint_type == "unknown-endpoint"
 
@@ -111,12 +111,12 @@ def test_the_image_runs_the_server_itself_and_not_as_root() -> None:
     assert re.search(r"^HEALTHCHECK .* CMD \[\"shoal-health\"\]$", stage, re.MULTILINE)
     command = re.search(r"^CMD \[(.*)\]$", stage, re.MULTILINE)
     assert command is not None
-    words = [word.strip(' "') for word in command[1].split(",")]
-    config = config_from(parse_command_line(words).options)
+    arguments = [word.strip(' "') for word in command[1].split(",")]
+    config = config_from(parse_command_line(arguments).options)
     assert (config.protected_mode, config.bind) == (False, ("*",))
 
 
-def test_what_the_image_is_built_from_is_let_through() -> None:
+def test_dockerignore_allows_every_copied_source() -> None:
     patterns = (ROOT / ".dockerignore").read_text().split()
     copied = re.findall(r"^COPY (?!--from)(.+) \S+$", (DEPLOY / "Containerfile").read_text(), re.MULTILINE)
     sources = [source for line in copied for source in line.split()]
@@ -130,12 +130,12 @@ def test_no_file_names_a_registry_or_a_package_index(name: str) -> None:
     assert re.findall(r"https?://\S+|index-url|\b[\w-]+(?:\.[\w-]+)+(?::\d+)?/[\w-]+[:@]", text) == []
 
 
-def test_the_default_configuration_is_understood() -> None:
+def test_the_default_configuration_is_valid() -> None:
     config = config_from((DEPLOY / "shoal.conf").read_text())
     assert (config.protected_mode, config.dir, config.bind) == (True, "/var/lib/shoal", ("127.0.0.1", "-::1"))
 
 
-def test_every_directive_offered_in_a_comment_is_understood() -> None:
+def test_every_directive_offered_in_a_comment_is_valid() -> None:
     text = (DEPLOY / "shoal.conf").read_text()
     offered = re.findall(r"^# ([a-z]+(?:-[a-z]+)+ \S+|requirepass \S+|replicaof .+)$", text, re.MULTILINE)
     assert len(offered) >= 3
@@ -154,8 +154,8 @@ def health_check() -> HealthCheck:
 
 
 @pytest.fixture
-def answering() -> Iterator[Callable[[bytes], str]]:
-    """Addresses of servers that say one thing to whoever comes, and hang up."""
+def mock_server() -> Iterator[Callable[[bytes], str]]:
+    """A function that starts a server with one fixed reply and returns its address."""
     listeners: list[socket.socket] = []
 
     def serve(listener: socket.socket, answer: bytes) -> None:
@@ -185,20 +185,20 @@ def answering() -> Iterator[Callable[[bytes], str]]:
     ],
 )
 def test_a_node_is_healthy_when_it_takes_commands(
-    health_check: HealthCheck, answering: Callable[[bytes], str], answer: bytes, status: int
+    health_check: HealthCheck, mock_server: Callable[[bytes], str], answer: bytes, status: int
 ) -> None:
-    assert health_check([answering(answer)]) == status
+    assert health_check([mock_server(answer)]) == status
 
 
 def test_a_cluster_is_healthy_when_one_of_its_nodes_says_so(
-    health_check: HealthCheck, answering: Callable[[bytes], str]
+    health_check: HealthCheck, mock_server: Callable[[bytes], str]
 ) -> None:
-    broken, whole = (b"$18\r\ncluster_state:%b\r\n\r\n+OK\r\n" % state for state in (b"fail", b"ok"))
-    assert health_check(["--cluster", answering(broken)]) == 1
-    assert health_check(["--cluster", answering(broken), answering(whole)]) == 0
+    broken, healthy = (b"$18\r\ncluster_state:%b\r\n\r\n+OK\r\n" % state for state in (b"fail", b"ok"))
+    assert health_check(["--cluster", mock_server(broken)]) == 1
+    assert health_check(["--cluster", mock_server(broken), mock_server(healthy)]) == 0
 
 
-def test_a_node_that_is_not_there_is_not_healthy(health_check: HealthCheck) -> None:
+def test_an_unreachable_node_is_not_healthy(health_check: HealthCheck) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
     assert health_check([address]) == 1

@@ -1,4 +1,4 @@
-"""A directive that is accepted does something, or says why not."""
+"""Every accepted directive has an effect, or declares why it has none."""
 
 from __future__ import annotations
 

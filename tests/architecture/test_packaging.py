@@ -1,4 +1,4 @@
-"""What an installation holds does not depend on whether the source came with its symbolic links."""
+"""A build installs the same modules with and without the symbolic links in src/."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ def unpacked(tmp_path: Path) -> Path:
 
 def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
     """Every module that a build would install, by its name."""
-    told: dict[str, object] = {}
-    monkeypatch.setattr(setuptools, "setup", lambda **settings: told.update(settings))
+    options: dict[str, object] = {}
+    monkeypatch.setattr(setuptools, "setup", lambda **settings: options.update(settings))
     monkeypatch.chdir(root)
     runpy.run_path("setup.py")
-    packages, folders = told["packages"], told["package_dir"]
+    packages, folders = options["packages"], options["package_dir"]
     assert isinstance(packages, Sequence) and isinstance(folders, Mapping)
     found: dict[str, bytes] = {}
     for package in packages:
-        # As setuptools does it: the longest name that is mapped leads to the folder.
+        # As in setuptools, the longest mapped prefix decides the directory.
         parts, rest = package.split("."), []
         while parts and ".".join(parts) not in folders:
             rest.insert(0, parts.pop())

@@ -1,4 +1,4 @@
-"""What a plug-in for the first release imports and calls is still there."""
+"""The names and import paths that plug-ins rely on exist."""
 
 from importlib import import_module
 from pathlib import Path

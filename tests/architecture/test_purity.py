@@ -1,4 +1,4 @@
-"""What an import contract cannot see: builtins and syntax that have no place in the pure rooms."""
+"""Pure packages use no async code, I/O builtins or unseeded randomness, which import contracts miss."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PURE_ROOMS = (
+PURE_PACKAGES = (
     "cluster",
     "node/resp",
     "node/dataset",
@@ -21,14 +21,12 @@ PURE_ROOMS = (
 )
 FORBIDDEN_CALLS = {"open", "print", "input", "eval", "exec", "__import__", "hash"}
 SEEDED_ONLY = {"Random"}
-HASHES_ON_PURPOSE = [
-    ROOT / "node/dataset/structures" / name for name in ("extendible_hashing.py", "table.py")
-]
-"""Where hashes that can be foreseen would let a client put all its keys into one bucket."""
+MAY_CALL_HASH = [ROOT / "node/dataset/structures" / name for name in ("extendible_hashing.py", "table.py")]
+"""These need the randomized hash(): with a predictable one, a client could put all its keys in one bucket."""
 
 
 def pure_files() -> list[Path]:
-    return [path for room in PURE_ROOMS for path in sorted((ROOT / room).rglob("*.py"))]
+    return [path for package in PURE_PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
 
 
 def violations(tree: ast.AST) -> Iterator[str]:
@@ -48,13 +46,13 @@ def violations(tree: ast.AST) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("path", pure_files(), ids=lambda path: str(path.relative_to(ROOT)))
-def test_a_pure_room_holds_no_async_code_io_or_chance(path: Path) -> None:
+def test_a_pure_module_has_no_async_code_io_or_randomness(path: Path) -> None:
     found = list(violations(ast.parse(path.read_text())))
-    if path in HASHES_ON_PURPOSE:
+    if path in MAY_CALL_HASH:
         found = [violation for violation in found if not violation.endswith("hash()")]
     assert found == []
 
 
-def test_the_check_finds_what_it_looks_for() -> None:
+def test_the_check_finds_planted_violations() -> None:
     planted = "import random\nfrom random import choice\nasync def f():\n    open('x')\n"
     assert len(list(violations(ast.parse(planted)))) == 4

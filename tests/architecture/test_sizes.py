@@ -1,4 +1,4 @@
-"""Files and functions stay of a size that can be read from top to bottom."""
+"""Files and functions stay short enough to read from top to bottom."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import ast
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-ROOMS = ("cluster", "node", "cli")
+PACKAGES = ("cluster", "node", "cli")
 FILE_LINES_MAX = 600
 FILE_LINES_USUAL = 300
 FUNCTION_LINES_MAX = 70
@@ -14,14 +14,14 @@ SHARE_OF_LONG_FILES_MAX = 0.15
 
 
 def source_files() -> list[Path]:
-    return [path for room in ROOMS for path in sorted((ROOT / room).rglob("*.py"))]
+    return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
 
 
 def line_count(path: Path) -> int:
     return len(path.read_text().splitlines())
 
 
-def test_no_file_is_longer_than_a_reader_bears() -> None:
+def test_no_file_exceeds_the_line_limit() -> None:
     assert {str(path): line_count(path) for path in source_files() if line_count(path) > FILE_LINES_MAX} == {}
 
 
@@ -31,7 +31,7 @@ def test_most_files_are_short() -> None:
     assert len(long_files) <= SHARE_OF_LONG_FILES_MAX * len(files), sorted(map(str, long_files))
 
 
-def test_no_function_is_longer_than_a_screen_or_two() -> None:
+def test_no_function_exceeds_the_line_limit() -> None:
     too_long = {
         f"{path}:{function.lineno} {function.name}": body_lines(function)
         for path in source_files()

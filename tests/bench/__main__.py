@@ -1,8 +1,7 @@
-"""`python -m tests.bench`: Shoal and redis-server 7.0 in turn, on this machine, in one run.
+"""`python -m tests.bench`: GET, SET and INCR on Shoal and redis-server 7.0.
 
-Every figure is taken several times, the two servers taking turns so that a busy moment of the machine
-hits both, and the median counts. The bars are on processor time per request, which a busy machine moves
-less than latency.
+Each result is the median of several rounds. The servers alternate, so that other load on the machine affects
+both. The targets use CPU time per request, which is less sensitive to such load than latency.
 """
 
 from __future__ import annotations
@@ -21,26 +20,26 @@ from tests.bench.servers import REDIS, SHOAL, started
 
 COMMANDS = ("GET", "SET", "INCR")
 IN_FLIGHT = (1, 16)
-BARS = {("GET", 1): 1.5, ("SET", 1): 1.7, ("GET", 16): 3.0, ("SET", 16): 4.0}
-"""The most processor time per request, as a multiple of Redis's."""
+TARGETS = {("GET", 1): 1.5, ("SET", 1): 1.7, ("GET", 16): 3.0, ("SET", 16): 4.0}
+"""The maximum CPU time per request, as a multiple of Redis's."""
 
 
 def main() -> int:
-    """Print the table; exit status 1 if a bar is missed."""
+    """Print the table; exit status 1 if a target is missed."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description=__doc__.splitlines()[0])
     parser.add_argument("--requests", type=int, default=100_000, help="requests per figure at 1 in flight")
-    parser.add_argument("--rounds", type=int, default=3, help="how often each figure is taken")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per result")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
     options = parser.parse_args()
     measured = measure(options.requests, options.rounds)
-    missed = [key for key, bar in BARS.items() if ratio(measured[key]) > bar]
+    missed = [key for key, target in TARGETS.items() if ratio(measured[key]) > target]
     if options.json:
         print(json.dumps([{"command": c, "in_flight": f, "shoal": asdict(o), "redis": asdict(t)}
                           for (c, f), (o, t) in measured.items()], indent=2))  # fmt: skip
     else:
         print_table(measured)
         for command, in_flight in missed:
-            print(f"missed: {command} at {in_flight} in flight, bar {BARS[command, in_flight]}x")
+            print(f"missed: {command} at {in_flight} in flight, target {TARGETS[command, in_flight]}x")
     return 1 if missed else 0
 
 
@@ -48,7 +47,7 @@ Measured = dict[tuple[str, int], tuple[Result, Result]]
 
 
 def measure(requests: int, rounds: int) -> Measured:
-    """For each command and depth the median figures of ours and of Redis."""
+    """The median results of Shoal and Redis for each command and pipeline depth."""
     measured: Measured = {}
     with started(SHOAL) as (our_port, our_pid), started(REDIS) as (their_port, their_pid):
         for in_flight in IN_FLIGHT:
@@ -63,7 +62,6 @@ def measure(requests: int, rounds: int) -> Measured:
 
 
 def median_of(results: Sequence[Result]) -> Result:
-    """The median of each figure."""
     return Result(
         throughput=median(result.throughput for result in results),
         p50=median(result.p50 for result in results),
@@ -74,13 +72,13 @@ def median_of(results: Sequence[Result]) -> Result:
 
 
 def ratio(pair: tuple[Result, Result]) -> float:
-    """Our processor time per request over Redis's."""
+    """Shoal's CPU time per request divided by Redis's."""
     ours, theirs = pair
     return ours.cpu_us / theirs.cpu_us
 
 
 def print_table(measured: Measured) -> None:
-    """As it stands in the README."""
+    """Print the results as Markdown."""
     machine = f"{platform.machine()}, {cpu_model()}, Python {platform.python_version()}"
     print(f"{datetime.now(UTC):%Y-%m-%d}, {machine}, 50 clients, medians\n")
     columns = (
@@ -106,7 +104,6 @@ def print_table(measured: Measured) -> None:
 
 
 def cpu_model() -> str:
-    """The processor's name, where the system tells."""
     try:
         with open("/proc/cpuinfo", encoding="utf-8") as file:
             return next(line.partition(":")[2].strip() for line in file if line.startswith("model name"))

@@ -1,6 +1,6 @@
-"""`python -m tests.bench.append_only`: what SET costs with an append-only file, and without one.
+"""`python -m tests.bench.append_only`: the cost of SET with and without the AOF.
 
-Each server runs once for each `appendfsync`; the figures of one round are taken in turn.
+One instance of each server runs for each `appendfsync` policy. Every round measures them all in turn.
 """
 
 from __future__ import annotations
@@ -18,18 +18,17 @@ IN_FLIGHT = (1, 16)
 
 
 def main() -> None:
-    """Print the table."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.append_only")
     parser.add_argument("--requests", type=int, default=50_000, help="requests per figure at 1 in flight")
-    parser.add_argument("--rounds", type=int, default=3, help="how often each figure is taken")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per result")
     options = parser.parse_args()
     print("| in flight | appendfsync | Shoal CPU µs | Redis CPU µs | Shoal requests/s | Redis requests/s |")
     print("|---|---|---|---|---|---|")
     with ExitStack() as stack:
         servers = {
-            (name, setting): stack.enter_context(started(command, *words))
+            (name, setting): stack.enter_context(started(command, *directives))
             for name, command in (("Shoal", SHOAL), ("Redis", REDIS))
-            for setting, words in SETTINGS.items()
+            for setting, directives in SETTINGS.items()
         }
         for in_flight in IN_FLIGHT:
             case = Case("SET", in_flight, options.requests * (5 if in_flight > 1 else 1))

@@ -1,15 +1,15 @@
-"""`python -m tests.bench.complexity`: how each command's time grows while its collections double and double.
+"""`python -m tests.bench.complexity`: checks that each command scales as its COMMAND DOCS entry says.
 
-One server without sockets for each size; the commands of `complexity_cases.py`; the shortest of several
-calls counts, in processor time. What else runs on the machine still takes caches away, so a command that
-grows too much is measured again, and counts if it does so three times.
+The cases in `complexity_cases.py` run on one server without sockets per dataset size. The fastest of several
+calls counts, in CPU time. Other processes still disturb the CPU caches, so a case fails only if it exceeds
+its limit in three attempts.
 
-From the smallest dataset to the largest, eight times its size, the time of a command that promises O(1) or
-O(log N) may at most double, of one that promises O(N) or O(N log N) become 24 times as long (the smallest
-lies in the processor's caches, the largest does not; O(N^2) would be 64 times). Where a pattern and the text
-are both of that size, and the promise is their product, it may become 100 times as long. What a command costs
-before it looks at any data is the same at each size and is not taken off. So some growth may hide in a short
-command, but none that would matter at these sizes.
+The largest dataset is eight times the smallest. Over that range, an O(1) or O(log N) command may take twice
+as long. An O(N) or O(N log N) command may take 24 times as long: only the smallest dataset fits in the
+caches, and O(N^2) would take 64 times. Matching a pattern and a text that both grow may take 100 times.
+
+A command's fixed overhead is not subtracted. It can hide some growth in a fast command, but none that matters
+at these sizes.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
-from tests.bench.complexity_cases import DATASET, GROWS, MULTIPLIES, STAYS
+from tests.bench.complexity_cases import CONSTANT, DATASET, LINEAR, QUADRATIC
 
 SIZES = (4_000, 8_000, 16_000, 32_000)
-MOST = {"stays": 2.0, "grows": 24.0, "multiplies": 100.0}
+MAX_GROWTH = {"constant": 2.0, "linear": 24.0, "quadratic": 100.0}
 ATTEMPTS = 3
-CALLS = {"stays": 200, "grows": 5, "multiplies": 3}
+CALLS = {"constant": 200, "linear": 5, "quadratic": 3}
 GROUPS = frozenset(
     {"string", "bitmap", "list", "set", "hash", "sorted-set", "stream", "geo", "hyperloglog", "generic"}
 )
@@ -51,7 +51,7 @@ NOT_MEASURED = {
 
 
 class Dataset:
-    """A server whose every collection holds `size` elements, and a client of it."""
+    """A server in which every collection has `size` elements, with one client."""
 
     def __init__(self, size: int) -> None:
         self.size = size
@@ -64,27 +64,27 @@ class Dataset:
         for line in DATASET:
             self.run(line)
         listener = self.server.connect("127.0.0.1:3", "127.0.0.1:4")
-        self.server.receive(listener, encode_command(self.words("PSUBSCRIBE {stars} {classes} {escapes}")))
+        self.server.receive(listener, encode_command(self.expand("PSUBSCRIBE {stars} {classes} {escapes}")))
 
-    def words(self, line: str) -> list[bytes]:
-        """A command's words."""
-        words: list[str] = []
+    def expand(self, line: str) -> list[bytes]:
+        """Split a command into arguments and fill in its placeholders."""
+        argv: list[str] = []
         for word in line.split():
-            if word in _MANY:
-                words += _MANY[word](self.size)
+            if word in _EXPANSIONS:
+                argv += _EXPANSIONS[word](self.size)
             else:
-                words.append(
+                argv.append(
                     word.format(
                         half=self.size // 2, last=self.size - 1, count=self.size, i=next(self._numbers)
                     )
                 )
-        return [word.encode() for word in words]
+        return [word.encode() for word in argv]
 
     def run(self, line: str) -> float:
-        """Run a command; the seconds of processor time it took. RuntimeError if it is refused."""
+        """Run a command and return its CPU time in seconds. Raises RuntimeError if it fails or blocks."""
         if line == "{entries}":
             return sum(self.run(f"XADD stream {number}-1 f v") for number in range(1, self.size + 1))
-        data = encode_command(self.words(line))
+        data = encode_command(self.expand(line))
         began = time.thread_time()
         self.server.receive(self.session, data)
         took = time.thread_time() - began
@@ -99,7 +99,7 @@ class Dataset:
         return took
 
     def measure(self, case: str, calls: int) -> float:
-        """The shortest of so many calls, in seconds."""
+        """The time of the fastest call, in seconds."""
         *before, timed = case.split(" => ")
         self.run("DEL tmp")
         best = float("inf")
@@ -110,7 +110,7 @@ class Dataset:
         return best
 
 
-_MANY = {
+_EXPANSIONS = {
     "{all}": lambda size: [str(n) for n in range(size)],
     "{words}": lambda size: [f"w:{n}" for n in range(size)],
     "{pairs}": lambda size: [word for n in range(size) for word in (str(n), f"w:{n}")],
@@ -132,14 +132,14 @@ _MANY = {
 
 
 def measure_growth(datasets: list[Dataset], case: str, kind: str) -> list[float]:
-    """The seconds a command takes at each size, measured again while they grow too much."""
+    """The seconds that a case takes at each size. Measures again if the growth exceeds the limit."""
     times = [float("inf")] * len(datasets)
     for _ in range(ATTEMPTS):
         times = [
             min(best, dataset.measure(case, CALLS[kind]))
             for best, dataset in zip(times, datasets, strict=True)
         ]
-        if times[-1] <= MOST[kind] * times[0]:
+        if times[-1] <= MAX_GROWTH[kind] * times[0]:
             break
     return times
 
@@ -156,8 +156,12 @@ def main() -> int:
     parser.add_argument("--all", action="store_true", help="print every command's growth")
     show_all = parser.parse_args().all
     builtin_commands.load()
-    tables = {"stays": list(cases(STAYS)), "grows": list(cases(GROWS)), "multiplies": list(cases(MULTIPLIES))}
-    _check_that_all_are_there([case for table in tables.values() for case in table])
+    tables = {
+        "constant": list(cases(CONSTANT)),
+        "linear": list(cases(LINEAR)),
+        "quadratic": list(cases(QUADRATIC)),
+    }
+    _require_a_case_for_every_command([case for table in tables.values() for case in table])
     datasets = [Dataset(size) for size in SIZES]
     gc.collect()
     gc.freeze()
@@ -167,16 +171,16 @@ def main() -> int:
         for case in table:
             times = measure_growth(datasets, case, kind)
             growth = times[-1] / times[0]
-            missed += growth > MOST[kind]
-            if show_all or growth > MOST[kind]:
+            missed += growth > MAX_GROWTH[kind]
+            if show_all or growth > MAX_GROWTH[kind]:
                 shown = "  ".join(f"{seconds * 1e6:.1f}" for seconds in times)
-                print(f"{growth:6.2f}x (at most {MOST[kind]:.0f}x)  {case}  {shown}", flush=True)
+                print(f"{growth:6.2f}x (at most {MAX_GROWTH[kind]:.0f}x)  {case}  {shown}", flush=True)
     measured = sum(map(len, tables.values()))
     print(f"{measured} cases, {missed} grow faster than they promise")
     return int(missed > 0)
 
 
-def _check_that_all_are_there(measured: list[str]) -> None:
+def _require_a_case_for_every_command(measured: list[str]) -> None:
     names = {case.split(" => ")[-1].split()[0].lower() for case in measured}
     known = {name.decode() for name, spec in COMMANDS.items() if spec.group in GROUPS}
     missing = known - names - NOT_MEASURED.keys()

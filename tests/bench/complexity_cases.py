@@ -1,10 +1,10 @@
-"""What each command is asked to do while a dataset grows, and how its time may grow with it.
+"""The commands that `complexity.py` measures, grouped by their expected growth.
 
-A line is a command as it is sent, with these stand-ins, N being the size of every collection in the dataset:
-`{half}` is N/2, `{last}` N-1, `{i}` a number that is new with every call, `{all}` N words (0, 1, 2 …),
-`{pairs}` N times a number and a word, `{text}` N times the letter a; `{stars}`, `{any}`, `{classes}` and
-`{escapes}` are patterns that such a text is hard to match with. A command behind `=>` is timed, what stands
-before it prepares it each time.
+N is the size of every collection. The placeholder `{half}` is N/2, `{last}` is N-1, and `{i}` is a new number
+for each call. `{all}` expands to the numbers below N, `{pairs}` to N score-member pairs, and `{text}` to N
+letters. `{stars}`, `{any}`, `{classes}` and `{escapes}` are worst-case patterns for that text.
+
+In `A => B`, A prepares each call and only B is timed.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ DATASET = (
     "XGROUP CREATE stream reader 0",
 )
 
-STAYS = """
+CONSTANT = """
 GET key:{half}; GETRANGE string {half} {half}; SUBSTR string {half} {half}; APPEND string x; STRLEN string
 SETRANGE string {half} x; INCR counter; DECR counter; INCRBY counter 2; DECRBY counter 2
 INCRBYFLOAT counter 1; MGET key:{half} key:0; SET key:{half} x; SETEX key:{half} 100 x
@@ -84,9 +84,9 @@ XREAD COUNT 5 STREAMS stream {half}; XREADGROUP GROUP reader c COUNT 1 STREAMS s
 XLEN stream; XDEL stream {half}-1; XADD stream * f v => XTRIM stream MAXLEN ~ 1000000
 XSETID stream 9000000000000-0; XINFO STREAM stream; XINFO GROUPS stream; XINFO CONSUMERS stream group
 """
-"""The time stays, or grows as a logarithm does, however large the collections are."""
+"""O(1) or O(log N)."""
 
-GROWS = """
+LINEAR = """
 GETRANGE string 0 -1; GET string; BITCOUNT string; BITPOS string 0; BITOP AND tmp string string
 MGET {all}; MSET {keys}; DEL tmp:a => MSETNX {keys}; DUMP list; DUMP set; DUMP zset; DUMP hash
 DUMP string; DEL tmp => RPUSH tmp {all}; DEL tmp => LPUSH tmp {all}
@@ -120,13 +120,13 @@ XREAD STREAMS stream 0; COPY stream tmp REPLACE => XTRIM tmp MAXLEN 1; XPENDING 
 XREADGROUP GROUP group consumer STREAMS stream 0; XINFO STREAM stream FULL COUNT {half}
 XAUTOCLAIM stream group other 1000000 0 COUNT {half}; COPY stream tmp REPLACE => XDEL tmp {ids}
 """
-"""The time grows as N does, or as N log N."""
+"""O(N) or O(N log N)."""
 
-MULTIPLIES = """
+QUADRATIC = """
 KEYS {stars}; KEYS {any}; KEYS {classes}; KEYS {escapes}; SCAN 0 COUNT 100000 MATCH {classes}
 SSCAN texts 0 MATCH {stars}; SSCAN texts 0 MATCH {any}; SSCAN texts 0 MATCH {classes}
 SSCAN texts 0 MATCH {escapes}; HSCAN texts:h 0 MATCH {classes}; ZSCAN texts:z 0 MATCH {classes}
 PUBLISH {text} m; PUBSUB CHANNELS {classes}; CONFIG GET {classes}; COMMAND LIST FILTERBY PATTERN {classes}
 FUNCTION LIST LIBRARYNAME {classes}; ACL DRYRUN limited GET {text}
 """
-"""The time grows at most as N times N does: a pattern of N bytes on a text of N bytes."""
+"""At most O(N^2): a pattern of N bytes on a text of N bytes."""

@@ -1,7 +1,7 @@
 """`python -m tests.bench.failover`: from `kill -9` of a primary to the first write its replica accepts.
 
-Ours and redis-server 7.0 take turns in one run on this machine, every time as a fresh cluster of three
-primaries with one replica each at cluster-node-timeout 1000.
+Shoal and redis-server 7.0 alternate. Each run uses a fresh cluster of three primaries with one replica each,
+at cluster-node-timeout 1000.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ NODE_TIMEOUT_MS = 1000
 PRIMARIES = 3
 PROBE_EVERY_SECONDS = 0.002
 GIVE_UP_AFTER_SECONDS = 30.0
-BAR_SECONDS = 1.8
+TARGET_SECONDS = 1.8
 
 
 def main() -> int:
-    """Print the figures; exit status 1 if our median misses the bar."""
+    """Print the figures; exit status 1 if our median misses the target."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.failover", description=__doc__)
     parser.add_argument("--runs", type=int, default=10, help="how many primaries of each are killed")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
@@ -41,7 +41,7 @@ def main() -> int:
         print(json.dumps(measured, indent=2))
     else:
         print_table(measured)
-    return int(median(measured["Shoal"]) > BAR_SECONDS)
+    return int(median(measured["Shoal"]) > TARGET_SECONDS)
 
 
 def measure(runs: int) -> dict[str, list[float]]:
@@ -62,7 +62,7 @@ def measure(runs: int) -> dict[str, list[float]]:
 def fail_over(nodes: list[Node], index: int) -> float:
     """Kill a primary; returns the seconds until its replica accepted a write."""
     primary, replica = nodes[index], nodes[index + PRIMARIES]
-    wait_until(partial(is_whole, nodes), "the cluster is whole")
+    wait_until(partial(is_healthy, nodes), "the cluster is healthy")
     write = encode_command((b"SET", key_of(index), b"x"))
     probe = Connection((HOST, replica.port))
     killed = time.monotonic()
@@ -77,8 +77,8 @@ def fail_over(nodes: list[Node], index: int) -> float:
     raise RuntimeError(f"node {replica.port} accepted no write within {GIVE_UP_AFTER_SECONDS} s")
 
 
-def is_whole(nodes: list[Node]) -> bool:
-    """Every node serves and counts nobody as failing."""
+def is_healthy(nodes: list[Node]) -> bool:
+    """Whether every node serves and suspects no other node."""
     infos = [node.cluster_info() for node in nodes]
     return all(info["cluster_state"] == "ok" and info["cluster_slots_pfail"] == "0" for info in infos)
 
@@ -90,7 +90,7 @@ def key_of(index: int) -> bytes:
 
 
 def print_table(measured: dict[str, list[float]]) -> None:
-    """As it stands in the README."""
+    """Print the results as Markdown."""
     print(
         f"kill -9 of a primary to the first accepted write, cluster-node-timeout {NODE_TIMEOUT_MS}, seconds\n"
     )

@@ -1,4 +1,4 @@
-"""One load on one server: what redis-benchmark saw, and what it cost the server's processor."""
+"""Runs redis-benchmark against one server, and measures latency and the server's CPU time."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A command sent by so many clients with so many requests in flight each."""
+    """One workload. `in_flight` is the pipeline depth of each client."""
 
     command: str
     in_flight: int
     requests: int
     clients: int = 50
-    words: tuple[str, ...] = ()
-    """What redis-benchmark is told instead of `-t COMMAND`: options, or the command as it is sent."""
+    arguments: tuple[str, ...] = ()
+    """Options or a literal command for redis-benchmark, used instead of `-t COMMAND`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,27 +45,26 @@ def cpu_seconds(pid: int) -> float:
 
 
 def run(case: Case, port: int, pid: int) -> Result:
-    """Put the load on the server at `port`, whose process is `pid`."""
     command = [
         str(REDIS7_BENCHMARK), "-p", str(port), "-c", str(case.clients), "-n", str(case.requests),
-        "-P", str(case.in_flight), *(case.words or ("-t", case.command.lower())),
+        "-P", str(case.in_flight), *(case.arguments or ("-t", case.command.lower())),
     ]  # fmt: skip
     before = cpu_seconds(pid)
     output = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300).stdout
     used = cpu_seconds(pid) - before
     throughput = _THROUGHPUT.search(output)
     if throughput is None:
-        raise RuntimeError(f"redis-benchmark said nothing about throughput:\n{output[-2000:]}")
+        raise RuntimeError(f"redis-benchmark reported no throughput:\n{output[-2000:]}")
     points = [(float(percent), float(ms)) for percent, ms in _PERCENTILE.findall(output)]
     return Result(
         throughput=float(throughput.group(1)),
-        p50=_at(points, 50.0),
-        p99=_at(points, 99.0),
-        p999=_at(points, 99.9),
+        p50=_percentile(points, 50.0),
+        p99=_percentile(points, 99.0),
+        p999=_percentile(points, 99.9),
         cpu_us=used / case.requests * 1e6,
     )
 
 
-def _at(points: list[tuple[float, float]], percent: float) -> float:
+def _percentile(points: list[tuple[float, float]], percent: float) -> float:
     """The latency within which `percent` of the requests were answered."""
     return next(ms for reached, ms in points if reached >= percent)

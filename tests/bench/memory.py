@@ -1,7 +1,6 @@
-"""`python -m tests.bench.memory`: what a million elements take, beside redis-server 7.0 in one run.
+"""`python -m tests.bench.memory`: the memory for a million elements in Shoal and redis-server 7.0.
 
-Counted is what INFO's `used_memory` rises by, and beside it the resident memory of the process, which
-says whether that is honest.
+The result is the growth of `used_memory` in INFO. Resident memory is shown as a cross-check.
 """
 
 from __future__ import annotations
@@ -15,17 +14,17 @@ from itertools import islice
 from shoal.node.resp.writer import encode_command
 from tests.bench.servers import REDIS, SHOAL, started
 
-BAR = 2.5
-"""The most `used_memory` for the same data, as a multiple of Redis's."""
+TARGET = 2.5
+"""The maximum `used_memory` for the same data, as a multiple of Redis's."""
 BATCH = 1000
 
 Command = list[bytes]
 
 
 def main() -> int:
-    """Print the table; exit status 1 if the bar is missed."""
+    """Print the table; exit status 1 if the target is missed."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.memory")
-    parser.add_argument("--scale", type=float, default=1.0, help="a part of the million")
+    parser.add_argument("--scale", type=float, default=1.0, help="fraction of the full dataset size")
     scale = parser.parse_args().scale
     missed = False
     columns = ("data", "Shoal used MB", "Redis used MB", "ratio", "Shoal resident MB", "Redis resident MB")
@@ -35,11 +34,11 @@ def main() -> int:
         ours, our_resident = _growth(SHOAL, commands(int(count * scale)))
         theirs, their_resident = _growth(REDIS, commands(int(count * scale)))
         ratio = ours / theirs
-        missed = missed or ratio > BAR
+        missed = missed or ratio > TARGET
         used, resident = f"{ours:.1f} | {theirs:.1f}", f"{our_resident:.1f} | {their_resident:.1f}"
         print(f"| {name} | {used} | {ratio:.2f} | {resident} |", flush=True)
     if missed:
-        print(f"missed: bar {BAR}x")
+        print(f"missed: target {TARGET}x")
     return int(missed)
 
 
@@ -69,7 +68,7 @@ DATA = {
 
 
 def _growth(server: tuple[str, ...], commands: Iterable[Command]) -> tuple[float, float]:
-    """By how many megabytes used and resident memory rise with these commands."""
+    """The growth of used and resident memory after these commands, in megabytes."""
     with started(server) as (port, _), connected(port) as connection:
         before = _memory(connection)
         send_all(connection, commands)
@@ -78,12 +77,11 @@ def _growth(server: tuple[str, ...], commands: Iterable[Command]) -> tuple[float
 
 
 def connected(port: int) -> socket.socket:
-    """A connection to a server."""
     return socket.create_connection(("127.0.0.1", port), timeout=60)
 
 
 def send_all(connection: socket.socket, commands: Iterable[Command]) -> None:
-    """Send commands that are answered in one line each, and read the answers."""
+    """Pipeline commands that have one-line replies, and read the replies."""
     rest = iter(commands)
     while batch := list(islice(rest, BATCH)):
         connection.sendall(b"".join(map(encode_command, batch)))

@@ -1,9 +1,9 @@
-"""`python -m tests.bench.pauses`: how long a GET waits for the cyclic collector in a node full of keys.
+"""`python -m tests.bench.pauses`: pauses caused by the cyclic garbage collector in a large dataset.
 
-Two nodes in turn: one as it is, and one whose collector keeps Python's own thresholds. Both are filled
-with short lists, which are what the collector walks (it knows that bytes lead nowhere); then one client
-GETs, and pushes to a new list, by turns. Python looks at its oldest objects only when they have become a
-quarter more, so the full collections fall into the filling: see the longest batch of it.
+Compares a normal node with one that keeps Python's default thresholds. Both are filled with short lists,
+because the collector traverses containers but not bytes. Then one client alternates GET with a push to a new
+list. Python runs a full collection only after the old generation has grown by a quarter, so full collections
+show up in the longest batch of the fill.
 """
 
 from __future__ import annotations
@@ -19,21 +19,20 @@ import hiredis
 
 from tests.processes.nodes import HOST, SHOAL, Node, running_node
 
-UNSETTLED = (
+DEFAULT_COLLECTOR = (
     sys.executable,
     "-c",
     "from shoal.node.runtime import main; main.settle_collector = lambda: None; main.main()",
 )
-KEYS_AT_ONCE = 1000
+BATCH = 1000
 
 
 def main() -> int:
-    """Print both figures."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.pauses", description=__doc__.splitlines()[0])
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--requests", type=int, default=100_000)
     options = parser.parse_args()
-    for name, command in (("settled", SHOAL), ("Python's thresholds", UNSETTLED)):
+    for name, command in (("Shoal", SHOAL), ("Python's thresholds", DEFAULT_COLLECTOR)):
         with (
             tempfile.TemporaryDirectory() as directory,
             running_node(Path(directory), command=command) as node,
@@ -51,12 +50,12 @@ def main() -> int:
 
 
 def fill(node: Node, keys: int) -> list[float]:
-    """Make short lists; the seconds that each batch of KEYS_AT_ONCE took."""
+    """Create short lists. Returns the seconds that each batch took."""
     batches = []
     with socket.create_connection((HOST, node.port)) as client:
         reader = hiredis.Reader()
-        for first in range(0, keys, KEYS_AT_ONCE):
-            count = min(KEYS_AT_ONCE, keys - first)
+        for first in range(0, keys, BATCH):
+            count = min(BATCH, keys - first)
             started = time.perf_counter()
             client.sendall(b"".join(b"RPUSH list:%d value\r\n" % i for i in range(first, first + count)))
             read(client, reader, count)
@@ -65,7 +64,7 @@ def fill(node: Node, keys: int) -> list[float]:
 
 
 def measure(node: Node, requests: int) -> list[float]:
-    """Seconds that each GET took, a new list being made after each."""
+    """The latency of each GET in seconds. A new list is created after each one."""
     waits = []
     with socket.create_connection((HOST, node.port)) as client:
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -81,7 +80,7 @@ def measure(node: Node, requests: int) -> list[float]:
 
 
 def read(client: socket.socket, reader: hiredis.Reader, count: int) -> None:
-    """So many replies."""
+    """Read `count` replies."""
     while count:
         if reader.gets() is not False:
             count -= 1

@@ -1,8 +1,7 @@
 """`python -m tests.bench.reshard`: how fast slots move with their keys.
 
-A thousand slots with 200 keys of 100 bytes each move from one primary to another of a fresh cluster: by
-`redis-cli --cluster reshard` between redis-server nodes and between ours, and by `shoal reshard` between
-ours. All of it in one run on this machine.
+Moves 1,000 slots, each with 200 keys of 100 bytes, between two primaries of a fresh cluster. It measures
+`redis-cli --cluster reshard` on Redis and on Shoal, and `shoal reshard` on Shoal.
 """
 
 from __future__ import annotations
@@ -32,14 +31,14 @@ KEYS_PER_SLOT = 200
 VALUE = b"x" * 100
 COMMANDS_AT_ONCE = 1000
 GIVE_UP_AFTER_SECONDS = 600
-BARS = {"redis-cli, Shoal": 0.5, "shoal, Shoal": 1.0}
-"""Keys per second, as a share of what redis-cli reaches between redis-server nodes."""
+TARGETS = {"redis-cli, Shoal": 0.5, "shoal, Shoal": 1.0}
+"""The minimum keys per second, as a fraction of redis-cli's rate on Redis."""
 
 Tool = Callable[[Node, Node], list[str]]
 
 
 def main() -> int:
-    """Print the figures; exit status 1 if one of ours misses its bar."""
+    """Print the figures; exit status 1 if Shoal misses a target."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.reshard", description=__doc__)
     parser.add_argument("--runs", type=int, default=3, help="how often each is measured")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
@@ -59,11 +58,11 @@ def main() -> int:
         print(json.dumps({"runs": measured, "keys_per_second": rates, "shares": shares}, indent=2))
     else:
         print_table(measured, rates, shares)
-    return int(any(shares[name] < bar for name, bar in BARS.items()))
+    return int(any(shares[name] < target for name, target in TARGETS.items()))
 
 
 def measure(server: tuple[str, ...], tool: Tool) -> tuple[float, float]:
-    """(seconds that moving took, processor seconds that both nodes used meanwhile)."""
+    """Return the duration of the move and the CPU time of both nodes, in seconds."""
     with (
         tempfile.TemporaryDirectory() as folder,
         running_cluster(Path(folder), 3, command=server) as nodes,
@@ -117,7 +116,7 @@ def _shoal(source: Node, target: Node) -> list[str]:
 def print_table(
     measured: dict[str, list[tuple[float, float]]], rates: dict[str, float], shares: dict[str, float]
 ) -> None:
-    """As it stands in the README."""
+    """Print the results as Markdown."""
     print(f"{SLOTS} slots with {SLOTS * KEYS_PER_SLOT} keys of {len(VALUE)} bytes, one primary to another\n")
     print("| tool, nodes | seconds | keys/s | share | both nodes' CPU seconds |")
     print("|---|---|---|---|---|")

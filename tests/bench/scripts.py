@@ -1,6 +1,6 @@
-"""`python -m tests.bench.scripts`: what a script costs that calls GET and SET, beside the two by themselves.
+"""`python -m tests.bench.scripts`: the cost of a script that calls GET and SET, and of the plain commands.
 
-Shoal and redis-server run it in turn, in one run, by EVALSHA; the bar is on processor time per request.
+Shoal and redis-server alternate. The target applies to the CPU time per EVALSHA.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ for i, key in ipairs(KEYS) do
 end
 return old
 """
-"""The same in a loop. A script that may run long pays for being able to be suspended."""
+"""The same calls in a loop. A script that may run long must be suspendable, which costs extra."""
 
-BAR = 4.0
-"""The most processor time per EVALSHA of either at 1 in flight, as a multiple of Redis's."""
+TARGET = 4.0
+"""The maximum CPU time per EVALSHA without pipelining, as a multiple of Redis's."""
 
-BARRED = ("EVALSHA", "EVALSHA of a loop")
+CHECKED = ("EVALSHA", "EVALSHA of a loop")
 
 
 def main() -> int:
-    """Print the table; exit status 1 if the bar is missed."""
+    """Print the table; exit status 1 if the target is missed."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.scripts")
     parser.add_argument("--requests", type=int, default=50_000, help="requests per figure")
-    parser.add_argument("--rounds", type=int, default=3, help="how often each figure is taken")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per result")
     options = parser.parse_args()
     digest, looping_digest = (sha1(script.encode()).hexdigest() for script in (SCRIPT, LOOPING_SCRIPT))
     loads = {
@@ -52,9 +52,9 @@ def main() -> int:
     ratios = {}
     print("| command | in flight | Shoal CPU µs | Redis CPU µs | ratio |\n|---|---|---|---|---|")
     with started(SHOAL) as ours, started(REDIS) as theirs:
-        for command, words in loads.items():
+        for command, arguments in loads.items():
             for in_flight in (1, 16):
-                case = Case(command, in_flight, options.requests, words=words)
+                case = Case(command, in_flight, options.requests, arguments=arguments)
                 taken = [(run(case, *ours), run(case, *theirs)) for _ in range(options.rounds)]
                 mine, real = (
                     median(result.cpu_us for result in results) for results in zip(*taken, strict=True)
@@ -63,9 +63,9 @@ def main() -> int:
                 print(
                     f"| {command} | {in_flight} | {mine:.2f} | {real:.2f} | {mine / real:.2f} |", flush=True
                 )
-    missed = [command for command in BARRED if ratios[command, 1] > BAR]
+    missed = [command for command in CHECKED if ratios[command, 1] > TARGET]
     for command in missed:
-        print(f"missed: {command} at 1 in flight, bar {BAR}x")
+        print(f"missed: {command} at 1 in flight, target {TARGET}x")
     return int(bool(missed))
 
 

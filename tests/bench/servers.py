@@ -1,4 +1,4 @@
-"""The servers that are compared, each started alone on a free port and ended with its block."""
+"""Starts and stops the standalone servers that the benchmarks compare."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ READY_WITHIN_SECONDS = 20
 
 @contextmanager
 def started(command: tuple[str, ...], *options: str) -> Iterator[tuple[int, int]]:
-    """Run a server with these options; gives (port, pid)."""
+    """Run a server on a free port. Yields (port, pid)."""
     port = free_port()
     with tempfile.TemporaryDirectory() as folder:
         process = subprocess.Popen(

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.up`: from the command `shoal up` to its word that all six nodes serve."""
+"""`python -m tests.bench.up`: the time until `shoal up` reports that all six nodes are ready."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from statistics import median
 
 from tests.processes.local_cluster import local_cluster
 
-BAR_SECONDS = 3.0
+TARGET_SECONDS = 3.0
 
 
 def main() -> int:
-    """Print the figures; exit status 1 if the median misses the bar."""
+    """Print the figures; exit status 1 if the median misses the target."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.up", description=__doc__)
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
@@ -31,7 +31,7 @@ def main() -> int:
         print("| runs | median | fastest | slowest |")
         print("|---|---|---|---|")
         print(f"| {len(measured)} | {median(measured):.2f} | {min(measured):.2f} | {max(measured):.2f} |")
-    return int(median(measured) > BAR_SECONDS)
+    return int(median(measured) > TARGET_SECONDS)
 
 
 def start_once() -> float:

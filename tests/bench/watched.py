@@ -1,8 +1,8 @@
-"""`python -m tests.bench.watched FILE …`: shoal-server, which notes in FILE what held it up.
+"""`python -m tests.bench.watched FILE …`: a shoal-server that logs its long turns to FILE.
 
-One line for each turn of the clients' reactor, and each step of any other task, that took longer than a
-millisecond: when it began, by the machine's monotonic clock, how long it was, and for how much of that it had
-the processor, all in seconds. (A step of the reactor's own task is up to sixteen turns.)
+Each reactor turn, and each step of another task, gets a line if it takes more than a millisecond. The line
+has the monotonic start time, the duration and the CPU time, in seconds. The reactor is timed by turns,
+because one step of its task runs up to sixteen.
 """
 
 from __future__ import annotations
@@ -17,24 +17,20 @@ import trio
 from shoal.node.runtime import main
 from shoal.node.runtime.network.reactor import Reactor
 
-NOTED_SECONDS = 0.001
+THRESHOLD_SECONDS = 0.001
 
 
-class LongSteps(trio.abc.Instrument):
-    """Notes them."""
-
+class LongStepLogger(trio.abc.Instrument):
     def __init__(self, path: str) -> None:
-        self._file = open(path, "w", buffering=1, encoding="ascii")  # noqa: SIM115 (lasts as long as we do)
+        self._file = open(path, "w", buffering=1, encoding="ascii")  # noqa: SIM115 (open until exit)
         self._began = self._began_cpu = 0.0
 
     def begin(self) -> None:
-        """Something begins that nothing else comes between."""
         self._began, self._began_cpu = time.monotonic(), time.thread_time()
 
     def end(self) -> None:
-        """It has ended."""
         took = time.monotonic() - self._began
-        if took > NOTED_SECONDS:
+        if took > THRESHOLD_SECONDS:
             self._file.write(f"{self._began} {took} {time.thread_time() - self._began_cpu}\n")
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
@@ -46,8 +42,8 @@ class LongSteps(trio.abc.Instrument):
 
 
 def run_watched() -> None:
-    """Run the server of the command line that follows FILE."""
-    run, turn, steps = trio.run, Reactor.turn, LongSteps(sys.argv.pop(1))
+    """Run a server with the arguments after FILE."""
+    run, turn, steps = trio.run, Reactor.turn, LongStepLogger(sys.argv.pop(1))
 
     def watched_turn(reactor: Reactor, ready: Iterable[tuple[int, int]]) -> None:
         steps.begin()

@@ -1,0 +1,1 @@
+"""Client libraries, job queues and tools against real Shoal nodes."""

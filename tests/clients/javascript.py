@@ -1,8 +1,8 @@
-"""Run a script of js/ with Node.js, and move slots when it says so.
+"""Runs a script from js/ with Node.js, and moves slots at its request.
 
-A script prints what it wants, one line each, and reads a line back when that is done: `elsewhere KEY` and
-`halfway KEY` as tests.clients.slots means them, `home` to undo. It prints `passed NAME` after each
-scenario, and ends with a status other than 0 when one failed.
+The script prints one request per line, and reads a line when the request is done. `elsewhere KEY` and
+`halfway KEY` call the functions in `slots.py`; `home` undoes them. It prints `passed NAME` after each
+scenario, and exits with a non-zero status if one fails.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ MOVES = {"elsewhere": elsewhere, "halfway": halfway}
 
 
 def passed_scenarios(script: str, mode: str, nodes: list[Node], primaries: list[Node]) -> list[str]:
-    """The names of the scenarios that passed.
+    """Return the names of the scenarios that passed.
 
-    Raises AssertionError with what the script said if one did not, or not in time.
+    Raises AssertionError with the script's output if one fails or times out.
     """
     command = ["node", str(HERE / "js" / script), mode, *(str(node.port) for node in nodes)]
     pipe = subprocess.PIPE
@@ -32,17 +32,17 @@ def passed_scenarios(script: str, mode: str, nodes: list[Node], primaries: list[
         guard = threading.Timer(DEADLINE_SECONDS, process.kill)
         guard.start()
         try:
-            passed, said = _converse(process.stdout, process.stdin, primaries)
+            passed, output = _serve_requests(process.stdout, process.stdin, primaries)
         finally:
             guard.cancel()
-    assert process.returncode == 0, f"after {passed}:\n{said}"
+    assert process.returncode == 0, f"after {passed}:\n{output}"
     return passed
 
 
-def _converse(lines: IO[str], answers: IO[str], primaries: list[Node]) -> tuple[list[str], str]:
-    """What passed, and all else that was said. Every slot is back when this returns."""
+def _serve_requests(lines: IO[str], answers: IO[str], primaries: list[Node]) -> tuple[list[str], str]:
+    """Return the passed scenarios and all other output. Moved slots are restored first."""
     passed: list[str] = []
-    said = ""
+    output = ""
     with ExitStack() as moved:
         for line in lines:
             word, _, rest = line.strip().partition(" ")
@@ -54,8 +54,8 @@ def _converse(lines: IO[str], answers: IO[str], primaries: list[Node]) -> tuple[
             elif word == "home":
                 moved.close()
             else:
-                said += line
+                output += line
                 continue
             answers.write("done\n")
             answers.flush()
-    return passed, said
+    return passed, output

@@ -1,4 +1,4 @@
-"""The client packages: what a machine without them skips, CI may not."""
+"""Skips tests whose client package is missing, except in CI, where they fail."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ IN_CI = os.environ.get("CI") == "true"
 
 
 def python_client(name: str) -> ModuleType:
-    """The package, imported. Skips the test module when it is missing; in CI that is an ImportError."""
+    """Import a package. If it is missing, skip the test module, or raise ImportError in CI."""
     if IN_CI:
         return importlib.import_module(name)
     module: ModuleType = pytest.importorskip(name, reason=f"the Python package {name} is not installed")
@@ -23,7 +23,7 @@ def python_client(name: str) -> ModuleType:
 
 
 def needs_javascript_client(package: str) -> pytest.MarkDecorator:
-    """A mark that skips a test unless Node.js and the npm package are there; in CI it runs, and fails."""
+    """A mark that skips a test if Node.js or the npm package is missing, except in CI."""
     missing = [] if shutil.which("node") else ["node"]
     if not (HERE / "node_modules" / package).is_dir():
         missing.append(f"{package} (npm ci in tests/clients)")

@@ -1,4 +1,4 @@
-"""Give a key's slot to another node, as an operator does by resharding or a failover, and give it back."""
+"""Temporarily moves a key's slot to another node, by resharding or by failover."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from shoal.cluster.slots import key_slot
 from tests.processes.nodes import HOST, Node, lists_nodes, wait_until
 
 EVERY_NODE_KEYS = [f"key:{number}" for number in range(300)]
-"""Keys in so many slots that each of three primaries has many of them."""
+"""Enough keys that each of three primaries owns many."""
 
 
 def owner(primaries: list[Node], key: str) -> Node:
-    """The primary that the first primary says owns the key's slot."""
+    """The owner of the key's slot, according to the first primary."""
     slot = key_slot(key.encode())
     for first, last, (_, port, *_), *_ in primaries[0].ask("CLUSTER", "SLOTS"):
         if first <= slot <= last:
@@ -28,56 +28,58 @@ def other_than(node: Node, primaries: list[Node]) -> Node:
 
 @contextlib.contextmanager
 def elsewhere(key: str, primaries: list[Node]) -> Iterator[None]:
-    """Inside, the key's slot with its keys is at another primary than before."""
-    home = owner(primaries, key)
-    away = other_than(home, primaries)
-    move(key, home, away, primaries)
+    """Move the key's slot to another primary for the duration of the block."""
+    source = owner(primaries, key)
+    target = other_than(source, primaries)
+    move(key, source, target, primaries)
     try:
         yield
     finally:
-        move(key, away, home, primaries)
+        move(key, target, source, primaries)
 
 
 @contextlib.contextmanager
 def halfway(key: str, primaries: list[Node]) -> Iterator[None]:
-    """Inside, the key's slot is on its way: the key at its old home is gone, and asked for at the new one."""
-    home = owner(primaries, key)
-    away = other_than(home, primaries)
-    open_slot(key, home, away)
-    send_keys(key, home, away)
+    """Keep the key's slot open during the block, with its keys already on the target."""
+    source = owner(primaries, key)
+    target = other_than(source, primaries)
+    open_slot(key, source, target)
+    send_keys(key, source, target)
     try:
         yield
     finally:
-        assign(key, away, primaries)
-        move(key, away, home, primaries)
+        assign(key, target, primaries)
+        move(key, target, source, primaries)
 
 
 @contextlib.contextmanager
 def failed_over(key: str, cluster: list[Node]) -> Iterator[None]:
-    """Inside, the replica of the key's primary has taken its place."""
+    """Promote the replica of the key's primary for the duration of the block."""
     primaries = cluster[: len(cluster) // 2]
-    home = owner(primaries, key)
-    replica = cluster[len(primaries) + primaries.index(home)]
-    take_over(key, replica, home, cluster)
+    source = owner(primaries, key)
+    replica = cluster[len(primaries) + primaries.index(source)]
+    take_over(key, replica, source, cluster)
     try:
         yield
     finally:
-        take_over(key, home, replica, cluster)
+        take_over(key, source, replica, cluster)
 
 
-def take_over(key: str, heir: Node, old: Node, cluster: list[Node]) -> None:
-    """Have a replica take its primary's place; return when all agree and the old primary follows it.
+def take_over(key: str, replica: Node, old: Node, cluster: list[Node]) -> None:
+    """Promote a replica, and wait until all nodes agree and the old primary replicates from it.
 
-    By TAKEOVER, since nobody votes twice about one primary within two node timeouts.
+    Uses TAKEOVER, because a node does not vote twice for the same primary within two node timeouts.
     """
     offset = int(old.info("replication")["master_repl_offset"])
-    wait_until(lambda: int(heir.info("replication")["master_repl_offset"]) >= offset, "the heir has it all")
-    heir.ask("CLUSTER", "FAILOVER", "TAKEOVER")
+    wait_until(lambda: int(replica.info("replication")["master_repl_offset"]) >= offset, "it has caught up")
+    replica.ask("CLUSTER", "FAILOVER", "TAKEOVER")
     for node in cluster:
-        wait_until(partial(_agrees, node, key, heir, cluster), f"node {node.port} knows of the new primary")
+        wait_until(
+            partial(_agrees, node, key, replica, cluster), f"node {node.port} knows of the new primary"
+        )
     wait_until(lambda: old.info("replication").get("master_link_status") == "up", "the old primary follows")
     for node in cluster:
-        wait_until(partial(lists_nodes, node, len(cluster)), f"node {node.port} tells clients of every node")
+        wait_until(partial(lists_nodes, node, len(cluster)), f"node {node.port} lists every node")
 
 
 def move(key: str, source: Node, target: Node, primaries: list[Node]) -> None:
@@ -99,7 +101,7 @@ def send_keys(key: str, source: Node, target: Node) -> None:
 
 
 def assign(key: str, target: Node, primaries: list[Node]) -> None:
-    """Tell the new owner first, then the others; return when all agree."""
+    """Assign the slot on the new owner first, then on the others, and wait until all agree."""
     slot = key_slot(key.encode())
     target_id = target.ask("CLUSTER", "MYID")
     for node in sorted(primaries, key=lambda node: node is not target):

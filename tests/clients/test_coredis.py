@@ -1,4 +1,4 @@
-"""coredis on trio: a node alone, and the cluster."""
+"""coredis on trio, against a standalone node and a cluster."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = [
 
 @pytest.fixture(autouse=True)
 def collected() -> Iterator[None]:
-    """Have the streams that the client leaves open warn of themselves here, not amid another test."""
+    """Collect the streams that coredis leaves open, so that their warnings do not fail another test."""
     yield
     gc.collect()
 
@@ -43,7 +43,7 @@ async def test_it_negotiates_resp3_and_names_itself(node: Node) -> None:
         assert (me["resp"], me["lib-name"], me["db"]) == ("3", "coredis", 2)
 
 
-async def test_values_of_every_type_come_back_as_they_went(node: Node) -> None:
+async def test_values_of_every_type_round_trip(node: Node) -> None:
     async with connect(node) as client:
         binary = bytes(range(256)) * 4096
         assert await client.set("text", binary, ex=100)
@@ -127,7 +127,7 @@ async def test_the_cluster_while_slots_move(cluster: list[Node], primaries: list
         assert await client.get("{key}fresh") == b"1"
 
 
-async def test_writes_go_on_after_a_failover(cluster: list[Node]) -> None:
+async def test_writes_continue_after_a_failover(cluster: list[Node]) -> None:
     async with connect_to_cluster(cluster) as client:
         await client.set("key", "value")
         with failed_over("key", cluster):

@@ -1,4 +1,4 @@
-"""Valkey GLIDE on asyncio: a node alone, and the cluster."""
+"""Valkey GLIDE on asyncio, against a standalone node and a cluster."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ def with_cluster_client(nodes: list[Node], use: Use, **options: Any) -> None:
 def test_it_negotiates_resp3_and_names_itself(node: Node) -> None:
     async def use(client: Any) -> None:
         mine = str(await client.custom_command(["CLIENT", "INFO"]))
-        for told in ("name=shop ", "resp=3", "db=2 ", "lib-name=GlidePy "):
-            assert told in mine
+        for field in ("name=shop ", "resp=3", "db=2 ", "lib-name=GlidePy "):
+            assert field in mine
 
     with_client(node, use, client_name="shop", database_id=2)
 
 
-def test_values_of_every_type_come_back_as_they_went(node: Node) -> None:
+def test_values_of_every_type_round_trip(node: Node) -> None:
     async def use(client: Any) -> None:
         binary = bytes(range(256)) * 4096
         assert await client.set("text", binary, expiry=glide.ExpirySet(glide.ExpiryType.SEC, 100)) == "OK"
@@ -120,7 +120,7 @@ def test_the_cluster_from_one_node(cluster: list[Node]) -> None:
 
 
 async def scanned(client: Any) -> list[bytes]:
-    """All keys of the cluster, by the client's own cursor over its nodes."""
+    """All keys of the cluster, read with GLIDE's cluster scan."""
     cursor, found = glide.ClusterScanCursor(), []
     while not cursor.is_finished():
         cursor, keys = await client.scan(cursor, count=50)
@@ -141,7 +141,7 @@ def test_the_cluster_while_slots_move(cluster: list[Node], primaries: list[Node]
     with_cluster_client(cluster, use)
 
 
-def test_writes_go_on_after_a_failover(cluster: list[Node]) -> None:
+def test_writes_continue_after_a_failover(cluster: list[Node]) -> None:
     async def use(client: Any) -> None:
         await client.set("key", "value")
         with failed_over("key", cluster):

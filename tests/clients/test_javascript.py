@@ -1,4 +1,4 @@
-"""ioredis and node-redis: a node alone, and the cluster."""
+"""ioredis and node-redis, against a standalone node and a cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SCRIPTS = [
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_a_node_alone(script: str, node: Node) -> None:
+def test_a_standalone_node(script: str, node: Node) -> None:
     assert len(passed_scenarios(script, "alone", [node], [])) == 7
 
 

@@ -1,4 +1,4 @@
-"""Every client at the door of a node with a password."""
+"""Every client library authenticates with a node that requires a password."""
 
 from __future__ import annotations
 
@@ -67,26 +67,28 @@ USES = [redis_py, redis_py_with_resp2, coredis, glide]
 
 
 @pytest.mark.parametrize("use", USES)
-def test_who_knows_the_password_comes_in(use: Use, guarded: Node) -> None:
+def test_the_right_password_is_accepted(use: Use, guarded: Node) -> None:
     assert use(guarded.port, PASSWORD) == b"value"
 
 
 @pytest.mark.parametrize("use", USES)
-def test_who_has_the_wrong_one_is_told_so(use: Use, guarded: Node) -> None:
+def test_a_wrong_password_is_reported(use: Use, guarded: Node) -> None:
     with pytest.raises(Exception) as refused:
         use(guarded.port, "wrong")
-    assert "invalid username-password pair or user is disabled" in told(refused.value)
+    assert "invalid username-password pair or user is disabled" in error_text(refused.value)
 
 
 @pytest.mark.parametrize("use", USES)
-def test_who_has_none_is_told_so(use: Use, guarded: Node) -> None:
+def test_a_missing_password_is_reported(use: Use, guarded: Node) -> None:
     with pytest.raises(Exception) as refused:
         use(guarded.port, None)
     greeting = "HELLO must be called with the client already authenticated"
-    assert ("Authentication required" if use is redis_py_with_resp2 else greeting) in told(refused.value)
+    assert ("Authentication required" if use is redis_py_with_resp2 else greeting) in error_text(
+        refused.value
+    )
 
 
-def told(error: BaseException) -> str:
+def error_text(error: BaseException) -> str:
     """The text of an exception, or of the first one in a group."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
@@ -100,5 +102,5 @@ def told(error: BaseException) -> str:
         pytest.param("node_redis.mjs", id="node-redis", marks=needs_javascript_client("redis")),
     ],
 )
-def test_javascript_clients_at_the_door(script: str, guarded: Node) -> None:
+def test_javascript_clients_authenticate(script: str, guarded: Node) -> None:
     assert len(passed_scenarios(script, "guarded", [guarded], [])) == 2

@@ -1,4 +1,4 @@
-"""redis-py, synchronous, to a node alone."""
+"""Synchronous redis-py against a standalone node."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_it_negotiates_resp3_and_names_itself(node: Node) -> None:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_values_of_every_type_come_back_as_they_went(node: Node, protocol: int) -> None:
+def test_values_of_every_type_round_trip(node: Node, protocol: int) -> None:
     with redis.Redis(HOST, node.port, protocol=protocol) as client:
         assert client.set("text", "value") is True
         assert client.mget("text", "missing") == [b"value", None]
@@ -46,7 +46,7 @@ def test_values_of_every_type_come_back_as_they_went(node: Node, protocol: int) 
         assert (client.zscore("zset", "low"), client.zscore("zset", "none")) == (0.5, None)
 
 
-def test_the_types_of_resp3_reach_a_client_that_wants_them_as_they_are(node: Node) -> None:
+def test_native_resp3_types_reach_the_client(node: Node) -> None:
     with redis.Redis(HOST, node.port, legacy_responses=False) as client:
         client.zadd("zset", {"low": 0.5})
         client.sadd("set", "x")
@@ -78,7 +78,7 @@ def test_a_pipeline_answers_in_order_and_shows_each_error_in_its_place(client: A
     assert replies[1001] == b"1000"
 
 
-def test_a_transaction_happens_whole_or_not_at_all(client: Any, node: Node) -> None:
+def test_a_transaction_is_atomic(client: Any, node: Node) -> None:
     with client.pipeline() as transaction:
         assert transaction.set("a", 1).incr("a").get("a").execute() == [True, 2, b"2"]
         transaction.watch("a")
@@ -106,7 +106,7 @@ def test_keys_expire(client: Any) -> None:
     assert abs(client.time()[0] - time.time()) < 5
 
 
-def test_a_scan_tells_every_key_once_that_was_there_throughout(client: Any) -> None:
+def test_a_scan_returns_every_key_once(client: Any) -> None:
     keys = {b"key:%d" % number for number in range(2500)}
     client.mset(dict.fromkeys(keys, 1))
     found = list(client.scan_iter(count=100))
@@ -130,7 +130,7 @@ def test_errors_become_the_exceptions_of_the_client(client: Any, node: Node) -> 
         stranger.ping()
 
 
-def test_it_reads_what_the_node_tells_about_itself(client: Any) -> None:
+def test_it_parses_the_introspection_commands(client: Any) -> None:
     client.set("key", "value")
     info = client.info()
     assert info["role"] == "master" and info["db0"]["keys"] == 1

@@ -1,4 +1,4 @@
-"""redis-py on asyncio: a node alone, and the cluster."""
+"""redis-py on asyncio, against a standalone node and a cluster."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_it_negotiates_resp3_and_names_itself(node: Node) -> None:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_values_of_every_type_come_back_as_they_went(node: Node, protocol: int) -> None:
+def test_values_of_every_type_round_trip(node: Node, protocol: int) -> None:
     async def use(client: Any) -> None:
         binary = bytes(range(256)) * 4096
         assert await client.set("text", binary, ex=100) is True
@@ -124,7 +124,7 @@ def test_the_cluster_while_slots_move(cluster: list[Node], primaries: list[Node]
     with_cluster_client(cluster, use)
 
 
-def test_writes_go_on_after_a_failover(cluster: list[Node]) -> None:
+def test_writes_continue_after_a_failover(cluster: list[Node]) -> None:
     async def use(client: Any) -> None:
         await client.set("key", "value")
         with failed_over("key", cluster):

@@ -1,4 +1,4 @@
-"""redis-py's RedisCluster, synchronous, to three primaries with a replica each."""
+"""redis-py's synchronous RedisCluster against three primaries with one replica each."""
 
 from __future__ import annotations
 
@@ -49,9 +49,7 @@ def test_a_pipeline_over_all_nodes_answers_in_the_order_asked(client: Any) -> No
     assert replies[1::2] == [number + 1 for number in range(len(EVERY_NODE_KEYS))]
 
 
-def test_keys_with_one_hash_tag_go_together_and_others_are_refused(
-    client: Any, primaries: list[Node]
-) -> None:
+def test_multi_key_commands_need_one_hash_tag(client: Any, primaries: list[Node]) -> None:
     assert client.mset({"{user}:name": "Ada", "{user}:mail": "ada@example.org"})
     assert client.mget("{user}:name", "{user}:mail") == [b"Ada", b"ada@example.org"]
     assert client.rename("{user}:name", "{user}:title") is True
@@ -74,7 +72,7 @@ def test_it_follows_a_slot_to_its_new_owner(client: Any, primaries: list[Node]) 
     assert client.get("key") == b"value!"
 
 
-def test_it_asks_the_importing_node_while_the_slot_is_on_its_way(client: Any, primaries: list[Node]) -> None:
+def test_it_follows_ask_while_a_slot_is_open(client: Any, primaries: list[Node]) -> None:
     client.set("key", "value")
     home = owner(primaries, "key")
     with halfway("key", primaries):
@@ -85,16 +83,14 @@ def test_it_asks_the_importing_node_while_the_slot_is_on_its_way(client: Any, pr
     assert client.get("{key}fresh") == b"new"
 
 
-def test_it_hears_messages_from_every_node_and_shard_channels_from_their_owners(
-    client: Any, cluster: list[Node]
-) -> None:
+def test_it_receives_global_and_sharded_messages(client: Any, cluster: list[Node]) -> None:
     with client.pubsub() as pubsub:
         pubsub.subscribe("news")
         assert pubsub.get_message(timeout=5)["type"] == "subscribe"
         for node in cluster:
             node.ask("PUBLISH", "news", node.port)
-        heard = {int(pubsub.get_message(timeout=5)["data"]) for _ in cluster}
-        assert heard == {node.port for node in cluster}
+        received = {int(pubsub.get_message(timeout=5)["data"]) for _ in cluster}
+        assert received == {node.port for node in cluster}
         for channel in EVERY_NODE_KEYS[:20]:
             pubsub.ssubscribe(channel)
             owner_node = client.get_node_from_key(channel)
@@ -104,7 +100,7 @@ def test_it_hears_messages_from_every_node_and_shard_channels_from_their_owners(
             assert (message["type"], message["channel"]) == ("smessage", channel.encode())
 
 
-def test_writes_go_on_after_a_failover(client: Any, cluster: list[Node]) -> None:
+def test_writes_continue_after_a_failover(client: Any, cluster: list[Node]) -> None:
     client.set("key", "value")
     with failed_over("key", cluster):
         assert client.get("key") == b"value"
@@ -125,7 +121,7 @@ def test_replicas_serve_reads(cluster: list[Node]) -> None:
         assert all(node.calls("get") > earlier for node, earlier in zip(cluster[3:], before, strict=True))
 
 
-def test_it_understands_what_the_cluster_tells(client: Any, cluster: list[Node]) -> None:
+def test_it_parses_the_cluster_reports(client: Any, cluster: list[Node]) -> None:
     assert client.cluster_info()["cluster_state"] == "ok"
     nodes = client.cluster_nodes()
     assert set(nodes) == {node.address for node in cluster}

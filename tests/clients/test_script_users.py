@@ -1,4 +1,4 @@
-"""What people do with scripts: locks, limits and queues, in the packages that bring them, on one node."""
+"""Locks, rate limiters and job queues that rely on scripts, against a standalone node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ else
     return 0
 end
 """
-"""The release of a lock as the Redlock algorithm is published."""
+"""The unlock script of the Redlock algorithm."""
 
 SLIDING_WINDOW = """
 local now = redis.call('TIME')
@@ -55,7 +55,7 @@ def test_only_its_owner_releases_a_redlock(client: Any) -> None:
     assert client.exists("lock") == 0
 
 
-def test_a_sliding_window_lets_so_many_through(client: Any) -> None:
+def test_a_sliding_window_enforces_its_limit(client: Any) -> None:
     client.script_flush()
     attempt = client.register_script(SLIDING_WINDOW)
     replies = [attempt(["{limit}", "{limit}:n"], [60000, 3]) for _ in range(5)]
@@ -126,7 +126,7 @@ async def main():
     await queue.add("waits", {}, {"delay": 60000})
     worker = Worker("jobs", work, options)
     for event in ("completed", "failed"):
-        worker.on(event, lambda *told: finished.put_nowait(told))
+        worker.on(event, lambda *args: finished.put_nowait(args))
     for _ in range(3):
         await finished.get()
     counts = await queue.getJobCounts("completed", "failed", "delayed")
@@ -142,7 +142,7 @@ QUEUES = {
     "celery": (CELERY, "[0, 2, 4]"),
     "bullmq": (BULLMQ, "['soon', 'fails', 'late'] 2 1 1"),
 }
-"""Programs that take a port, and what they print; each has a process of its own, for it handles signals."""
+"""Programs that take a port, and their expected output. They handle signals, so each needs a process."""
 
 
 @pytest.mark.parametrize("package", QUEUES)

@@ -1,4 +1,4 @@
-"""The comparison itself: the same commands to two servers, every reply and the final data alike."""
+"""Runs commands one at a time on two servers, and compares each reply and the final dataset."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections.abc import Iterable
 from tests.differential.executor import Outcome, Server, Word
 
 UNORDERED = frozenset({b"keys", b"smembers", b"sunion", b"sinter", b"sdiff", b"hkeys", b"hvals"})
-"""Commands whose array has no promised order."""
+"""Commands that return an array in unspecified order."""
 
 SCANS = frozenset({b"scan", b"sscan"})
-"""Commands that return a cursor and an array without a promised order."""
+"""Commands that return a cursor and an array in unspecified order."""
 
 PAIRWISE_UNORDERED = frozenset({b"hgetall"})
-"""Commands whose flat array of pairs has no promised order."""
+"""Commands that return a flat array of pairs in unspecified order."""
 
 READERS: dict[object, tuple[Word, ...]] = {
     b"string": ("GET",),
@@ -22,13 +22,13 @@ READERS: dict[object, tuple[Word, ...]] = {
     b"set": ("SMEMBERS",),
     b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
 }
-"""How to read the whole of a value of each type; the key comes after the first word."""
+"""The command that reads a whole value of each type. The key goes after the command name."""
 
 EXPIRY_TOLERANCE_MS = 5000
 
 Command = tuple[Word, ...]
 Data = dict[bytes, tuple[object, object, int]]
-"""What a database holds: type, value and expiry (-1 for none) of every key."""
+"""The type, value and expiry (-1 for none) of every key in a database."""
 
 
 def compare(ours: Server, theirs: Server, commands: Iterable[Command]) -> None:
@@ -41,11 +41,11 @@ def compare(ours: Server, theirs: Server, commands: Iterable[Command]) -> None:
         mine, real = ask(ours, command), ask(theirs, command)
         assert mine == real, f"after {history[:-1]}\n{command} gave {mine}, Redis gives {real}"
     mine_all, real_all = dump(ours), dump(theirs)
-    assert alike(mine_all, real_all), f"after {history} we hold {mine_all}, Redis holds {real_all}"
+    assert dumps_match(mine_all, real_all), f"after {history} we hold {mine_all}, Redis holds {real_all}"
 
 
 def ask(server: Server, command: Command) -> Outcome:
-    """A reply, its elements sorted where their order means nothing."""
+    """Run a command, and sort the reply if its order is unspecified."""
     outcome = server.run(*command)
     name = command[0] if isinstance(command[0], bytes) else str(command[0]).encode()
     value = outcome.value
@@ -60,8 +60,8 @@ def ask(server: Server, command: Command) -> Outcome:
     return outcome
 
 
-def alike(first: Data, second: Data) -> bool:
-    """Whether two dumps say the same; times to live may differ by what passed between two commands."""
+def dumps_match(first: Data, second: Data) -> bool:
+    """Whether two dumps match. Expiries may differ, because the servers ran at different times."""
     return first.keys() == second.keys() and all(
         first[key][:2] == second[key][:2] and abs(first[key][2] - second[key][2]) <= EXPIRY_TOLERANCE_MS
         for key in first
@@ -69,7 +69,7 @@ def alike(first: Data, second: Data) -> bool:
 
 
 def dump(server: Server) -> Data:
-    """Every key of the selected database with its type, value and absolute time to live."""
+    """Read the selected database."""
     keys = server.run("KEYS", "*").value
     assert isinstance(keys, list)
     found: Data = {}

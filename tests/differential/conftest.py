@@ -66,13 +66,12 @@ def generations(
 
 @pytest.fixture
 def twin(redis8: RealServer) -> Twin:
-    """A fresh server of ours, and the real one."""
     return Twin(redis8)
 
 
 @pytest.fixture(params=["in one dict", "wide"])
 def any_tables(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sets, hashes and sorted sets as they are, and such as become wide tables with their third element."""
+    """Run a test with the normal table limits, and again with tables that split at their third element."""
     if request.param == "wide":
         for module in (table, database):
             monkeypatch.setattr(module, "MOST_IN_ONE_DICT", 2)

@@ -1,7 +1,7 @@
-"""Two servers that answer one command at a time: our handlers in this process, and a real redis-server.
+"""Runs single commands on Shoal's handlers in this process, or on a real server.
 
-Both answers come from RESP2 bytes read by the same parser, so that what is compared is what a client would
-see: `Outcome` tells a status from a bulk string and an error from both.
+Both replies go through RESP2 and the same parser, so tests compare what a client would see. `Outcome`
+distinguishes a status, a bulk string and an error.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ DATABASES = 16
 
 
 def load_all_commands() -> None:
-    """Import every module of commands, so that the table is complete."""
+    """Register the data commands by importing their modules."""
     for module in pkgutil.walk_packages(commands.__path__, f"{commands.__name__}."):
         import_module(module.name)
 
@@ -50,7 +50,7 @@ class Outcome:
 
 
 class Server(Protocol):
-    """Anything that answers one command at a time."""
+    """A server that runs one command at a time."""
 
     def run(self, *words: Word) -> Outcome:
         """Execute one command."""
@@ -61,7 +61,7 @@ def to_words(words: tuple[Word, ...]) -> list[bytes]:
 
 
 def plain(value: object) -> object:
-    """A parsed reply with errors as their texts, so that replies can be compared."""
+    """Replace the errors in a parsed reply with their texts, so that replies can be compared."""
     if isinstance(value, hiredis.ReplyError):
         return ("error", str(value))
     if isinstance(value, list):
@@ -70,9 +70,9 @@ def plain(value: object) -> object:
 
 
 class LocalServer:
-    """Our handlers on a keyspace of their own, without network.
+    """Shoal's command handlers and a keyspace, without a network.
 
-    With `replica` given, everything that would be propagated is executed there as well.
+    Propagated commands are executed on `replica`, if given.
     """
 
     def __init__(self, replica: LocalServer | None = None) -> None:
@@ -81,15 +81,15 @@ class LocalServer:
         self.call = Call(self.keyspace, Random(7), EncodingLimits())
         self.replica = replica
         self.frozen_ms: int | None = None
-        """The time, where a test sets it; otherwise the clock's."""
+        """A fixed time set by a test, or None for the real clock."""
         self.propagated: list[list[bytes]] = []
-        """What the last command sent to replicas."""
+        """The commands that the last command propagated."""
         self.keyspace.on_expired = lambda database, key: self.expired.append((database, key))
         self.expired: list[tuple[int, bytes]] = []
         """Database and name of the keys that expired during the last command; replicas get a DEL first."""
 
     def follow(self) -> LocalServer:
-        """Make this server a replica: the stream alone decides what expires."""
+        """Make this server a replica, which leaves expiry to its primary."""
         self.keyspace.expiry_mode = ExpiryMode.IGNORE
         return self
 
@@ -156,7 +156,7 @@ class RealServer:
         while value is False:
             data = self.socket.recv(1 << 20)
             if not data:
-                raise ConnectionError("the server hung up")
+                raise ConnectionError("the server closed the connection")
             kind = kind or data[:1]
             parser.feed(data)
             value = parser.gets()
@@ -168,7 +168,7 @@ class RealServer:
 
 @contextmanager
 def real_redis(program: Path, *options: str) -> Iterator[RealServer]:
-    """A redis-server without persistence on a unix socket of its own, ended with the block."""
+    """Run a real server on a private Unix socket, without persistence."""
     with tempfile.TemporaryDirectory() as folder:
         path = f"{folder}/socket"
         arguments = [

@@ -1,4 +1,4 @@
-"""Which real server a command is compared with: the oldest since Redis 8.0 that has all we know of it."""
+"""Picks the reference server for a command: the oldest since Redis 8.0 that has all of Shoal's options."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from shoal.node.commands.spec import CommandSpec
 from tests.differential.executor import RealServer
 
 NEWEST = (8, 8)
-"""The newest Redis that ours is compared with: options that are newer have their own tests."""
+"""The newest reference version of Redis. Newer options have their own tests."""
 
-GREW = {
+EXTENDED_IN = {
     "BITOP": "redis82",
     "XADD": "redis82",
     "XTRIM": "redis82",
     "XREADGROUP": "redis88",
     "SET": "redis88",
 }
-"""Commands that take more words since a later server than the first that has them."""
+"""Commands that gained options after Redis 8.0, and the first server that has them."""
 
 
 def is_newer(since: str | None) -> bool:
-    """Whether no Redis here has this."""
+    """Whether this version is newer than every reference server."""
     return since is not None and tuple(map(int, since.split(".")[:2])) > NEWEST
 
 
@@ -33,7 +33,7 @@ class Generations:
     servers: dict[str, RealServer]
 
     def first_with(self, specs: Iterable[CommandSpec]) -> dict[str, str]:
-        """The server of each command, by their names. What no server has is left out."""
+        """Map command names to server names. Commands that no server has are left out."""
         wanted = list(specs)
         found: dict[str, str] = {}
         for name, server in self.servers.items():
@@ -41,5 +41,5 @@ class Generations:
             assert isinstance(infos, list)
             for spec, info in zip(wanted, infos, strict=True):
                 if info is not None:
-                    found.setdefault(spec.name, GREW.get(spec.name, name))
+                    found.setdefault(spec.name, EXTENDED_IN.get(spec.name, name))
         return found

@@ -1,10 +1,10 @@
-"""Commands out of plain bytes: a grammar that reads one command from the digits of one large number.
+"""Generates commands from random bytes, which it reads as one large number.
 
-Hypothesis takes a tenth of a millisecond for each choice, so that it makes one for a whole batch: a seed.
-Here every choice takes the number's remainder by how many ways there are, and leaves the quotient to the
-next. A number whose digits are used up goes on with zeros, which choose what stands first.
+A Hypothesis draw takes about 0.1 ms, so Hypothesis draws only one seed for a whole batch. Each choice here
+divides the number by the count of alternatives: the remainder picks one, and the quotient feeds the next
+choice. An exhausted number yields zeros, which pick the first alternative.
 
-Words come from small pools, so that commands of one sequence meet each other's keys.
+Arguments come from small pools, so that the commands of a batch often use the same keys.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from hypothesis import strategies as st
 Word = bytes | str | int
 Command = tuple[bytes, ...]
 Part = Callable[["Digits"], Command]
-"""Some words of a command, read from digits."""
+"""A generator for some arguments of a command."""
 
 BYTES_PER_COMMAND = 24
 
 
 class Digits:
-    """A number read digit by digit, each to a base of its own."""
+    """A number that is read digit by digit, with a different base for each digit."""
 
     __slots__ = ("left",)
 
@@ -40,45 +40,45 @@ def as_bytes(word: Word) -> bytes:
 
 
 def read_commands(commands: Sequence[Part], data: bytes) -> list[Command]:
-    """A command for every so many bytes, each as likely as the others."""
+    """Generate one command per BYTES_PER_COMMAND bytes. All generators are equally likely."""
     pieces = (data[start : start + BYTES_PER_COMMAND] for start in range(0, len(data), BYTES_PER_COMMAND))
     choose = one_of(*commands)
     return [choose(Digits(piece)) for piece in pieces]
 
 
 def pick(*pool: Word) -> Part:
-    """One word of a pool."""
+    """One argument from the pool."""
     choices = [(as_bytes(word),) for word in pool]
     return lambda digits: choices[digits.below(len(choices))]
 
 
 def any_case(*options: str) -> Part:
-    """One of some words, in upper or lower case."""
+    """One of the options, in upper or lower case."""
     return pick(*options, *(option.lower() for option in options))
 
 
 def one_of(*parts: Part) -> Part:
-    """One of some parts, each as likely as the others."""
+    """One of the parts, with equal probability."""
     return lambda digits: parts[digits.below(len(parts))](digits)
 
 
 def integers(low: int, high: int) -> Part:
-    """A whole number from `low` to `high`."""
+    """An integer from `low` to `high`, inclusive."""
     return lambda digits: (b"%d" % (low + digits.below(high - low + 1)),)
 
 
 def floats(low: float, high: float) -> Part:
-    """A number with all its digits."""
+    """A float from `low` to `high`, at full precision."""
     return lambda digits: (repr(low + digits.below(1 << 32) / (1 << 32) * (high - low)).encode(),)
 
 
 def texts(longest: int) -> Part:
-    """Any bytes."""
+    """Up to `longest` arbitrary bytes."""
     return lambda digits: (bytes([digits.below(256) for _ in range(digits.below(longest + 1))]),)
 
 
 def words(*parts: Part | Word) -> Part:
-    """Words and parts one after the other."""
+    """A sequence of literal arguments and parts."""
     sequence = [part if callable(part) else pick(part) for part in parts]
 
     def read(digits: Digits) -> Command:
@@ -91,7 +91,7 @@ def words(*parts: Part | Word) -> Part:
 
 
 def several(part: Part, most: int = 3, least: int = 0) -> Part:
-    """From `least` to `most` times the same part."""
+    """The part, repeated `least` to `most` times."""
 
     def read(digits: Digits) -> Command:
         found: Command = ()
@@ -103,13 +103,13 @@ def several(part: Part, most: int = 3, least: int = 0) -> Part:
 
 
 def formatted(text: str, part: Part) -> Part:
-    """The words of a part, each with a text around it: `({}` makes an end exclusive."""
+    """Each argument of the part inside a template. For example, `({}` makes a range bound exclusive."""
     before, _, after = text.encode().partition(b"{}")
     return lambda digits: tuple(before + word + after for word in part(digits))
 
 
 def joined(*parts: Part) -> Part:
-    """One word, made of the words of some parts."""
+    """The parts concatenated into one argument."""
     return lambda digits: (b"".join(words(*parts)(digits)),)
 
 
@@ -119,7 +119,7 @@ ODD_NUMBERS = (
     "inf", "-inf", "١٢", "1\n", "²",
     (1 << 63) - 1, -(1 << 63), 1 << 63, -(1 << 63) - 1, (1 << 64) - 1, 1 << 64, (1 << 63) - 2, 10**30,
 )  # fmt: skip
-"""What looks like a number, and some that only just are one."""
+"""Malformed numbers and boundary values."""
 
 TEXTS = pick(
     "x", "", "hello", "0", "-1", "12", "1.5", "-2.25e2", "9223372036854775800", b"\x00\xff\r\n", "y" * 44,
@@ -131,16 +131,16 @@ INTEGERS = one_of(
     pick(100, -100, 1 << 31, -(1 << 31) - 1, 1 << 32, 9223372036854776, 4611686018427387904, *ODD_NUMBERS),
 )
 FUTURE_MS = pick(4_000_000_000_000, 4_000_000_500_000, 5_000_000_000_000)
-"""Absolute times that no test lives to see."""
+"""Unix times in the far future."""
 PAST_MS = pick(1, 1000, 1_000_000_000_000)
-NOT_ONE = tuple(word for word in ODD_NUMBERS if word not in ("01", "+1"))
-"""Those that are no small number above zero to any reader: of things drawn by chance, or seconds to live."""
-LIFETIMES = pick(0, -1, 1_000_000, 2_000_000, *NOT_ONE)
-"""None of them ends while a test runs."""
+ODD_COUNTS = tuple(word for word in ODD_NUMBERS if word not in ("01", "+1"))
+"""Those that no parser reads as a small positive number, so they are safe as a sample size or a TTL."""
+TTLS = pick(0, -1, 1_000_000, 2_000_000, *ODD_COUNTS)
+"""TTLs that never run out in the middle of a test."""
 
 
 def drawn(*commands: Part) -> st.SearchStrategy[Command]:
-    """One of some commands, for tests in which hypothesis chooses each."""
+    """A Hypothesis strategy for one command, for tests that draw each command separately."""
     choose = one_of(*commands)
     return st.binary(min_size=BYTES_PER_COMMAND, max_size=BYTES_PER_COMMAND).map(
         lambda data: choose(Digits(data))

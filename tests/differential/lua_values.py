@@ -1,4 +1,4 @@
-"""Lua values as hypothesis makes them, and how a script spells them."""
+"""Hypothesis strategies for Lua values, and their Lua source form."""
 
 from __future__ import annotations
 

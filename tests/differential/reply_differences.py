@@ -1,4 +1,4 @@
-"""What two replies may differ in and still say the same; and differences with their reasons."""
+"""Normalizes replies for comparison, and lists the accepted differences with their reasons."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from tests.differential.grammar import Command
 from tests.differential.typed_replies import Reply, sorted_pairs, sorted_parts
 
 UNORDERED = frozenset({b"KEYS", b"SMEMBERS", b"SUNION", b"SINTER", b"SDIFF", b"HKEYS", b"HVALS"})
-"""Commands whose array has no promised order."""
+"""Commands that return an array in unspecified order."""
 DRAWS = frozenset({b"SPOP", b"SRANDMEMBER"})
 PAIRED_DRAWS = frozenset({b"HRANDFIELD", b"ZRANDMEMBER"})
-"""Commands that draw by chance; the grammar asks for none or for all there is."""
+"""Commands that return a random sample. The grammar asks for no elements or for all of them."""
 SCANS = frozenset({b"SCAN", b"SSCAN"})
 PAIRED_SCANS = frozenset({b"HSCAN", b"ZSCAN"})
 TIMES = frozenset({b"idle", b"seen-time"})
 SINCE_7_2 = frozenset({b"inactive", b"active-time"})
-"""Fields of XINFO that Redis 7.0 does not have; they tell times as well."""
+"""Time fields of XINFO that Redis 7.0 lacks."""
 SINCE_8_6 = frozenset(
     b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates nacked-count".split()
 )
 """Fields of XINFO about idempotent producers and XNACK, which we do not have."""
 NODE_COUNTS = frozenset({b"radix-tree-keys", b"radix-tree-nodes"})
-"""Compared without FULL only: FULL also looks at restored payloads, and ours leave out empty nodes."""
+"""Ignored in XINFO STREAM FULL, which also runs on restored payloads: Shoal's omit empty nodes."""
 MILLISECONDS = frozenset({b"PTTL", b"PEXPIRETIME", b"HPTTL", b"HPEXPIRETIME"})
 SECONDS = frozenset({b"TTL", b"EXPIRETIME", b"HTTL", b"HEXPIRETIME"})
 LATE_MS = 20_000
-"""How much later than the other a busy server may have run a command."""
+"""The longest accepted delay between the two servers running the same command."""
 
 
 def comparable(command: Command | Sequence[Command], reply: Reply) -> Reply:
-    """A reply without the order that means nothing; of EXEC (a list of commands), those of its parts."""
+    """Remove unspecified order and times from a reply. For EXEC, `command` is the list of queued commands."""
     kind, parts = reply
     if not isinstance(parts, list):
         return reply
@@ -49,7 +49,7 @@ def comparable(command: Command | Sequence[Command], reply: Reply) -> Reply:
     if name in SCANS or name in PAIRED_SCANS:
         cursor, found = parts
         if command[1 if name == b"SCAN" else 2].strip(b"0") or b"1000" not in command:
-            return kind, []  # how far another server's walk goes, and from where, nobody knows
+            return kind, []  # a partial scan differs between servers
         return kind, [cursor, sorted_parts(found) if name in SCANS else sorted_pairs(found)]
     if name in (b"XINFO", b"XREADGROUP"):
         return _without_times(reply)
@@ -59,7 +59,7 @@ def comparable(command: Command | Sequence[Command], reply: Reply) -> Reply:
 
 
 def _without_times(reply: Reply) -> Reply:
-    """XINFO's reply without idle times, times when consumers were seen and times of delivery."""
+    """Remove idle times, seen times and delivery times from a stream reply."""
     kind, parts = reply
     if not isinstance(parts, list):
         return reply
@@ -75,16 +75,16 @@ def _without_times(reply: Reply) -> Reply:
 
 
 @dataclass(frozen=True)
-class Difference:
-    """Replies to these commands may differ in what `applies` says, and why that is so."""
+class KnownDifference:
+    """An accepted difference between Shoal's reply and the real server's."""
 
     reason: str
     applies: Callable[[Command, Reply, Reply], bool]
-    """Of a command, its name in capitals, and the two replies."""
+    """Takes the command with its name in upper case, Shoal's reply and the real reply."""
 
 
 def _same_number(mine: Reply, real: Reply, tolerance: float = 0.0) -> bool:
-    """Alike but for how numbers are printed."""
+    """Whether the replies differ only in how numbers are printed."""
     if mine == real:
         return True
     if mine[0] != real[0]:
@@ -104,14 +104,14 @@ def _same_number(mine: Reply, real: Reply, tolerance: float = 0.0) -> bool:
         return False
 
 
-def _late(command: Command, mine: Reply, real: Reply) -> bool:
+def _differs_by_delay(command: Command, mine: Reply, real: Reply) -> bool:
     name = command[0]
     tolerance = LATE_MS if name in MILLISECONDS else LATE_MS // 1000 if name in SECONDS else 0
     if not tolerance or mine[0] != real[0]:
         return False
     if isinstance(mine[1], list) and isinstance(real[1], list):
         return all(
-            first == second or _late(command, first, second)
+            first == second or _differs_by_delay(command, first, second)
             for first, second in zip(mine[1], real[1], strict=True)
         )
     is_number = _within_tolerance(mine, real, tolerance)
@@ -119,7 +119,6 @@ def _late(command: Command, mine: Reply, real: Reply) -> bool:
 
 
 def _within_tolerance(mine: Reply, real: Reply, tolerance: int) -> bool:
-    """Whether these are two numbers that are hardly apart."""
     return mine[0] == real[0] == b":" and abs(_number(mine) - _number(real)) <= tolerance
 
 
@@ -132,45 +131,45 @@ _TOO_SMALL = b"ERR The ID specified in XADD is equal or smaller than the target 
 _TOO_LARGE = b"ERR Elements are too large to be stored"
 
 KNOWN = (
-    Difference(
+    KnownDifference(
         "For a few scores of 16 or 17 digits, Redis prints other last digits that read back the same.",
         lambda command, mine, real: command[0].startswith((b"Z", b"BZ")) and _same_number(mine, real),
     ),
-    Difference(
+    KnownDifference(
         "Coordinates have 17 decimals, as in Valkey; Redis 8.0 prints them like scores.",
         lambda command, mine, real: command[0].startswith(b"GEO") and _same_number(mine, real, 1e-17),
     ),
-    Difference(
-        "A hash none of whose fields expires any more is an ordinary one; Redis keeps the larger form.",
+    KnownDifference(
+        "A hash reverts to the plain encoding when its last TTL is removed; in Redis it does not.",
         lambda command, mine, real: (
             command[0] == b"OBJECT" and (mine[1], real[1]) == (b"listpack", b"listpackex")
         ),
     ),
-    Difference(
-        "OBJECT ENCODING tells what is there now; Redis keeps the larger form of what once was large.",
+    KnownDifference(
+        "OBJECT ENCODING reflects the current size; Redis keeps the large encoding after a value shrinks.",
         lambda command, mine, real: (
             command[0] == b"OBJECT" and mine[1] in (b"listpack", b"listpackex") and real[1] == b"hashtable"
         ),
     ),
-    Difference(
-        "What INCRBYFLOAT leaves is text to Redis even where it spells an integer; ours looks at the value.",
+    KnownDifference(
+        "Redis encodes the result of INCRBYFLOAT as text even if it is an integer.",
         lambda command, mine, real: command[0] == b"OBJECT" and (mine[1], real[1]) == (b"int", b"embstr"),
     ),
-    Difference(
-        "Where no sequence number is left for `ms-*`, Redis's text is by an errno that something else set.",
+    KnownDifference(
+        "When `ms-*` has no sequence number left, Redis's error text depends on a stale errno.",
         lambda command, mine, real: command[0] == b"XADD" and {mine[1], real[1]} == {_TOO_SMALL, _TOO_LARGE},
     ),
-    Difference("The two run a command at different times.", _late),
-    Difference(
-        "GT and LT compare with an earlier time to live, since which no millisecond may have passed here.",
+    KnownDifference("The servers run the command at different times.", _differs_by_delay),
+    KnownDifference(
+        "GT and LT compare with an earlier TTL, which one server may have set in the same millisecond.",
         lambda command, mine, real: (
             command[0] in (b"EXPIRE", b"PEXPIRE")
             and not {b"GT", b"LT"}.isdisjoint(word.upper() for word in command)
             and _within_tolerance(mine, real, 1)
         ),
     ),
-    Difference(
-        "The two are asked at different times how long a key has been idle.",
+    KnownDifference(
+        "The servers measure a key's idle time at different times.",
         lambda command, mine, real: (
             command[0] == b"OBJECT" and _within_tolerance(mine, real, LATE_MS // 1000)
         ),
@@ -179,7 +178,7 @@ KNOWN = (
 
 
 def is_known(command: Command | Sequence[Command], mine: Reply, real: Reply) -> bool:
-    """Whether two replies that are not the same may differ as they do."""
+    """Whether the difference between two replies is listed in KNOWN."""
     if isinstance(command, list):
         return (
             isinstance(mine[1], list)

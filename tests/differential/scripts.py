@@ -1,4 +1,4 @@
-"""Scripts whose replies are compared with Redis's: one for each function, conversion and way to fail."""
+"""Scripts whose replies are compared with Redis's: one for each function, conversion and error."""
 
 # ruff: noqa: E501 (a script is a line)
 
@@ -210,7 +210,7 @@ local a = {} for i = 1, 2000 do a[i] = i end a[1500] = {} return redis.call('rpu
 local co = coroutine.wrap(function() return redis.call('get', 'a') end) return co()
 redis.set_repl(redis.REPL_NONE) return redis.call('set', 'k', 'unreplicated')
 """
-"""Running commands. Later lines see what earlier ones did; `KEYS[1]` is `k1` and `ARGV[1]` is `a1`."""
+"""Scripts that call commands. They run in order on one dataset, with KEYS `k1` and ARGV `a1`."""
 
 ERRORS = """
 x y
@@ -347,7 +347,7 @@ return {xpcall(function() error('x') end, function(e) return 'handled ' .. e end
 return {xpcall(function() nosuch = 1 end, function(e) return 'handled ' .. e end)}
 return {xpcall(function() redis.call('nosuch') end, function(e) return type(e) end)}
 """
-"""Failing: each with the text, the place and the line Redis gives."""
+"""Scripts that fail. The error text, source name and line must match Redis's."""
 
 LIBRARY = """
 return string.format('%5.2f|%d|%s|%q|%x|%c|%e|%g|%i|%u|%%', 3.14159, 42, 'x', 'a"b\\n', 255, 65, 1.5, 1e20, 3, 4)
@@ -429,11 +429,11 @@ return #'a\\0b'
 return "\\65\\066\\n" .. [[
 long]]
 """
-"""Lua's own library, as far as it is there."""
+"""The parts of Lua's standard library that scripts can use."""
 
 
 def lines(text: str) -> list[str]:
-    """The scripts of a table, one a line; `\\\\0` and the like are Lua's to read."""
+    """Split a table into scripts, one per line. Escape sequences are left for Lua."""
     found: list[str] = []
     for line in text.strip("\n").split("\n"):
         if found and found[-1].endswith("[["):

@@ -1,6 +1,6 @@
-"""Several clients of ours and of a real Redis, told the same line by line: each is sent the same bytes.
+"""Runs a scenario with several clients on Shoal and on Redis, and compares the bytes that each receives.
 
-In a line, `@a` stands for the id of client `a`, and so it does in what clients are sent.
+In commands and replies, `@a` stands for the id of client `a`.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ from tests.differential.executor import RealServer
 from tests.unit.server.client import World
 
 Line = tuple[str, list[str]]
-"""Which client, and what it says. The client `wait` lets so many milliseconds pass instead, or 5."""
+"""A client's name and its command. The name `wait` pauses for the given milliseconds, or for WAIT_MS."""
 
 WAIT_MS = 5
 
 
 def parse(script: str) -> list[Line]:
-    words = [line.split() for line in script.strip().splitlines()]
-    return [(client, rest) for client, *rest in words]
+    argv = [line.split() for line in script.strip().splitlines()]
+    return [(client, rest) for client, *rest in argv]
 
 
-def with_ids(words: list[str], ids: dict[str, int]) -> list[bytes]:
-    """A line's words, with the id of the client for `@` and its name."""
+def with_ids(argv: list[str], ids: dict[str, int]) -> list[bytes]:
+    """Encode a command, replacing each `@name` with that client's id."""
     return [
-        b"%d" % ids[word[1:]] if word.startswith("@") and word[1:] in ids else word.encode() for word in words
+        b"%d" % ids[word[1:]] if word.startswith("@") and word[1:] in ids else word.encode() for word in argv
     ]
 
 
 def without_ids(data: bytes, ids: dict[str, int]) -> bytes:
-    """What was sent, with the clients' names in place of their ids wherever these stand as integers."""
+    """Replace integer replies that equal a client's id with `@name`."""
     for name, number in ids.items():
         data = data.replace(b":%d\r\n" % number, b":@%b\r\n" % name.encode())
     return data
@@ -44,21 +44,21 @@ class OurClients:
 
     def __init__(self, names: str) -> None:
         self.world = World(enable_debug_command="yes")
-        self.world.server.next_session_id = 1000  # no number that a command answers with
+        self.world.server.next_session_id = 1000  # higher than any other integer reply
         self.clients = {name: self.world.client() for name in names}
         self.ids = {name: client.session.id for name, client in self.clients.items()}
 
-    def tell(self, name: str, words: list[str]) -> None:
+    def send(self, name: str, argv: list[str]) -> None:
         server = self.world.server
-        server.receive(self.clients[name].session, encode_command(with_ids(words, self.ids)))
+        server.receive(self.clients[name].session, encode_command(with_ids(argv, self.ids)))
         if server.tracking.has_news:
             server.tracking.broadcast()
 
     def wait(self, milliseconds: int) -> None:
         self.world.pass_time(milliseconds)
 
-    def heard(self, name: str) -> bytes:
-        """All that a client was sent since the last time."""
+    def received(self, name: str) -> bytes:
+        """The bytes that a client has received since the last call."""
         out = self.clients[name].session.out
         data = b"".join(out)
         out.clear()
@@ -78,24 +78,24 @@ class RedisClients:
             connection.setblocking(False)
         self.ids = dict.fromkeys(names, 0)
         for name in names:
-            self.tell(name, ["CLIENT", "ID"])
-            self.ids[name] = int(self.heard(name)[1:])
+            self.send(name, ["CLIENT", "ID"])
+            self.ids[name] = int(self.received(name)[1:])
 
-    def tell(self, name: str, words: list[str]) -> None:
-        """Returns when the server has done it and sent everybody what follows from it.
+    def send(self, name: str, argv: list[str]) -> None:
+        """Send a command, and wait until the server has sent all resulting output.
 
-        It takes clients in the order in which they spoke, so the first PING is answered in the same turn or
-        a later one; and it ends one turn's sending before the next.
+        Redis reads clients in order of arrival, so it handles the first PING in the same turn as the command
+        or later. It finishes that turn's output before it handles the second PING.
         """
-        self.sockets[name].sendall(encode_command(with_ids(words, self.ids)))
+        self.sockets[name].sendall(encode_command(with_ids(argv, self.ids)))
         self.control.run("PING")
         self.control.run("PING")
 
     def wait(self, milliseconds: int) -> None:
         time.sleep(milliseconds / 1000)
 
-    def heard(self, name: str) -> bytes:
-        """All that a client was sent since the last time, up to the answer to what it was told last."""
+    def received(self, name: str) -> bytes:
+        """The bytes that a client has received since the last call."""
         data = b""
         with suppress(BlockingIOError):
             while part := self.sockets[name].recv(65536):
@@ -117,27 +117,27 @@ def check_same(
     *,
     show_ids: bool = False,
 ) -> None:
-    """Tell both servers' clients the same, line by line, and compare what each client is sent after each.
+    """Run each line on both servers, and compare what every client receives.
 
-    `resp` is the protocol that all speak, or of each the one it speaks. With `show_ids` integers that are a
-    client's id count as that client's name.
+    `resp` is one protocol version for all clients, or one per client. With `show_ids`, client ids in replies
+    are compared by name.
     """
     ours, theirs = OurClients(names), RedisClients(address, names)
     both = (ours, theirs)
     try:
         for name in names:
             for clients in both:
-                clients.tell(name, ["HELLO", str(resp if isinstance(resp, int) else resp[name])])
-                assert clients.heard(name)  # it names the client's id, which differs
+                clients.send(name, ["HELLO", str(resp if isinstance(resp, int) else resp[name])])
+                assert clients.received(name)  # not compared: it contains the client id
         for line in lines:
-            who, words = line
+            sender, argv = line
             for clients in both:
-                if who == "wait":
-                    clients.wait(int(words[0]) if words else WAIT_MS)
+                if sender == "wait":
+                    clients.wait(int(argv[0]) if argv else WAIT_MS)
                 else:
-                    clients.tell(who, words)
+                    clients.send(sender, argv)
             for name in names:
-                mine, real = ours.heard(name), theirs.heard(name)
+                mine, real = ours.received(name), theirs.received(name)
                 if show_ids:
                     mine, real = without_ids(mine, ours.ids), without_ids(real, theirs.ids)
                 assert mine == real, (line, name)

@@ -1,4 +1,4 @@
-"""Users of the same rules: shown, allowed and refused as in Redis 8.0, in the same words."""
+"""ACL rules are listed and enforced as in Redis 8.0, with the same error texts."""
 
 from __future__ import annotations
 
@@ -64,11 +64,11 @@ LINES = (
     "|object encoding a1|lmpop 1 a1 left"
 )
 ALL_LINES = LINES.split("|")
-"""Whether a user may run them is asked; nothing of it runs."""
+"""Commands for ACL DRYRUN. They are never executed."""
 
 
-class Redis:
-    """A connection of its own to the real server."""
+class RedisClient:
+    """A separate connection to the real server."""
 
     def __init__(self, address: str, resp: int) -> None:
         self.server = RealServer(address)
@@ -84,8 +84,8 @@ class Redis:
         self.server.close()
 
 
-class Ours:
-    """A server of ours, with a client that gets bytes as the real one's does."""
+class ShoalClient:
+    """A client of a fresh Shoal server, with replies in the same form as `RedisClient`."""
 
     def __init__(self, resp: int, catalogue: Catalogue | None = None) -> None:
         world = World(enable_debug_command="yes")
@@ -100,7 +100,7 @@ class Ours:
 
 
 def declared(info: list[Any]) -> CommandSpec:
-    """A command as far as rules are concerned: its name, its categories and its subcommands."""
+    """Build a spec from COMMAND INFO with only what ACL rules need: name, categories and subcommands."""
     categories = {category[1:].decode() for category in info[6]}
     flags = Flag.FAST if "fast" in categories else Flag.NONE
     subcommands = {one[0].partition(b"|")[2]: declared(one) for one in info[9]}
@@ -118,8 +118,8 @@ def catalogue(redis8: RealServer) -> Catalogue:
 
 
 @pytest.fixture(params=[2, 3])
-def redis(redis8: RealServer, request: pytest.FixtureRequest) -> Iterator[Redis]:
-    redis = Redis(str(redis8.socket.getpeername()), request.param)
+def redis(redis8: RealServer, request: pytest.FixtureRequest) -> Iterator[RedisClient]:
+    redis = RedisClient(str(redis8.socket.getpeername()), request.param)
     yield redis
     redis.close()
 
@@ -129,8 +129,8 @@ def redis(redis8: RealServer, request: pytest.FixtureRequest) -> Iterator[Redis]
 @example([["+@all", "-@dangerous", "+config|get", "-config|set", "+info"], ["+config"], ["-@admin"]], False)
 @example([["+@read", "+select|0", "+SELECT|1", "(+@all -@dangerous %W~c)"], ["+select", "+Get"]], True)
 @example([["+get", "-get", "+get", "-@all", "+vadd", "-vadd", "+vsim"]], True)
-def test_users_are_shown_as_in_redis(redis: Redis, rules: list[list[str]], all_channels: bool) -> None:
-    ours = Ours(redis.resp)
+def test_users_are_shown_as_in_redis(redis: RedisClient, rules: list[list[str]], all_channels: bool) -> None:
+    ours = ShoalClient(redis.resp)
     redis("ACL", "DELUSER", "ann")
     for server in (ours, redis):
         server("CONFIG", "SET", "acl-pubsub-default", "allchannels" if all_channels else "resetchannels")
@@ -148,10 +148,10 @@ def test_users_are_shown_as_in_redis(redis: Redis, rules: list[list[str]], all_c
 @example([["+@all", "%R~a*", "%W~c", "resetchannels", "&a*"]], False, ALL_LINES)
 @example([["(+@read", "~a*)", "(+@all -@dangerous %W~c)", "(+select|0 ~* allchannels)"]], False, ALL_LINES)
 @example([["+@write", "( +get ~b )", "(allchannels +publish"]], True, ALL_LINES)
-def test_users_are_allowed_as_in_redis(
-    redis: Redis, catalogue: Catalogue, rules: list[list[str]], all_channels: bool, lines: list[str]
+def test_permissions_match_redis(
+    redis: RedisClient, catalogue: Catalogue, rules: list[list[str]], all_channels: bool, lines: list[str]
 ) -> None:
-    ours = Ours(redis.resp, catalogue)
+    ours = ShoalClient(redis.resp, catalogue)
     default = "allchannels" if all_channels else "resetchannels"
     redis("ACL", "DELUSER", "ann")
     for server in (ours, redis):
@@ -165,8 +165,8 @@ def test_users_are_allowed_as_in_redis(
         assert ours(*asked) == redis(*asked), asked
 
 
-def test_categories_hold_what_they_hold_in_redis(redis: Redis, catalogue: Catalogue) -> None:
-    ours = Ours(redis.resp, catalogue)
+def test_categories_contain_the_same_commands_as_in_redis(redis: RedisClient, catalogue: Catalogue) -> None:
+    ours = ShoalClient(redis.resp, catalogue)
     assert ours("ACL", "CAT") == redis("ACL", "CAT")
     for name in CATEGORIES.split():
         mine, real = ours("ACL", "CAT", name), redis("ACL", "CAT", name)
@@ -279,7 +279,7 @@ SCRIPTS = {
 
 @pytest.mark.parametrize("resp", [2, 3])
 @pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
-def test_clients_are_sent_what_redis_sends(redis8: RealServer, script: str, resp: int) -> None:
+def test_acl_scenarios_match_redis(redis8: RealServer, script: str, resp: int) -> None:
     address = str(redis8.socket.getpeername())
     try:
         check_same(address, parse(script), resp, show_ids=True)

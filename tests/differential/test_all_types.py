@@ -1,6 +1,6 @@
-"""One machine over every type at once: keys change their type, are renamed, copied, moved and run out.
+"""Commands of all types on shared keys, which change type and are renamed, copied, moved and expired.
 
-Transactions and wrong types are in it, and what one type's commands store is read by another's.
+This covers transactions, type errors, and commands that read what another family stored.
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ FAMILIES = [
 ]
 
 
-FOUND = {
-    "a trim that removes nothing is a change to those who watch": [
+REGRESSIONS = {
+    "a trim that removes nothing still triggers WATCH": [
         "RPUSH b element",
         "WATCH b",
         "LTRIM b -1 -1",
@@ -64,14 +64,14 @@ FOUND = {
         "EXEC",
     ],
 }
-"""What generated commands have found once."""
+"""Regression cases found by generated commands."""
 
 
-@pytest.mark.parametrize("lines", FOUND.values(), ids=FOUND)
-def test_what_was_found_once_is_answered_as_redis_does(twin: Twin, lines: list[str]) -> None:
+@pytest.mark.parametrize("lines", REGRESSIONS.values(), ids=REGRESSIONS)
+def test_regression_cases_match_redis(twin: Twin, lines: list[str]) -> None:
     twin.check([tuple(line.encode().split()) for line in lines])
 
 
 @pytest.mark.usefixtures("any_tables")
-def test_commands_of_all_types_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_commands_of_all_types_match_redis(twin: Twin) -> None:
     run_any(twin, FAMILIES)

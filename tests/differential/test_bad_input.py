@@ -1,7 +1,7 @@
-"""Bad input for every command: Redis's own error, and nothing changed.
+"""Every command refuses bad input with Redis's error, and changes nothing.
 
-The cases come from what each command declares: too few and too many words, each of its words in turn
-replaced by what only looks right, its keys of every type, empty or the same, its own options in any order.
+The cases are derived from each command's declaration: too few and too many arguments, a malformed value in
+each position, keys of every type, empty and repeated keys, and options in any order.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import Arg, CommandSpec, Flag
 from tests.differential.executor import RealServer
 from tests.differential.generations import Generations, is_newer
-from tests.differential.grammar import NOT_ONE, Command, as_bytes
+from tests.differential.grammar import ODD_COUNTS, Command, as_bytes
 from tests.differential.reply_differences import comparable, is_known
 from tests.differential.twin import Twin, encoded
 from tests.differential.typed_replies import Reply, parse_all
@@ -44,26 +44,26 @@ DATA: list[Command] = [
     (b"PFADD", b"sketch", b"a"),
 ]
 KEYS = (b"string", b"number", b"list", b"set", b"hash", b"zset", b"stream", b"geo", b"sketch", b"", b"none")
-HOSTILE = tuple(as_bytes(word) for word in (*NOT_ONE, b"\xff\x00\r\n", b"1" * 400, -1, 0))
+HOSTILE = tuple(as_bytes(word) for word in (*ODD_COUNTS, b"\xff\x00\r\n", b"1" * 400, -1, 0))
 RANDOM_CASES = 20
 
 NOT_RUN = {
     "BGREWRITEAOF BGSAVE SAVE LASTSAVE": "they write files",
     "SHUTDOWN FAILOVER REPLICAOF SLAVEOF PSYNC SYNC REPLCONF": "they end or change the server",
     "QUIT RESET MONITOR AUTH HELLO CLIENT": "they end or change the connection; tests/unit/server has them",
-    "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE": "they answer each channel",
+    "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE": "they reply per channel",
     "DEBUG RESTORE-KEYS": "they are not for clients",
-    "MIGRATE": "it waits, also in a transaction",
+    "MIGRATE": "it blocks even in a transaction",
     "PFSELFTEST": "it takes seconds",
-    "SCRIPT|DEBUG": "Redis refuses it in a pipeline before it looks at it",
-    "SCRIPT|SHOW": "Valkey has it and Redis has not; test_scripts has it",
-    "CONFIG FUNCTION ACL CLUSTER MODULE": "they say things of their own; they have their own tests",
-    "MULTI EXEC DISCARD WATCH UNWATCH": "they turn what follows into something else; test_all_types has them",
+    "SCRIPT|DEBUG": "Redis refuses it in a pipeline before checking its arguments",
+    "SCRIPT|SHOW": "only Valkey has it; see test_scripts",
+    "CONFIG FUNCTION ACL CLUSTER MODULE": "their replies are specific to the server; tested separately",
+    "MULTI EXEC DISCARD WATCH UNWATCH": "they affect the following commands; see test_all_types",
     "ASKING READONLY READWRITE": "they are for clusters",
-    "SWAPDB SELECT": "what follows would meet other data",
+    "SWAPDB SELECT": "the following commands would see other data",
 }
 SKIPPED = {name for names in NOT_RUN for name in names.split()}
-TOLD_DIFFERENTLY = frozenset(
+COMPARE_ERRORS_ONLY = frozenset(
     {
         "TIME", "INFO", "RANDOMKEY", "LOLWUT", "ROLE", "COMMAND", "MEMORY", "LATENCY", "SLOWLOG", "PUBSUB",
         "SCAN", "SSCAN", "HSCAN", "ZSCAN", "SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "OBJECT",
@@ -71,11 +71,11 @@ TOLD_DIFFERENTLY = frozenset(
         "COMMANDLOG",
     }
 )  # fmt: skip
-"""Whose errors alone are compared: what they say otherwise is chance, time or each server's own."""
+"""Commands whose successful replies are random, time-dependent or specific to the server."""
 WAITS = frozenset({"WAIT", "WAITAOF"})
-"""Commands that wait and are not marked as such."""
+"""Commands that block but lack the BLOCKING flag."""
 SCORE_RANGES = frozenset({b"ZCOUNT", b"ZRANGEBYSCORE", b"ZREVRANGEBYSCORE", b"ZREMRANGEBYSCORE"})
-CHANCE = frozenset({"SPOP"})
+RANDOM_WRITES = frozenset({"SPOP"})
 
 
 def every_command() -> Iterator[CommandSpec]:
@@ -85,29 +85,29 @@ def every_command() -> Iterator[CommandSpec]:
                 yield known
 
 
-def option_words(arguments: tuple[Arg, ...]) -> Iterator[bytes]:
-    """The words that the command knows by themselves, and the real server does."""
+def option_tokens(arguments: tuple[Arg, ...]) -> Iterator[bytes]:
+    """The option tokens of a command that the reference server also supports."""
     for argument in arguments:
         if is_newer(argument.since):
             continue
         if argument.token:
             yield argument.token.encode()
-        yield from option_words(argument.arguments)
+        yield from option_tokens(argument.arguments)
 
 
 def cases(spec: CommandSpec) -> list[Command]:
-    """Command lines that are wrong, or just might be right."""
+    """Generate invalid and borderline calls of a command."""
     rng = Random(spec.name)
     name = tuple(spec.name.encode().split(b"|"))
     least = spec.min_args - len(name)
-    options = [*option_words(spec.arguments)] or [b"1"]
+    options = [*option_tokens(spec.arguments)] or [b"1"]
     found: list[Command] = [(*name, *[b"none"] * count) for count in range(least + 3)]
     found += [(*name, *[key] * count) for key in KEYS for count in (least, least + 1)]
-    for place in range(least):
+    for index in range(least):
         for word in HOSTILE:
             key = rng.choice(KEYS)
             line = [key if position == 0 else b"1" for position in range(least)]
-            line[place] = word
+            line[index] = word
             found.append((*name, *line))
     for _ in range(RANDOM_CASES):
         count = least + rng.randrange(4)
@@ -118,16 +118,16 @@ def cases(spec: CommandSpec) -> list[Command]:
 
 
 def may_run(line: Command) -> bool:
-    """Whether the line is not sure to take up all memory, and Redis 8.0 reads it as Valkey does."""
+    """False if the call could exhaust memory, or if Redis 8.0 and Valkey parse it differently."""
     if line[0] in SCORE_RANGES and not {b" 1", b"0x10", b"1" * 400}.isdisjoint(line):
         return False
     return not any(word in (b"4294967295", b"4294967296") for word in line)
 
 
-def asked(spec: CommandSpec, line: Command) -> list[Command]:
-    """What is sent for a line. The last answer is the digest of all data, the one before it the line's.
+def with_digest(spec: CommandSpec, line: Command) -> list[Command]:
+    """The commands that run a case and then digest the dataset.
 
-    What might wait does not do so in a transaction, and refuses there what it refuses elsewhere.
+    A blocking command runs in a transaction, where it validates its arguments but cannot block.
     """
     if spec.flags & Flag.BLOCKING or spec.name in WAITS:
         return [(b"MULTI",), line, (b"EXEC",), (b"DEBUG", b"DIGEST")]
@@ -137,25 +137,27 @@ def asked(spec: CommandSpec, line: Command) -> list[Command]:
 def compare(twin: Twin, spec: CommandSpec) -> int:
     """Run the cases of one command; returns how many there were."""
     lines = list(filter(may_run, cases(spec)))
-    errors_only = spec.name.partition("|")[0] in TOLD_DIFFERENTLY or spec.name.endswith("|HELP")
+    errors_only = spec.name.partition("|")[0] in COMPARE_ERRORS_ONLY or spec.name.endswith("|HELP")
     for server in (twin.ours, twin.theirs):
         server.ask(encoded(DATA))
-    looks = [part for line in lines for part in asked(spec, line)]
-    mine, real = (parse_all(server.ask(encoded(looks))) for server in (twin.ours, twin.theirs))
+    batch = [part for line in lines for part in with_digest(spec, line)]
+    mine, real = (parse_all(server.ask(encoded(batch))) for server in (twin.ours, twin.theirs))
     before: Reply | None = None
-    step = len(looks) // len(lines)
-    for place, line in enumerate(lines, 1):
-        *queued, told, digest = mine[step * (place - 1) : step * place]
-        *real_queued, said, real_digest = real[step * (place - 1) : step * place]
+    step = len(batch) // len(lines)
+    for index, line in enumerate(lines, 1):
+        *queued, reply, digest = mine[step * (index - 1) : step * index]
+        *real_queued, real_reply, real_digest = real[step * (index - 1) : step * index]
         assert queued == real_queued, f"{line} gave {queued}\nRedis gives {real_queued}"
-        if queued and told[0] == said[0] == b"*":
-            told, said = only_part(told), only_part(said)
-        is_error = b"-" in (told[0], said[0])
+        if queued and reply[0] == real_reply[0] == b"*":
+            reply, real_reply = only_part(reply), only_part(real_reply)
+        is_error = b"-" in (reply[0], real_reply[0])
         if is_error or not errors_only:
-            same = comparable(line, told) == comparable(line, said) or is_known(line, told, said)
-            assert same, f"{line} gave {told}\nRedis gives {said}"
-        if spec.name not in CHANCE:
-            assert digest == real_digest, f"{line}: data differ after {told}"
+            same = comparable(line, reply) == comparable(line, real_reply) or is_known(
+                line, reply, real_reply
+            )
+            assert same, f"{line} gave {reply}\nRedis gives {real_reply}"
+        if spec.name not in RANDOM_WRITES:
+            assert digest == real_digest, f"{line}: data differ after {reply}"
         assert not is_error or before in (None, digest), f"{line} failed and changed something"
         before = digest
     return len(lines)
@@ -190,15 +192,13 @@ LONG_LINES: list[Command] = [
 
 
 @pytest.mark.parametrize("line", LONG_LINES, ids=[line[0].decode() for line in LONG_LINES])
-def test_a_million_words_are_refused_as_by_redis_and_change_nothing(
-    redis8: RealServer, line: Command
-) -> None:
+def test_a_million_bad_arguments_are_refused_and_change_nothing(redis8: RealServer, line: Command) -> None:
     twin = Twin(redis8)
-    told = []
+    reply = []
     for server in (twin.ours, twin.theirs):
         server.ask(encoded(DATA))
         before = server.ask(encoded([(b"DEBUG", b"DIGEST")]))
-        told.append(server.ask(encoded([line])))
+        reply.append(server.ask(encoded([line])))
         assert server.ask(encoded([(b"DEBUG", b"DIGEST")])) == before
-    assert told[0] == told[1]
-    assert told[0].startswith(b"-")
+    assert reply[0] == reply[1]
+    assert reply[0].startswith(b"-")

@@ -1,4 +1,4 @@
-"""Sequences of bit commands give on our server what they give on Redis 8.0."""
+"""Generated bit commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
@@ -46,20 +46,18 @@ NEWER_OPERATIONS: list[Part] = [
 ]
 
 
-def test_bit_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_bit_commands_match_redis(twin: Twin) -> None:
     run_any(twin, BIT_COMMANDS)
 
 
 @needs(REDIS82_SERVER)
-def test_newer_operations_answer_and_store_what_redis_8_2_does(redis82: RealServer) -> None:
+def test_newer_operations_match_redis_8_2(redis82: RealServer) -> None:
     run_any(Twin(redis82), NEWER_OPERATIONS)
 
 
 @pytest.mark.parametrize("overflow", ["WRAP", "SAT", "FAIL"])
 @pytest.mark.parametrize("kind", ["i1", "i8", "i62", "i63", "i64", "u1", "u8", "u63"])
-def test_numbers_at_the_edges_of_64_bits_are_fitted_in_as_by_redis(
-    twin: Twin, kind: str, overflow: str
-) -> None:
+def test_bitfield_overflow_at_the_64_bit_limits_matches_redis(twin: Twin, kind: str, overflow: str) -> None:
     lowest, highest = -(1 << 63), (1 << 63) - 1
     edges = [lowest, lowest + 127, lowest + 128, -(1 << 62) - 1, -(1 << 62), 1 << 62, highest, -2, 0, 255]
     words = [

@@ -1,7 +1,7 @@
-"""Several connections at once: who waits, who is served with what and in which order, is as on Redis.
+"""Blocked clients get the same replies, in the same order, as in Redis 8.0.
 
-Both servers get the same bytes on the same connections, one step after the other; after each step all that
-each connection has received is compared, byte for byte, with Redis 8.0.
+Each step sends the same bytes on the same connection to both servers. After each step, the bytes received on
+every connection are compared.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 
 WAITERS = 4
 WRITER = WAITERS
-"""Connections by number; the writer is the last, and never waits."""
+"""The index of the last connection, which never blocks."""
 
 KEYS = pick("a", "b", "c")
 SIDES = any_case("LEFT", "RIGHT")
@@ -62,7 +62,7 @@ STORES: list[Sequence[Command]] = [
     ((b"DEL", b"a"), (b"ZUNIONSTORE", b"a", b"2", b"b", b"c")),
 ]
 
-ANYWHERE: list[Part] = [
+GENERIC_WRITES: list[Part] = [
     words("DEL", KEYS),
     words("RENAME", KEYS, KEYS),
     words("RENAMENX", KEYS, KEYS),
@@ -73,7 +73,7 @@ ANYWHERE: list[Part] = [
     words("SWAPDB", "0", "1"),
     words(any_case("FLUSHDB", "FLUSHALL"), "ASYNC"),
 ]
-"""What may happen to a key of any type. Redis 8.0 lets the client of a plain FLUSHALL wait."""
+"""Changes to keys of any type. Flushes use ASYNC, because Redis 8.0 blocks the client otherwise."""
 
 
 def script(text: str) -> Part:
@@ -96,7 +96,7 @@ LIST_WRITES = [
     words("LPOP", KEYS),
     script("redis.call('RPUSH', KEYS[1], '1', '2') return redis.call('LPOP', KEYS[1])"),
     script("redis.call('RPUSH', KEYS[1], '1') redis.call('DEL', KEYS[1])"),
-    *ANYWHERE,
+    *GENERIC_WRITES,
 ]
 SORTED_SET_WAITS = [
     words(any_case("BZPOPMIN", "BZPOPMAX"), KEYS, "0"),
@@ -111,7 +111,7 @@ SORTED_SET_WRITES = [
     words("ZMPOP", "1", KEYS, ENDS),
     words("ZPOPMIN", KEYS),
     script("redis.call('ZADD', KEYS[1], 1, 'a', 2, 'b') return redis.call('ZPOPMIN', KEYS[1])"),
-    *ANYWHERE,
+    *GENERIC_WRITES,
 ]
 GROUPS = pick("g", "h")
 CONSUMERS = pick("c", "d")
@@ -137,11 +137,11 @@ STREAM_WRITES = [
     words("XGROUP", "DESTROY", KEYS, GROUPS),
     words("XGROUP", "SETID", KEYS, GROUPS, pick("0", "$", "2-1")),
     script("redis.call('XADD', KEYS[1], '8-1', 'f', 'v') redis.call('DEL', KEYS[1])"),
-    *ANYWHERE,
+    *GENERIC_WRITES,
 ]
 
 Step = tuple[int, Sequence[Command]]
-"""Which connection sends which commands at once."""
+"""A connection's index, and the commands that it sends as one pipeline."""
 
 
 def transaction(commands: list[Command]) -> Sequence[Command]:
@@ -174,7 +174,7 @@ ONE_KEY = {
 }
 
 
-class Ours:
+class ShoalConnections:
     """Sessions of a server in this process."""
 
     def __init__(self) -> None:
@@ -184,11 +184,11 @@ class Ours:
     def send(self, number: int, data: bytes) -> None:
         self.clients[number].send(data)
         self.world.pass_time(0)
-        while self.world.server.wants_turn:  # what was sent behind what waited may take another
+        while self.world.server.wants_turn:  # input queued behind a blocked command may need another turn
             self.world.pass_time(0)
 
     def received(self) -> list[bytes]:
-        """What each connection has received since the last look."""
+        """The bytes that each connection has received since the last call."""
         found = [b"".join(client.session.out) for client in self.clients]
         for client in self.clients:
             client.session.out.clear()
@@ -196,7 +196,7 @@ class Ours:
         return found
 
 
-class Theirs:
+class RedisConnections:
     """Connections to a real server."""
 
     def __init__(self, server: RealServer) -> None:
@@ -209,7 +209,7 @@ class Theirs:
         self.sockets[number].sendall(data)
 
     def received(self) -> list[bytes]:
-        """By the second answer to somebody else, all that was sent before has been run and answered."""
+        """Two PINGs on another connection ensure that all earlier commands have run and replied."""
         self.server.run("PING")
         self.server.run("PING")
         return [_all_of(connection) for connection in self.sockets]
@@ -227,9 +227,9 @@ def _all_of(connection: socket.socket) -> bytes:
 
 
 @contextmanager
-def connected(server: RealServer) -> Iterator[Theirs]:
+def connected(server: RealServer) -> Iterator[RedisConnections]:
     server.run("FLUSHALL")
-    theirs = Theirs(server)
+    theirs = RedisConnections(server)
     try:
         yield theirs
     finally:
@@ -237,14 +237,14 @@ def connected(server: RealServer) -> Iterator[Theirs]:
 
 
 IDLE_TIME = re.compile(rb"\$1\r\nv\r\n:\d+")
-"""What CLAIM shows after an entry whose value is `v`; each server has its own clock."""
+"""The idle time that CLAIM adds after an entry with the value `v`. It differs between servers."""
 
 
 def check(server: RealServer, done: list[Step]) -> None:
-    """Run the steps on a server of ours and the real one."""
+    """Run the steps on Shoal and on the real server."""
     with connected(server) as theirs:
-        ours = Ours()
-        looks = [
+        ours = ShoalConnections()
+        final_reads = [
             (WRITER, alone((command, key, *rest)))
             for key in (b"a", b"b", b"c")
             for command, *rest in (
@@ -253,33 +253,35 @@ def check(server: RealServer, done: list[Step]) -> None:
                 (b"XRANGE", b"-", b"+"),
             )
         ]
-        for place, (number, commands) in enumerate([*done, *looks]):
+        for index, (number, commands) in enumerate([*done, *final_reads]):
             data = b"".join(encode_command(list(command)) for command in commands)
             ours.send(number, data)
             theirs.send(number, data)
             mine, real = ([IDLE_TIME.sub(b"", data) for data in one.received()] for one in (ours, theirs))
             if mine != real:
-                history = "\n".join(map(repr, done[: place + 1]))
+                history = "\n".join(map(repr, done[: index + 1]))
                 assert mine == real, f"after\n{history}"
 
 
 @pytest.mark.parametrize("kind", SEVERAL_KEYS)
 @settings(max_examples=100, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
 @given(data=st.data())
-def test_everybody_is_served_as_by_redis(redis8: RealServer, kind: str, data: st.DataObject) -> None:
+def test_clients_blocked_on_several_keys_are_served_as_in_redis(
+    redis8: RealServer, kind: str, data: st.DataObject
+) -> None:
     check(redis8, data.draw(st.lists(SEVERAL_KEYS[kind], min_size=3, max_size=20)))
 
 
 @pytest.mark.parametrize("kind", ONE_KEY)
 @settings(max_examples=60, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
 @given(data=st.data())
-def test_who_waits_for_one_key_is_served_as_by_redis_8(
+def test_clients_blocked_on_one_type_are_served_as_in_redis(
     redis8: RealServer, kind: str, data: st.DataObject
 ) -> None:
     check(redis8, data.draw(st.lists(ONE_KEY[kind], min_size=3, max_size=20)))
 
 
-def test_what_came_in_two_reads_while_a_client_waited_is_run_in_one_go(redis8: RealServer) -> None:
+def test_input_queued_while_blocked_runs_before_the_next_client_resumes(redis8: RealServer) -> None:
     check(
         redis8,
         [

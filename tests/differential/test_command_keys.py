@@ -1,8 +1,7 @@
-"""Which words of a command line are keys, and what the command does with each, is what Redis says.
+"""Shoal and Redis find the same keys, with the same access flags, in any command line.
 
-The lines come from what each command declares: its arguments with and without options, then the same lines
-with words left out, doubled or replaced by what only looks right. COMMAND GETKEYS looks at words, not at
-data, so that most of them need not make sense to the command itself.
+Lines are generated from each command's declaration, with and without options. Mutated lines drop, repeat or
+corrupt arguments. COMMAND GETKEYS does not run the command, so the lines need not be valid.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from shoal.node.commands.spec import Arg, CommandSpec
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from tests.differential.executor import RealServer
 from tests.differential.generations import Generations, is_newer
-from tests.differential.grammar import NOT_ONE, Command, as_bytes
+from tests.differential.grammar import ODD_COUNTS, Command, as_bytes
 from tests.differential.twin import Twin, encoded
 from tests.differential.typed_replies import parse_all
 from tests.peers import REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER, needs
@@ -37,8 +36,8 @@ pytestmark = [
 LEADING_DIGITS = re.compile(rb"\s*[+-]?\d")
 STORES = frozenset({b"STORE", b"STOREDIST"})
 LINES = 40
-"""Of each command, as declared; as many again are spoiled."""
-HOSTILE = tuple(as_bytes(word) for word in (*NOT_ONE, 0, 1, 2, 3, -1, 1000))
+"""Well-formed lines per command. The same number of mutated lines is added."""
+HOSTILE = tuple(as_bytes(word) for word in (*ODD_COUNTS, 0, 1, 2, 3, -1, 1000))
 MOST_KEYS = 3
 
 
@@ -57,7 +56,7 @@ def without_newer(arguments: tuple[Arg, ...]) -> tuple[Arg, ...]:
 
 
 class Lines:
-    """Command lines out of one command's declaration."""
+    """Generates command lines from one command's declaration."""
 
     def __init__(self, spec: CommandSpec) -> None:
         self.spec = spec
@@ -65,14 +64,13 @@ class Lines:
         self.rng = Random(spec.name)
         self.keys = 0
 
-    def drawn(self) -> Command:
-        """A line as its arguments are declared."""
+    def well_formed(self) -> Command:
         self.keys = 0
         return (*self.spec.name.encode().split(b"|"), *self._words(self.arguments))
 
-    def spoiled(self) -> Command:
-        """A line with one thing or two wrong."""
-        words = [*self.drawn()]
+    def mutated(self) -> Command:
+        """A line with one or two mistakes."""
+        words = [*self.well_formed()]
         for _ in range(self.rng.randint(1, 2)):
             place = self.rng.randint(1, len(words))
             some_word = self.rng.choice((*words, *HOSTILE, b"key:9"))
@@ -175,16 +173,16 @@ UNUSUAL = (
     ("copy", "a", "b"),
     ("lcs", "a", "b", "idx"),
 )
-"""Lines that chance hardly finds: no such command, no keys, options in the place of keys."""
+"""Lines that the generator rarely produces: unknown commands, no keys, options in place of keys."""
 
 
-def told_otherwise(spec: CommandSpec, line: Command) -> str | None:
-    """Why a line may be answered in another way than by Redis; None if it may not."""
+def known_difference(spec: CommandSpec, line: Command) -> str | None:
+    """The reason why Shoal's reply may differ from Redis's, or None if it must match."""
     for key in spec.keys:
         if key.count_at is not None and len(line) > key.begin:
             count = line[key.begin]
             if parse_integer(count) is None and LEADING_DIGITS.match(count):
-                return "Redis reads the digits that a number begins with, the command itself refuses it"
+                return "Redis parses the leading digits of a count that the command itself refuses"
     if spec.name == "EXEC":
         return "Its conditions, and their keys, came with Valkey 9.2"
     if spec.name in ("SET", "DELEX") and not COMPARISONS.isdisjoint(line):
@@ -196,17 +194,15 @@ def told_otherwise(spec: CommandSpec, line: Command) -> str | None:
     if spec.name == "PFMERGE" and len(line) == 2:
         return "Redis finds no key where there is no source, but the target is written to"
     if spec.name == "MIGRATE" and line[-1] == b"KEYS" and b"KEYS" in line[:-1]:
-        return (
-            "With nothing behind it Redis takes KEYS for a word, unless a host or a user is called KEYS too"
-        )
+        return "Redis ignores a final KEYS, unless a host or user is also named KEYS"
     stores = [word for word in line[6 - (spec.name == "GEORADIUSBYMEMBER") :] if word.upper() in STORES]
     if spec.name.startswith("GEORADIUS") and len(stores) > 1:
-        return "Redis tells the first STORE and the first STOREDIST, the last of all is what is written to"
+        return "Redis reports the first STORE and the first STOREDIST, but only the last one is written"
     return None
 
 
 @contextmanager
-def speaking(protocol: int, real: RealServer) -> Iterator[Twin]:
+def twin_with_protocol(protocol: int, real: RealServer) -> Iterator[Twin]:
     twin = Twin(real)
     for server in (twin.ours, twin.theirs):
         server.ask(encoded([(b"HELLO", b"%d" % protocol)]))
@@ -219,10 +215,10 @@ def questions(lines: Iterable[Command]) -> list[Command]:
 
 
 def compare(twin: Twin, asked: list[Command]) -> tuple[int, int]:
-    """How many lines were compared, and how many of them have keys."""
+    """Return how many lines were compared, and how many of them have keys."""
     mine, real = (parse_all(server.ask(encoded(asked))) for server in (twin.ours, twin.theirs))
-    for question, told, said in zip(asked, mine, real, strict=True):
-        assert told == said, f"{question} gave {told}\nRedis gives {said}"
+    for question, reply, real_reply in zip(asked, mine, real, strict=True):
+        assert reply == real_reply, f"{question} gave {reply}\nRedis gives {real_reply}"
     return len(asked), sum(kind == b"*" for kind, _ in mine)
 
 
@@ -234,15 +230,15 @@ def test_the_keys_of_any_command_line_are_those_that_redis_finds(
     first = generations.first_with(every_command())
     with ExitStack() as stack:
         twins = {
-            name: stack.enter_context(speaking(protocol, server))
+            name: stack.enter_context(twin_with_protocol(protocol, server))
             for name, server in generations.servers.items()
         }
         for spec in every_command():
             if spec.name not in first:
                 continue
             lines = Lines(spec)
-            drawn = [line for _ in range(LINES) for line in (lines.drawn(), lines.spoiled())]
-            comparable = [line for line in drawn if told_otherwise(spec, line) is None]
+            drawn = [line for _ in range(LINES) for line in (lines.well_formed(), lines.mutated())]
+            comparable = [line for line in drawn if known_difference(spec, line) is None]
             counts.append(compare(twins[first[spec.name]], questions(comparable)))
     compared, found = map(sum, zip(*counts, strict=True))
     print(f"{compared} lines compared, {found} with keys")
@@ -250,5 +246,5 @@ def test_the_keys_of_any_command_line_are_those_that_redis_finds(
 
 
 def test_the_keys_of_unusual_lines_are_those_that_redis_finds(redis8: RealServer) -> None:
-    with speaking(2, redis8) as twin:
+    with twin_with_protocol(2, redis8) as twin:
         compare(twin, questions(tuple(map(str.encode, line)) for line in UNUSUAL))

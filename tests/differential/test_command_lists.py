@@ -1,4 +1,4 @@
-"""COMMAND LIST, COUNT, INFO and DOCS choose among commands as Redis does, and refuse what it refuses."""
+"""COMMAND LIST, COUNT, INFO and DOCS select the same commands as Redis, and give the same errors."""
 
 from __future__ import annotations
 
@@ -54,8 +54,8 @@ def names(reply: Reply) -> set[bytes]:
     return {name for _, name in listed}
 
 
-def test_lists_hold_what_those_of_redis_hold(redis8: RealServer) -> None:
-    """Of the commands that both have."""
+def test_filtered_lists_match_redis(redis8: RealServer) -> None:
+    """Only commands that both servers have are compared."""
     twin = Twin(redis8)
     categories = [name.decode() for name in names(parse_all(twin.theirs.ask(encoded([(b"ACL", b"CAT")])))[0])]
     filters = [("PATTERN", pattern) for pattern in PATTERNS]
@@ -68,7 +68,7 @@ def test_lists_hold_what_those_of_redis_hold(redis8: RealServer) -> None:
         assert names(mine) & known == names(real) & known, question
 
 
-def test_what_there_is_not_is_told_as_by_redis(redis8: RealServer) -> None:
+def test_unknown_names_and_bad_filters_match_redis(redis8: RealServer) -> None:
     asked = [(b"COMMAND", *line.encode().split()) for line in REFUSED]
     for question, mine, real in zip(asked, *ask(Twin(redis8), asked), strict=True):
         assert mine == real, question
@@ -83,7 +83,7 @@ def test_information_comes_in_the_order_asked_for(redis8: RealServer) -> None:
 
 
 def test_as_many_commands_are_counted_as_listed(redis8: RealServer) -> None:
-    """Their number is not that of Redis 8.0, which has vector sets and lacks newer commands."""
+    """The count differs from that of Redis 8.0, which has vector sets and lacks newer commands."""
     asked = [(b"COMMAND", b"COUNT"), (b"COMMAND",), (b"COMMAND", b"INFO"), (b"COMMAND", b"LIST")]
     for answers in ask(Twin(redis8), asked):
         (_, count), whole, infos, listed = answers

@@ -33,8 +33,8 @@ pytestmark = [
     needs(REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY8_SERVER, VALKEY9_SERVER),
 ]
 
-OWN_WORDS = frozenset({"summary", "complexity", "history"})
-"""Texts that are written anew rather than copied, like the notes on keys. The versions count."""
+PROSE_FIELDS = frozenset({"summary", "complexity", "history"})
+"""Fields that Shoal words differently, as it does key notes. The versions in the history must match."""
 
 AS_IN_8 = frozenset(
     {
@@ -43,14 +43,14 @@ AS_IN_8 = frozenset(
         "hscan", "wait", "xinfo|consumers", "xinfo|stream", "zrank", "zrevrank",
     }
 )  # fmt: skip
-"""Commands that 8.0 knows more of than 7.0 does: options, or that scripts may run them."""
+"""Commands that gained options, or became callable from scripts, between Redis 7.0 and 8.0."""
 AS_IN_82 = frozenset({"bitop", "xadd", "xtrim"})
-"""The same of Redis 8.2."""
+"""Commands that gained options in Redis 8.2."""
 AS_IN_88 = frozenset({"set", "xreadgroup"})
 AS_IN_VALKEY = frozenset({"georadius", "georadiusbymember", "xread"})
-"""Redis 8.0 alone calls their key specifications incomplete."""
+"""Only Redis 8.0 marks their key specifications as incomplete."""
 AS_IN_VALKEY_92 = frozenset({"exec"})
-"""No server here describes these as we do; tests/unit/server/commands/test_conditional_exec.py has EXEC."""
+"""No reference server has these options. See tests/unit/server/commands/test_conditional_exec.py."""
 DEPRECATION = frozenset({"deprecated_since", "replaced_by", "doc_flags"})
 REAL_VERSION = "7.0.15"
 
@@ -64,7 +64,7 @@ def parsed(data: bytes) -> Any:
 
 
 def described(server: RealServer) -> Table:
-    """By name: COMMAND INFO and COMMAND DOCS of a real server, in RESP2, where order shows."""
+    """A real server's COMMAND INFO and COMMAND DOCS by command name. RESP2 preserves their order."""
     names = [name.decode() for name in COMMANDS]
     infos: Any = server.run("COMMAND", "INFO", *names).value
     docs: Any = server.run("COMMAND", "DOCS", *names).value
@@ -85,7 +85,7 @@ def real_table(
     valkey8: RealServer,
     valkey9: RealServer,
 ) -> Table:
-    """A later server counts where it alone has a command or subcommand, or where we follow it."""
+    """The expected table. A later server supplies the commands that it added or that Shoal takes from it."""
     current = described(redis8)
     table = described(redis7)
     for server, followed in (
@@ -134,7 +134,7 @@ def pairs(flat: list[Any]) -> dict[str, Any]:
 
 
 def flattened(info: list[Any]) -> dict[str, list[Any]]:
-    """A command and its subcommands by name, what has no order as sorted lists; HELP is compared too."""
+    """A command and its subcommands, including HELP, by name. Unordered fields are sorted."""
     name, arity, flags, first, last, step, categories, tips, keys, children = info
     specs = [key[2:] if key[0] == "notes" else key for key in keys]
     own = [arity, sorted(flags), first, last, step, sorted(categories), sorted(tips), specs]
@@ -145,7 +145,7 @@ def flattened(info: list[Any]) -> dict[str, list[Any]]:
 
 
 def flattened_docs(name: str, docs: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    own = {key: value for key, value in docs.items() if key not in OWN_WORDS | {"subcommands"}}
+    own = {key: value for key, value in docs.items() if key not in PROSE_FIELDS | {"subcommands"}}
     if own.get("deprecated_since", "") > REAL_VERSION:
         own = {key: value for key, value in own.items() if key not in DEPRECATION}
     own["arguments"] = comparable_arguments(own.get("arguments", []))
@@ -158,7 +158,7 @@ def flattened_docs(name: str, docs: dict[str, Any]) -> dict[str, dict[str, Any]]
 
 
 def comparable_arguments(arguments: list[Any]) -> list[dict[str, Any]]:
-    """Arguments without newer ones, and without the word on when one went out of use (not declared here)."""
+    """Drop newer arguments, and the fields that Shoal does not declare."""
     found = []
     for argument in arguments:
         fields = dict(zip(argument[::2], argument[1::2], strict=True))
@@ -166,7 +166,7 @@ def comparable_arguments(arguments: list[Any]) -> list[dict[str, Any]]:
             continue
         fields.pop("deprecated_since", None)
         fields.pop("summary", None)
-        fields.pop("display_text", None)  # since 7.2, beside the name
+        fields.pop("display_text", None)  # added in Redis 7.2
         fields["arguments"] = comparable_arguments(fields.get("arguments", []))
         found.append(fields)
     return found
@@ -192,4 +192,4 @@ def test_no_command_of_redis_is_missing(redis7: RealServer, redis8: RealServer) 
     for server in (redis7, redis8):
         listed: Any = server.run("COMMAND", "LIST").value
         missing = {name.decode() for name in listed} - ours
-        assert not [name for name in missing if name == name.lower()]  # Redis 8.0 brings modules, in capitals
+        assert not [name for name in missing if name == name.lower()]  # module commands are in upper case

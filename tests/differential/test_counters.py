@@ -1,4 +1,4 @@
-"""What INFO counts: changes since the last save, values freed lazily, and errors by their code."""
+"""INFO counters match Redis: changes since the last save, lazily freed values, and errors by code."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def test_the_same_values_count_as_freed_lazily(adding: str, times: int, deleting
             assert lazily_freed(server) == 0
 
 
-def test_scripts_add_only_so_many_error_codes(valkey8: RealServer) -> None:
+def test_the_number_of_error_codes_from_scripts_is_limited(valkey8: RealServer) -> None:
     texts = [b"word", b"A" * 30 + b" x", b"B" * 31 + b" x", *(b"E%d x" % (n % 150) for n in range(200))]
     errors = encoded([(b"EVAL", b"return {err=ARGV[1]}", b"0", text) for text in texts])
     reports = []

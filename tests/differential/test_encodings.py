@@ -1,4 +1,4 @@
-"""OBJECT ENCODING names what Redis 8.0 chooses, on both sides of every limit."""
+"""OBJECT ENCODING matches Redis 8.0 on both sides of every limit."""
 
 from __future__ import annotations
 
@@ -54,8 +54,8 @@ def test_encoding(redis8: RealServer, command: Command) -> None:
     assert local.run("OBJECT", "ENCODING", "k") == redis8.run("OBJECT", "ENCODING", "k")
 
 
-def test_a_string_whose_bits_were_written_stays_one_of_bytes(redis8: RealServer) -> None:
-    """Even where SETBIT and BITFIELD found the bits as they were to be."""
+def test_a_string_is_raw_after_a_bit_write(redis8: RealServer) -> None:
+    """This holds even if SETBIT or BITFIELD changed no bit."""
     local = LocalServer()
     for server in (local, redis8):
         for write in (("SETBIT", "k", 4, 0), ("BITFIELD", "k", "SET", "u1", 4, 0)):

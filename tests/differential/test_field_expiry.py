@@ -1,4 +1,4 @@
-"""Hashes whose fields expire, compared with Redis 8: replies, data, DUMP payloads, what replicas hold."""
+"""Hash field expiry matches Redis 8 in replies, data, DUMP payloads and replication."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from tests.differential.comparison import ask, compare
 from tests.differential.executor import LocalServer, RealServer
 from tests.differential.grammar import (
     INTEGERS,
-    LIFETIMES,
     ODD_NUMBERS,
     TEXTS,
+    TTLS,
     Command,
     Part,
     any_case,
@@ -35,7 +35,7 @@ EVEN_LATER = 6_000_000_000_000
 LATEST = (1 << 46) - 1
 
 
-def told(line: str) -> Command:
+def split_command(line: str) -> Command:
     return tuple(line.encode().split())
 
 
@@ -184,10 +184,10 @@ REPLIES = """
 
 
 def test_replies_and_errors_are_those_of_redis(redis8: RealServer) -> None:
-    compare(LocalServer(), redis8, [told(line) for line in REPLIES.strip().splitlines()])
+    compare(LocalServer(), redis8, [split_command(line) for line in REPLIES.strip().splitlines()])
 
 
-def test_times_to_live_stay_with_a_hash_that_is_copied_renamed_or_moved(redis8: RealServer) -> None:
+def test_field_ttls_survive_copy_rename_and_move(redis8: RealServer) -> None:
     lines = """
         HSET h a 1 b 2
         HPEXPIREAT h 5000000000000 FIELDS 1 a
@@ -203,7 +203,7 @@ def test_times_to_live_stay_with_a_hash_that_is_copied_renamed_or_moved(redis8: 
         HPEXPIRETIME copy FIELDS 1 a
     """
     redis8.run("FLUSHALL")
-    compare(LocalServer(), redis8, [told(line) for line in lines.strip().splitlines()])
+    compare(LocalServer(), redis8, [split_command(line) for line in lines.strip().splitlines()])
 
 
 KEY = pick("h", "i", b"\x00\xff\r\n")
@@ -220,30 +220,30 @@ PAIRS = one_of(
     words("FIELDS", 2, FIELD, TEXTS, FIELD, TEXTS),
     words(any_case("FIELDS", "FELDS"), NUMBER, several(words(FIELD, TEXTS), 3)),
 )
-MOMENT = pick(1, LATER, LATER, EVEN_LATER, LATEST, LATEST + 1)
-MOMENTS = one_of(
-    words(any_case("PXAT"), MOMENT),
+EXPIRY_MS = pick(1, LATER, LATER, EVEN_LATER, LATEST, LATEST + 1)
+EXPIRY_OPTION = one_of(
+    words(any_case("PXAT"), EXPIRY_MS),
     words("EXAT", pick(1, 5_000_000_000, LATEST // 1000, LATEST // 1000 + 1)),
-    words(any_case("EX", "PX", "EXAT", "PXAT"), LIFETIMES),
+    words(any_case("EX", "PX", "EXAT", "PXAT"), TTLS),
 )
 CONDITION = several(any_case("NX", "XX", "GT", "LT", "BOGUS"), 1)
 FIELD_EXPIRY: list[Part] = [
-    words("HPEXPIREAT", KEY, MOMENT, CONDITION, FIELDS),
+    words("HPEXPIREAT", KEY, EXPIRY_MS, CONDITION, FIELDS),
     words("HEXPIREAT", KEY, pick(1, 5_000_000_000, LATEST // 1000 + 1), CONDITION, FIELDS),
-    words(any_case("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"), KEY, LIFETIMES, CONDITION, FIELDS),
+    words(any_case("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"), KEY, TTLS, CONDITION, FIELDS),
     words("HPERSIST", KEY, FIELDS),
     words(any_case("HPEXPIRETIME", "HEXPIRETIME", "HPTTL", "HTTL"), KEY, FIELDS),
-    words("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), MOMENTS), 1), FIELDS),
-    words("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), MOMENTS), 2), FIELDS),
+    words("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), EXPIRY_OPTION), 1), FIELDS),
+    words("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), EXPIRY_OPTION), 2), FIELDS),
     words("HGETDEL", KEY, FIELDS),
     words(
         "HSETEX",
         KEY,
         several(any_case("FNX", "FXX"), 1),
-        several(one_of(any_case("KEEPTTL", "PERSIST"), MOMENTS), 1),
+        several(one_of(any_case("KEEPTTL", "PERSIST"), EXPIRY_OPTION), 1),
         PAIRS,
     ),
-    words("HSETEX", KEY, several(one_of(any_case("FNX", "FXX", "KEEPTTL"), MOMENTS), 3), PAIRS),
+    words("HSETEX", KEY, several(one_of(any_case("FNX", "FXX", "KEEPTTL"), EXPIRY_OPTION), 3), PAIRS),
     words("HSET", KEY, FIELD, TEXTS),
     words("HSET", KEY, several(words(FIELD, TEXTS), 4, 1)),
     words("HSETNX", KEY, FIELD, TEXTS),
@@ -259,14 +259,14 @@ FIELD_EXPIRY: list[Part] = [
     words("SET", KEY, "text"),
     words("DEL", KEY),
 ]
-LOOKS: list[Command] = [
+PROBES: list[Command] = [
     (b"HPEXPIRETIME", key, b"FIELDS", b"6", b"a", b"b", b"c", b"d", b"", b"\xff\x00")
     for key in (b"h", b"i", b"\x00\xff\r\n")
 ]
 
 
-def test_any_commands_answer_and_store_what_redis_does(redis8: RealServer) -> None:
-    run_any(Twin(redis8, LOOKS), FIELD_EXPIRY)
+def test_generated_commands_match_redis(redis8: RealServer) -> None:
+    run_any(Twin(redis8, PROBES), FIELD_EXPIRY)
 
 
 @settings(max_examples=80)
@@ -274,12 +274,12 @@ def test_any_commands_answer_and_store_what_redis_does(redis8: RealServer) -> No
     [(b"HSETEX", b"h", b"EX", b"9000", b"FIELDS", b"1", b"a", b"1"), (b"HINCRBYFLOAT", b"h", b"a", b"1")]
 )
 @given(st.lists(drawn(*FIELD_EXPIRY), min_size=5, max_size=30))
-def test_replicas_hold_the_same(commands: list[Command]) -> None:
+def test_a_replica_has_the_same_field_expiries(commands: list[Command]) -> None:
     replica = LocalServer().follow()
     ours = LocalServer(replica)
     for command in commands:
         ours.run(*command)
-    for question in LOOKS:
+    for question in PROBES:
         assert ask(replica, question) == ask(ours, question)
 
 
@@ -304,7 +304,7 @@ def test_dumps_are_restored_by_each_other(redis8: RealServer) -> None:
             assert ask(server, ("HGETALL", "copy")) == ask(server, ("HGETALL", "h"))
 
 
-def test_a_hash_none_of_whose_fields_expires_is_dumped_as_ever() -> None:
+def test_a_hash_without_field_ttls_dumps_in_the_plain_format() -> None:
     ours = LocalServer()
     ours.run("HSET", "h", "a", 1)
     plain = ours.run("DUMP", "h").value
@@ -314,9 +314,9 @@ def test_a_hash_none_of_whose_fields_expires_is_dumped_as_ever() -> None:
     assert ours.run("DUMP", "h").value == plain
 
 
-def test_fields_whose_time_has_come_are_gone_for_every_command(redis8: RealServer) -> None:
-    """But for HEXPIRE, with which in Redis a field comes back whose time is over but which is still there."""
-    looks = [
+def test_expired_fields_are_invisible_to_every_command(redis8: RealServer) -> None:
+    """HEXPIRE is left out: in Redis it revives an expired field that is not deleted yet."""
+    probes = [
         "HGET h a",
         "HMGET h a b",
         "HGETALL h",
@@ -338,19 +338,19 @@ def test_fields_whose_time_has_come_are_gone_for_every_command(redis8: RealServe
         server.run("FLUSHALL")
     redis8.run("DEBUG", "SET-ACTIVE-EXPIRE", 0)
     try:
-        for look in looks:
+        for probe in probes:
             for server in (ours, redis8):
                 server.run("DEL", "h")
                 server.run("HSET", "h", "a", 1, "b", 2)
                 server.run("HPEXPIRE", "h", 1, "FIELDS", 1, "a")
             time.sleep(0.005)
-            for line in (look, "HGET h a", "HTTL h FIELDS 1 a"):
-                assert ask(ours, told(line)) == ask(redis8, told(line)), look
+            for line in (probe, "HGET h a", "HTTL h FIELDS 1 a"):
+                assert ask(ours, split_command(line)) == ask(redis8, split_command(line)), probe
     finally:
         redis8.run("DEBUG", "SET-ACTIVE-EXPIRE", 1)
 
 
-def test_a_hash_whose_last_field_is_over_is_gone() -> None:
+def test_a_hash_is_deleted_when_its_last_field_expires() -> None:
     ours = LocalServer()
     ours.frozen_ms = 1_000_000
     ours.run("HSET", "h", "a", 1)

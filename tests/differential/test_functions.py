@@ -1,4 +1,4 @@
-"""FUNCTION and FCALL to us and to Redis 8.0: the same bytes back, whatever is right or wrong with them."""
+"""FUNCTION and FCALL reply with the same bytes as Redis 8.0, for valid and invalid input."""
 
 from __future__ import annotations
 

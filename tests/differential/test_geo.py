@@ -1,4 +1,4 @@
-"""Places are scored, found and measured to the last digit as on Valkey 8.1.
+"""Geo scores, searches and distances match Valkey 8.1 to the last digit.
 
 Redis 8.0 prints coordinates with fewer digits; `test_all_types.py` compares these commands with it.
 """
@@ -78,12 +78,12 @@ COMMANDS: list[Part] = [
 ]
 
 
-def test_geo_commands_answer_and_store_what_valkey_does(valkey8: RealServer) -> None:
+def test_geo_commands_match_valkey(valkey8: RealServer) -> None:
     run_any(Twin(valkey8), COMMANDS)
 
 
-def test_searches_among_many_places_find_the_same_at_the_same_distance(valkey8: RealServer) -> None:
-    """Dense and scattered, at the poles and across the date line; stored distances are the same doubles."""
+def test_searches_find_the_same_members_at_the_same_distances(valkey8: RealServer) -> None:
+    """Covers dense and sparse areas, the poles and the date line. Stored distances must be equal doubles."""
     rng = Random(5)
     for scale in (0.01, 1, 20, 180):
         ours = LocalServer()
@@ -112,7 +112,7 @@ def test_searches_among_many_places_find_the_same_at_the_same_distance(valkey8: 
 
 
 def scores(server: LocalServer | RealServer) -> list[tuple[bytes, float]]:
-    """The members found with their scores, however these are printed."""
+    """The stored members and their scores, parsed so that formatting does not matter."""
     flat = server.run("ZRANGE", "found", "0", "-1", "WITHSCORES").value
     assert isinstance(flat, list)
     return [(member, float(score)) for member, score in zip(flat[::2], flat[1::2], strict=True)]
@@ -122,7 +122,7 @@ EDGES = ("2.5", "-0.25", "-1", "inf", "-inf", "1e20", "-1e20", "1.8e19", "9.3e18
 
 
 @pytest.mark.parametrize("score", EDGES)
-def test_any_score_is_a_place(valkey8: RealServer, score: str) -> None:
+def test_any_score_decodes_to_the_same_position(valkey8: RealServer, score: str) -> None:
     ours = LocalServer()
     for server in (ours, valkey8):
         server.run("DEL", "z")

@@ -1,17 +1,17 @@
-"""Sequences of hash commands give on our server what they give on Redis 8.0."""
+"""Generated hash commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.differential.grammar import INTEGERS, KEYS, NOT_ONE, TEXTS, Part, any_case, pick, several, words
+from tests.differential.grammar import INTEGERS, KEYS, ODD_COUNTS, TEXTS, Part, any_case, pick, several, words
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 
 FIELDS = pick("f", "g", "h", "", b"\x00\xff\r\n")
-RANDOM_COUNTS = pick(0, 0, 100, *NOT_ONE)
+RANDOM_COUNTS = pick(0, 0, 100, *ODD_COUNTS)
 
 HASH_COMMANDS: list[Part] = [
     words("HSET", KEYS, FIELDS, TEXTS),
@@ -33,5 +33,5 @@ HASH_COMMANDS: list[Part] = [
 
 
 @pytest.mark.usefixtures("any_tables")
-def test_hash_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_hash_commands_match_redis(twin: Twin) -> None:
     run_any(twin, HASH_COMMANDS)

@@ -1,4 +1,4 @@
-"""HyperLogLogs count, and are stored byte for byte, as Redis 8.0 counts and stores them."""
+"""HyperLogLogs have the same counts and the same bytes as in Redis 8.0."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ HEADER = joined(
     COUNT_BYTES,
 )
 DAMAGED = pick("d1", "d2")
-"""Nothing is added to them: Redis reads on behind the end of what is cut short."""
+"""PFADD never uses these keys, because Redis would read past the end of a truncated value."""
 CORRUPT = joined(HEADER, texts(8))
 
 COMMANDS: list[Part] = [
@@ -54,12 +54,12 @@ COMMANDS: list[Part] = [
 ]
 
 
-def test_hyperloglogs_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_hyperloglogs_match_redis(twin: Twin) -> None:
     run_any(twin, COMMANDS)
 
 
-def test_growing_sketches_hold_the_same_bytes_from_the_first_element_to_the_last(redis8: RealServer) -> None:
-    """Through thousands of splits and joins, the change to dense registers, and merges of either kind."""
+def test_growing_hyperloglogs_keep_the_same_bytes_as_redis(redis8: RealServer) -> None:
+    """Covers thousands of run splits and joins, conversion to dense, and sparse and dense merges."""
     ours, rng = LocalServer(), Random(1)
     redis8.run("FLUSHALL")
     for step in range(30):
@@ -74,8 +74,8 @@ def test_growing_sketches_hold_the_same_bytes_from_the_first_element_to_the_last
     assert encodings == {b"dense"}
 
 
-def test_merging_into_a_sparse_sketch_takes_redis_s_steps(redis8: RealServer) -> None:
-    """Registers raised one after the other, so close together that runs are joined all the time."""
+def test_merging_into_a_sparse_hyperloglog_gives_the_same_bytes_as_redis(redis8: RealServer) -> None:
+    """The registers are so close together that runs are joined frequently."""
     ours, rng = LocalServer(), Random(2)
     redis8.run("FLUSHALL")
     for server in (ours, redis8):

@@ -1,4 +1,4 @@
-"""Sequences of commands on keys give on our server what they give on Redis 8.0."""
+"""Generated generic commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from tests.differential.executor import LocalServer, RealServer
 from tests.differential.grammar import (
     FUTURE_MS,
     KEYS,
-    LIFETIMES,
     ODD_NUMBERS,
     PAST_MS,
+    TTLS,
     Part,
     any_case,
     one_of,
@@ -48,7 +48,7 @@ KEY_COMMANDS: list[Part] = [
     words("PEXPIRE", KEYS, pick(1 << 63, (1 << 63) - 1, -(1 << 63), 0, -1), CONDITIONS),
     words("EXPIREAT", KEYS, one_of(FUTURE_SECONDS, pick(1, -1)), CONDITIONS),
     words("PEXPIREAT", KEYS, one_of(FUTURE_MS, PAST_MS), CONDITIONS),
-    words(any_case("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"), KEYS, LIFETIMES),
+    words(any_case("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT"), KEYS, TTLS),
     words("PERSIST", KEYS),
     words(any_case("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"), KEYS),
     words(any_case("RENAME", "RENAMENX"), KEYS, KEYS),
@@ -62,11 +62,11 @@ KEY_COMMANDS: list[Part] = [
     words("SCAN", "0", several(SCAN_OPTION, 2), "COUNT", "1000"),
     words("SCAN", pick("0", "0", "0", "00", *ODD_NUMBERS), several(SCAN_OPTION, 2)),
     words("OBJECT", any_case("ENCODING", "FREQ", "IDLETIME"), KEYS),
-    words("RESTORE", KEYS, LIFETIMES, "payload", several(any_case("REPLACE", "ABSTTL", "IDLETIME", "FREQ"))),
+    words("RESTORE", KEYS, TTLS, "payload", several(any_case("REPLACE", "ABSTTL", "IDLETIME", "FREQ"))),
 ]
 
 
-def test_key_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_key_commands_match_redis(twin: Twin) -> None:
     run_any(twin, KEY_COMMANDS)
 
 

@@ -1,4 +1,4 @@
-"""Commands raise the keyspace events that real servers raise, in their order."""
+"""Commands raise the same keyspace events, in the same order, as real servers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ MEMBERS = pick("a", "b", "c")
 SMALL = integers(-2, 2)
 EVENT_COMMANDS: list[
     Part
-] = [  # ZREMRANGEBYLEX with no other range: where scores differ, Redis goes by chance
+] = [  # ZREMRANGEBYLEX uses only the full range: with unequal scores, other ranges are undefined
     words(any_case("LPUSH", "RPUSH", "LPUSHX", "RPUSHX"), KEYS, several(MEMBERS, 3, 1)),
     words(any_case("LPOP", "RPOP"), KEYS, several(integers(0, 3), 1)),
     words("LMPOP", TWO_KEYS, SIDES, "COUNT", "2"),
@@ -61,7 +61,7 @@ EVENT_COMMANDS: list[
 
 
 class Listener:
-    """A second connection to a real server that hears its keyspace events."""
+    """A second connection to a real server, subscribed to its keyspace events."""
 
     def __init__(self, server: RealServer) -> None:
         self.server = server
@@ -74,7 +74,7 @@ class Listener:
         assert [self._next()[0], self._next()[0]] == [b"psubscribe", b"subscribe"]
 
     def events(self) -> list[Event]:
-        """The events since the last call; a message of our own marks where they end."""
+        """The events since the last call. A marker message shows where they end."""
         self.server.run("PUBLISH", "end", "")
         found: list[Event] = []
         while (message := self._next())[0] == b"pmessage":

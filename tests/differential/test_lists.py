@@ -1,4 +1,4 @@
-"""Sequences of list commands give on our server what they give on Redis 8.0."""
+"""Generated list commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ LIST_COMMANDS: list[Part] = [
 ]
 
 
-def test_list_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_list_commands_match_redis(twin: Twin) -> None:
     run_any(twin, LIST_COMMANDS)
 
 
-PLACES = integers(-150, 150)
+LONG_INDEXES = integers(-150, 150)
 MEMBERS = one_of(integers(0, 70), ELEMENTS)
 MANY = one_of(words(*range(70)), words(*range(0, 200, 3), b"\r\n", *range(66)), words(*["same"] * 70))
-"""More than a list keeps in its ends."""
+"""Enough elements to fill a list's packed inner nodes."""
 
 LONG_LIST_COMMANDS: list[Part] = [
     words(any_case("LPUSH", "RPUSH"), KEYS, MANY),
@@ -60,11 +60,11 @@ LONG_LIST_COMMANDS: list[Part] = [
     words(any_case("LPUSH", "RPUSH"), KEYS, several(ELEMENTS, 8, 1)),
     words(any_case("LPOP", "RPOP"), KEYS, integers(0, 40)),
     words("LMOVE", KEYS, KEYS, SIDES, SIDES),
-    words(any_case("LRANGE"), KEYS, PLACES, PLACES),
-    words(any_case("LRANGE"), KEYS, PLACES, PLACES),
+    words(any_case("LRANGE"), KEYS, LONG_INDEXES, LONG_INDEXES),
+    words(any_case("LRANGE"), KEYS, LONG_INDEXES, LONG_INDEXES),
     words("LTRIM", KEYS, integers(-3, 60), integers(-60, -1)),
-    words("LINDEX", KEYS, PLACES),
-    words("LSET", KEYS, PLACES, ELEMENTS),
+    words("LINDEX", KEYS, LONG_INDEXES),
+    words("LSET", KEYS, LONG_INDEXES, ELEMENTS),
     words("LINSERT", KEYS, any_case("BEFORE", "AFTER"), MEMBERS, ELEMENTS),
     words("LREM", KEYS, integers(-12, 12), MEMBERS),
     words(
@@ -75,5 +75,5 @@ LONG_LIST_COMMANDS: list[Part] = [
 ]
 
 
-def test_commands_on_long_lists_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_commands_on_long_lists_match_redis(twin: Twin) -> None:
     run_any(twin, LONG_LIST_COMMANDS)

@@ -1,4 +1,4 @@
-"""What commands of Redis 7.0 learnt up to 8.0, compared with that: the same bytes in RESP2 and RESP3."""
+"""Options added between Redis 7.0 and 8.0 reply with the same bytes as 8.0, in RESP2 and RESP3."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def both(request: pytest.FixtureRequest, redis8: RealServer) -> Iterator[Both]:
     redis8.run("HELLO", "2")
 
 
-def test_they_answer_as_redis_8_does(both: Both) -> None:
+def test_newer_options_match_redis_8(both: Both) -> None:
     lines = [shlex.split(line) for line in LINES.splitlines() if line.strip()]
     for line in lines:
         mine, real = both.ask(*line)
@@ -119,8 +119,8 @@ def test_they_answer_as_redis_8_does(both: Both) -> None:
 
 
 @pytest.mark.parametrize("line", ["XREADGROUP GROUP g c STREAMS x >", "XCLAIM x g c 0 1-1"])
-def test_a_consumer_is_active_when_it_is_given_something(both: Both, line: str) -> None:
-    """`inactive` and `active-time` are -1 up to then."""
+def test_a_consumer_becomes_active_with_its_first_delivery(both: Both, line: str) -> None:
+    """`inactive` and `active-time` are -1 until then."""
     for words in ("XADD x 1-1 a 1", "XGROUP CREATE x g 0", "XREADGROUP GROUP g other COUNT 1 STREAMS x >"):
         both.ask(*words.split())
     for words in ("XADD x 2-1 a 1", "XGROUP CREATECONSUMER x g c"):
@@ -131,14 +131,16 @@ def test_a_consumer_is_active_when_it_is_given_something(both: Both, line: str) 
 
 
 def _inactive(both: Both, consumer: bytes) -> tuple[bool, bool]:
-    """Whether we, and Redis, say of a consumer that it never was active."""
-    told = both.ask("XINFO", "CONSUMERS", "x", "g")
-    at = [answer.index(b"\r\n%b\r\n" % consumer) for answer in told]
-    first, second = (b"inactive\r\n:-1\r\n" in answer[place:] for answer, place in zip(told, at, strict=True))
+    """Whether Shoal, and whether Redis, report that the consumer was never active."""
+    replies = both.ask("XINFO", "CONSUMERS", "x", "g")
+    at = [answer.index(b"\r\n%b\r\n" % consumer) for answer in replies]
+    first, second = (
+        b"inactive\r\n:-1\r\n" in answer[place:] for answer, place in zip(replies, at, strict=True)
+    )
     return first, second
 
 
-def test_of_scripts_sent_by_eval_redis_8_keeps_the_same(redis8: RealServer) -> None:
+def test_the_same_eval_scripts_are_evicted_as_in_redis_8(redis8: RealServer) -> None:
     def ask(*words: str | int) -> object:
         return redis8.run(*map(str, words)).value
 

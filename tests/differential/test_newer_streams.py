@@ -1,4 +1,4 @@
-"""XDELEX, XACKDEL, trimming with DELREF and ACKED, and XREADGROUP CLAIM do what they do on Redis."""
+"""XDELEX, XACKDEL, trimming with DELREF and ACKED, and XREADGROUP CLAIM match Redis."""
 
 from __future__ import annotations
 
@@ -78,14 +78,14 @@ SOMETHING_DELETED = commands("XSETID a 1-7 MAXDELETEDID 0-1", "XSETID b 1-7 MAXD
 CLAIMED_BEFORE = commands(
     *(f"XREADGROUP GROUP {group} bob COUNT 1 CLAIM 0 STREAMS {key} >" for key, group in ("ag", "ah", "bg"))
 )
-"""From its first CLAIM on, a group of ours knows the order of deliveries within one millisecond."""
+"""Shoal tracks the order of deliveries within one millisecond only after a group's first CLAIM."""
 
 
 def test_deletions_treat_references_as_redis_8_2_does(redis82) -> None:
     compare_streams(redis82, [*TRAFFIC, *DELETIONS], [*GROUPS_EXIST, *SOMETHING_DELETED])
 
 
-def test_claiming_reads_and_approximate_trims_do_what_redis_8_8_does(redis88) -> None:
+def test_claiming_reads_and_approximate_trims_match_redis_8_8(redis88) -> None:
     history = words(READ, CLAIM, "STREAMS", KEYS, ID)
     first = [*GROUPS_EXIST, *SOMETHING_DELETED, *CLAIMED_BEFORE]
     compare_streams(redis88, [*TRAFFIC, *DELETIONS, *ROUGH_TRIMS, *CLAIMS, history], first)

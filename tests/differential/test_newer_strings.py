@@ -1,4 +1,4 @@
-"""String commands that came after Redis 8.0 answer and store what those of Valkey 9 and Redis 8.8 do."""
+"""String commands newer than Redis 8.0 give the same replies and data as Valkey 9 and Redis 8.8."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 pytestmark = [pytest.mark.peers, needs(REDIS88_SERVER, VALKEY9_SERVER)]
 
 FEW_TEXTS = pick("x", "1", "", "01", b"\x00\xff\r\n")
-"""So few that they are often what a key holds."""
+"""A small pool, so that comparisons often match."""
 SET_OPTION = one_of(
     words(any_case("IFEQ"), FEW_TEXTS),
     words(any_case("IFEQ"), FEW_TEXTS),
@@ -49,7 +49,7 @@ EXPIRY = one_of(
     words("PXAT", FUTURE_MS), words(any_case("EX", "PX", "EXAT"), pick(0, -1, "x", (1 << 63) - 1))
 )
 SET_EXTRA = one_of(any_case("GET", "KEEPTTL"), EXPIRY)
-"""No second condition: after a comparison Redis takes some, and we refuse all as Valkey does."""
+"""Has no second condition: Redis accepts some after a comparison, but Shoal and Valkey refuse all."""
 AMOUNTS = one_of(INTEGERS, pick("1.5", "-0.25", "1e17", "0.1"))
 INCREX_OPTION = one_of(
     words(any_case("BYINT", "BYFLOAT"), AMOUNTS),
@@ -85,9 +85,9 @@ OTHERS: list[Part] = [
 ]
 
 
-def test_newer_string_commands_answer_and_store_what_valkey_does(valkey9: RealServer) -> None:
+def test_newer_string_commands_match_valkey(valkey9: RealServer) -> None:
     run_any(Twin(valkey9), [*VALKEY_COMMANDS, *OTHERS])
 
 
-def test_newer_string_commands_answer_and_store_what_redis_does(redis88: RealServer) -> None:
+def test_newer_string_commands_match_redis(redis88: RealServer) -> None:
     run_any(Twin(redis88), [*REDIS_COMMANDS, *OTHERS])

@@ -1,7 +1,7 @@
-"""Several clients of ours and of a real Redis, told the same, are sent the same bytes in RESP2 and RESP3.
+"""Pub/Sub clients receive the same bytes as from Redis, in RESP2 and RESP3.
 
-Where Redis leaves an order to chance (which of two matching patterns comes first, in which order a client
-leaves all its channels) no test has two of them.
+The scenarios avoid orders that Redis leaves unspecified: two patterns that match one message, and
+unsubscribing from several channels without naming them.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ SCRIPTS = {
         a UNSUBSCRIBE y never
         a PING
     """,
-    "the same twice": """
+    "duplicate subscriptions": """
         a SUBSCRIBE x x
         a SUBSCRIBE x
         a PSUBSCRIBE x x
@@ -77,7 +77,7 @@ SCRIPTS = {
         a PUNSUBSCRIBE
         a GET k
     """,
-    "only so much while subscribed": """
+    "commands allowed while subscribed": """
         a SUBSCRIBE x
         a GET k
         a CONFIG GET maxmemory
@@ -113,7 +113,7 @@ SCRIPTS = {
         c SPUBLISH x lost
         c PUBSUB SHARDCHANNELS
     """,
-    "who listens": """
+    "introspection": """
         a SUBSCRIBE x
         b SUBSCRIBE x
         b PSUBSCRIBE p*
@@ -148,7 +148,7 @@ SCRIPTS = {
         b PING
         b EXEC
     """,
-    "answers switched off": """
+    "replies switched off": """
         a CLIENT REPLY OFF
         a SUBSCRIBE x
         a PING
@@ -160,7 +160,7 @@ SCRIPTS = {
         a PING
         b PUBLISH x m
     """,
-    "odd words": """
+    "wrong arguments": """
         a SUBSCRIBE
         a PSUBSCRIBE
         a SSUBSCRIBE
@@ -254,7 +254,7 @@ def address(redis8: RealServer) -> str:
 
 @pytest.mark.parametrize("resp", [2, 3])
 @pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
-def test_clients_are_sent_what_redis_sends(address: str, script: str, resp: int) -> None:
+def test_pubsub_scenarios_match_redis(address: str, script: str, resp: int) -> None:
     check_same(address, parse(script), resp)
 
 
@@ -269,7 +269,7 @@ def test_keyspace_notifications_are_those_of_redis(address: str, script: tuple[s
     check_same(address, lines + [("wait", []) if c == "wait" else ("a", c.split()) for c in commands], 2)
 
 
-def test_a_client_that_speaks_resp3_hears_of_its_own_doings(address: str) -> None:
+def test_a_resp3_client_receives_its_own_messages_and_events(address: str) -> None:
     lines = """
         a CONFIG SET notify-keyspace-events KEA
         a PSUBSCRIBE __keyspace*
@@ -289,7 +289,7 @@ def test_a_client_that_speaks_resp3_hears_of_its_own_doings(address: str) -> Non
 
 NAMES = st.sampled_from(["x", "xy", "y", "{x}z"])
 PATTERNS = st.sampled_from(["x*", "[yz]", "{*"])
-"""Every name matches one of them at most."""
+"""Each channel name matches at most one pattern."""
 SOME_NAMES = st.lists(NAMES, min_size=1, max_size=3)
 COMMANDS: st.SearchStrategy[list[str]] = st.one_of(
     SOME_NAMES.map(lambda names: ["SUBSCRIBE", *names]),
@@ -310,5 +310,5 @@ COMMANDS: st.SearchStrategy[list[str]] = st.one_of(
 @given(
     st.lists(st.tuples(st.sampled_from("abc"), COMMANDS), min_size=5, max_size=25), st.sampled_from([2, 3])
 )
-def test_any_sequence_is_answered_as_redis_answers(address: str, lines: list[Line], resp: int) -> None:
+def test_generated_scenarios_match_redis(address: str, lines: list[Line], resp: int) -> None:
     check_same(address, lines, resp)

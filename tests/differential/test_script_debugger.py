@@ -1,4 +1,4 @@
-"""The debugger of scripts tells what Redis's tells, word for word."""
+"""The script debugger's output matches Redis's byte for byte."""
 
 from __future__ import annotations
 
@@ -43,16 +43,16 @@ SESSIONS = {
 }
 
 
-class Ours:
+class ShoalDebugger:
     """A client of a server without sockets."""
 
     def __init__(self) -> None:
         self.world = World()
         self.client = self.world.client()
 
-    def say(self, *words: str) -> bytes:
-        """What is sent for an answer, once the server has nothing more to do."""
-        self.client.send(encode_command([word.encode() for word in words]))
+    def send(self, *argv: str) -> bytes:
+        """Send a command, run the server until it is idle, and return its output."""
+        self.client.send(encode_command([word.encode() for word in argv]))
         while self.world.server.wants_turn:
             self.world.pass_time(0)
         out = self.client.session.out
@@ -61,11 +61,11 @@ class Ours:
         return data
 
     @property
-    def is_over(self) -> bool:
+    def is_closing(self) -> bool:
         return self.client.session.closing
 
 
-class Theirs:
+class RedisDebugger:
     """A client of the real server."""
 
     def __init__(self, address: str) -> None:
@@ -73,9 +73,9 @@ class Theirs:
         self.socket.connect(address)
         self.socket.settimeout(10)
 
-    def say(self, *words: str, length: int) -> bytes:
-        """So many bytes of what is sent for an answer, or all there is before the end."""
-        self.socket.sendall(encode_command([word.encode() for word in words]))
+    def send(self, *argv: str, length: int) -> bytes:
+        """Send a command and read `length` bytes, or fewer if the connection closes."""
+        self.socket.sendall(encode_command([word.encode() for word in argv]))
         data = b""
         while len(data) < length:
             part = self.socket.recv(length - len(data))
@@ -85,7 +85,7 @@ class Theirs:
         return data
 
     def rest(self) -> bytes:
-        """Whatever more there is, up to the end."""
+        """Read until the connection closes."""
         data = b""
         while part := self.socket.recv(4096):
             data += part
@@ -93,9 +93,9 @@ class Theirs:
 
 
 @pytest.mark.parametrize("session", SESSIONS.values(), ids=SESSIONS)
-def test_a_session_is_told_what_redis_tells(redis8: RealServer, session: str) -> None:
+def test_debugger_sessions_match_redis(redis8: RealServer, session: str) -> None:
     redis8.run("FLUSHALL")
-    ours, theirs = Ours(), Theirs(str(redis8.socket.getpeername()))
+    ours, theirs = ShoalDebugger(), RedisDebugger(str(redis8.socket.getpeername()))
     commands = session.split("|") if "|" in session else session.split()
     lines = [
         ["SCRIPT", "DEBUG", "SYNC"],
@@ -103,23 +103,23 @@ def test_a_session_is_told_what_redis_tells(redis8: RealServer, session: str) ->
         *[one.split() for one in commands],
     ]
     try:
-        for words in lines:
-            mine = ours.say(*words)
-            assert theirs.say(*words, length=len(mine)) == mine, words
-            if ours.is_over:
+        for argv in lines:
+            mine = ours.send(*argv)
+            assert theirs.send(*argv, length=len(mine)) == mine, argv
+            if ours.is_closing:
                 break
         else:
-            ours.say("a"), theirs.say("a", length=0)
+            ours.send("a"), theirs.send("a", length=0)
             return
         assert theirs.rest() == b""
     finally:
         theirs.socket.close()
 
 
-def test_a_script_that_does_not_compile_is_no_session(redis8: RealServer) -> None:
-    ours, theirs = Ours(), Theirs(str(redis8.socket.getpeername()))
-    for words in (["SCRIPT", "DEBUG", "sync"], ["EVAL", "return (", "0"]):
-        mine = ours.say(*words)
-        assert theirs.say(*words, length=len(mine)) == mine, words
-    assert ours.is_over and theirs.rest() == b""
+def test_a_compile_error_ends_the_session(redis8: RealServer) -> None:
+    ours, theirs = ShoalDebugger(), RedisDebugger(str(redis8.socket.getpeername()))
+    for argv in (["SCRIPT", "DEBUG", "sync"], ["EVAL", "return (", "0"]):
+        mine = ours.send(*argv)
+        assert theirs.send(*argv, length=len(mine)) == mine, argv
+    assert ours.is_closing and theirs.rest() == b""
     theirs.socket.close()

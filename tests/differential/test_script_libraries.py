@@ -39,7 +39,7 @@ local function all(...)
     return table.concat(parts, ';')
 end
 """
-"""Everything of a value in one string, in the order in which its table holds it."""
+"""Lua helpers that print a value in full, in table iteration order."""
 
 
 @pytest.fixture(scope="module")
@@ -48,21 +48,21 @@ def both(redis8: RealServer) -> Both:
 
 
 def check(both: Both, script: bytes, *arguments: bytes) -> None:
-    """Both answer the script alike."""
+    """Assert that both servers give the same reply to the script."""
     mine, real = both.ask_bytes(b"EVAL", SHOW + script, b"0", *arguments)
     assert mine == real, script
 
 
 @generated
 @given(value=values)
-def test_cjson_encodes_alike_and_takes_it_back(both: Both, value: LuaValue) -> None:
+def test_cjson_round_trip_matches_redis(both: Both, value: LuaValue) -> None:
     check(both, b"return cjson.encode(" + literal(value) + b")")
     check(both, b"return all(cjson.decode(cjson.encode(" + literal(value) + b")))")
 
 
 @generated
 @given(data=st.data())
-def test_cjson_decodes_alike_whatever_it_is_given(both: Both, data: st.DataObject) -> None:
+def test_cjson_decodes_valid_and_damaged_input_as_redis_does(both: Both, data: st.DataObject) -> None:
     inner = st.one_of(
         st.none(), st.booleans(), st.floats(), st.integers(-(10**18), 10**18), st.text(max_size=8)
     )
@@ -86,7 +86,7 @@ def test_cjson_decodes_alike_whatever_it_is_given(both: Both, data: st.DataObjec
 
 @generated
 @given(given_values=st.lists(values, min_size=1, max_size=3))
-def test_cmsgpack_packs_alike_and_takes_it_back(both: Both, given_values: list[LuaValue]) -> None:
+def test_cmsgpack_round_trip_matches_redis(both: Both, given_values: list[LuaValue]) -> None:
     words = b",".join(map(literal, given_values))
     check(both, b"return cmsgpack.pack(" + words + b")")
     check(both, b"return all(cmsgpack.unpack(cmsgpack.pack(" + words + b")))")
@@ -97,7 +97,7 @@ def test_cmsgpack_packs_alike_and_takes_it_back(both: Both, given_values: list[L
 @given(data=st.binary(max_size=24), limit=st.integers(-1, 3), offset=st.integers(-1, 6))
 @example(data=b"\x81\xc0\x00", limit=0, offset=0)
 @example(data=b"\x81\xca\xff\xff\xff\xff\x00", limit=0, offset=0)
-def test_cmsgpack_unpacks_any_bytes_alike(both: Both, data: bytes, limit: int, offset: int) -> None:
+def test_cmsgpack_unpacks_any_bytes_as_redis_does(both: Both, data: bytes, limit: int, offset: int) -> None:
     check(both, b"return all(cmsgpack.unpack(ARGV[1]))", data)
     check(both, b"return all(cmsgpack.unpack_one(ARGV[1], %d))" % offset, data)
     check(both, b"return all(cmsgpack.unpack_limit(ARGV[1], %d, %d))" % (limit, offset), data)
@@ -115,7 +115,7 @@ formats = st.lists(
 @generated
 @given(layout=formats, given_values=st.lists(st.one_of(numbers, strings), max_size=6))
 @example(layout=b"lll", given_values=[-9.223372036854778e18, 1e30, -1e30])
-def test_struct_packs_alike(both: Both, layout: bytes, given_values: list[LuaValue]) -> None:
+def test_struct_pack_matches_redis(both: Both, layout: bytes, given_values: list[LuaValue]) -> None:
     words = b"".join(b"," + literal(value) for value in given_values)
     check(both, b'return struct.pack("%b"%b)' % (layout, words))
     check(both, b'return all(struct.size("%b"))' % layout)
@@ -124,7 +124,7 @@ def test_struct_packs_alike(both: Both, layout: bytes, given_values: list[LuaVal
 @generated
 @given(layout=formats, data=st.binary(max_size=40), position=st.integers(0, 5))
 @example(layout=b"=", data=b"", position=2)
-def test_struct_unpacks_alike(both: Both, layout: bytes, data: bytes, position: int) -> None:
+def test_struct_unpack_matches_redis(both: Both, layout: bytes, data: bytes, position: int) -> None:
     check(both, b'return all(struct.unpack("%b", ARGV[1]))' % layout, data)
     check(both, b'return all(struct.unpack("%b", ARGV[1], %d))' % (layout, position), data)
 
@@ -149,5 +149,5 @@ def test_struct_unpacks_alike(both: Both, layout: bytes, data: bytes, position: 
     ),
     given_values=st.lists(numbers, min_size=1, max_size=3),
 )
-def test_bit_calculates_alike(both: Both, name: bytes, given_values: list[float]) -> None:
+def test_bit_operations_match_redis(both: Both, name: bytes, given_values: list[float]) -> None:
     check(both, b"return all(bit.%b(%b))" % (name, b",".join(map(literal, given_values))))

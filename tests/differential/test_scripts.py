@@ -1,4 +1,4 @@
-"""The same scripts to us and to Redis 8.0: the same bytes back, in RESP2 and in RESP3."""
+"""Scripts reply with the same bytes as in Redis 8.0, in RESP2 and RESP3."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TABLES = {
 
 
 class Both:
-    """A client of each server; what it asks is asked of both."""
+    """Sends each command to Shoal and to a real server."""
 
     def __init__(self, real: RealServer, resp: int) -> None:
         self.real = real
@@ -31,11 +31,11 @@ class Both:
             self.ask(*words)
 
     def ask(self, *words: str) -> tuple[bytes, bytes]:
-        """Our bytes and theirs."""
+        """Return Shoal's raw reply and the real server's."""
         return self.ask_bytes(*[word.encode() for word in words])
 
     def ask_bytes(self, *words: bytes) -> tuple[bytes, bytes]:
-        """The same, of words that need not be text."""
+        """Like `ask`, with binary arguments."""
         command = encode_command(list(words))
         return _raw(self.mine, command), _real_raw(self.real, command)
 
@@ -49,7 +49,7 @@ def _raw(client: Client, command: bytes) -> bytes:
 
 
 def _real_raw(real: RealServer, command: bytes) -> bytes:
-    """What came for a command: all of it, as the answer to a PING behind it shows."""
+    """Return the raw reply to a command. A trailing PING marks its end."""
     mark = b"$13\r\nend-of-answer\r\n"
     real.socket.sendall(command + encode_command([b"PING", b"end-of-answer"]))
     data = b""
@@ -151,7 +151,7 @@ def test_monitor_shows_what_a_script_calls_as_redis_does(redis8: RealServer) -> 
 
 
 def _monitored(data: bytes) -> list[str]:
-    """The lines without times and addresses, and without what the test itself asks in between."""
+    """MONITOR's lines without times, addresses and the marker PINGs."""
     lines = re.sub(r"^\+[\d.]+ \[(\d+) (?!lua)[^\]]*\]", r"[\1 client]", data.decode(), flags=re.MULTILINE)
     lines = re.sub(r"^\+[\d.]+ ", "", lines, flags=re.MULTILINE)
     return [line for line in lines.split("\r\n") if line and "end-of-answer" not in line]

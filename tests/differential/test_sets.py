@@ -1,4 +1,4 @@
-"""Sequences of set commands give on our server what they give on Redis 8.0."""
+"""Generated set commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from tests.differential.grammar import (
     INTEGERS,
     KEYS,
-    NOT_ONE,
+    ODD_COUNTS,
     ODD_NUMBERS,
     Part,
     any_case,
@@ -39,8 +39,8 @@ SET_COMMANDS: list[Part] = [
     words(
         any_case("SPOP", "SRANDMEMBER"),
         KEYS,
-        NOT_ONE,
-        pick(0, 0, 100, *NOT_ONE),
+        ODD_COUNTS,
+        pick(0, 0, 100, *ODD_COUNTS),
     ),
     words(any_case("SPOP", "SRANDMEMBER"), KEYS, "1", "2"),
     words("SET", KEYS, "text"),
@@ -50,5 +50,5 @@ SET_COMMANDS: list[Part] = [
 
 
 @pytest.mark.usefixtures("any_tables")
-def test_set_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_set_commands_match_redis(twin: Twin) -> None:
     run_any(twin, SET_COMMANDS)

@@ -1,4 +1,4 @@
-"""Sequences of sorted set commands give on our server what they give on Redis 8.0."""
+"""Generated sorted set commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from tests.differential.grammar import (
     INTEGERS,
     KEYS,
-    NOT_ONE,
+    ODD_COUNTS,
     ODD_NUMBERS,
     Part,
     any_case,
@@ -65,8 +65,8 @@ SIMPLE: list[Part] = [
     words(
         "ZRANDMEMBER",
         KEYS,
-        NOT_ONE,
-        pick(0, 100, *NOT_ONE),
+        ODD_COUNTS,
+        pick(0, 100, *ODD_COUNTS),
         several(any_case("WITHSCORES"), 2),
     ),
 ]
@@ -102,5 +102,5 @@ COMBINATIONS: list[Part] = [
 
 
 @pytest.mark.usefixtures("any_tables")
-def test_sorted_set_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_sorted_set_commands_match_redis(twin: Twin) -> None:
     run_any(twin, [*CHANGES, *SIMPLE, *RANGES, *LEX_RANGES, *COMBINATIONS])

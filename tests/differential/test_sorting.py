@@ -1,4 +1,4 @@
-"""SORT orders, looks up and stores what it does on Valkey 8.1, by weights of every kind.
+"""SORT gives the same replies and data as Valkey 8.1, for every kind of weight.
 
 Redis 8.0 refuses weights that are hexadecimal or begin with a space.
 """
@@ -28,7 +28,7 @@ SOURCES = pick("list", "set", "zset")
 NUMBERS = pick("1", "2", "10", "-3", "0.5", "1e3", "007")
 ODD_NUMBERS = pick("", "x", "inf", "-inf", "nan", "0x1f", " 4", "4 ", "0e0", "1.", ".5")
 LARGE_INTEGERS = pick("-0", "0", "9007199254740992", "9007199254740993", "-9007199254740993", "1" * 30)
-"""Some are one number to who sorts by doubles, and are then in the order of their bytes."""
+"""Some of these are equal as doubles, and then sort by their bytes."""
 ELEMENTS = one_of(NUMBERS, NUMBERS, pick("a", "B", "b", ""))
 PATTERNS = pick(
     "#", "w_*", "w_*", "h_*->f", "h_*->g", "h_*->", "*_tail", "nostar", "nostar->f", "*", "w_*->*", "##"
@@ -69,5 +69,5 @@ COMMANDS: list[Part] = [
 ]
 
 
-def test_sort_answers_and_stores_what_valkey_does(valkey8: RealServer) -> None:
+def test_sort_matches_valkey(valkey8: RealServer) -> None:
     run_any(Twin(valkey8), COMMANDS)

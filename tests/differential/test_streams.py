@@ -1,7 +1,7 @@
-"""Sequences of stream commands give on our server what they give on Redis 8, and leave the same streams.
+"""Generated stream commands give the same replies and data as Redis 8.0.
 
-Nodes hold three entries here, so that a short sequence fills, trims and drops some. Ids made from the clock
-are left to other tests, and times of delivery are not compared, for the two servers look at two clocks.
+Stream nodes hold three entries here, so that a short sequence fills, trims and drops some. Automatic ids and
+delivery times depend on each server's clock, so other tests cover them.
 """
 
 from __future__ import annotations
@@ -154,16 +154,16 @@ A_GROUP: list[Command] = [
     (b"XGROUP", b"CREATE", b"a", b"g", b"0"),
     (b"XGROUP", b"CREATE", b"b", b"g", b"$", b"MKSTREAM"),
 ]
-LOOKS: list[Command] = [(b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"0") for key in (b"a", b"b", b"{t}1")]
+PROBES: list[Command] = [(b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"0") for key in (b"a", b"b", b"{t}1")]
 
 
 def compare_streams(real: RealServer, commands: list[Part], first: list[Command]) -> None:
     real.run("CONFIG", "SET", "stream-node-max-entries", NODE_ENTRIES)
     try:
-        run_any(Twin(real, LOOKS, stream_node_max_entries=NODE_ENTRIES), commands, first)
+        run_any(Twin(real, PROBES, stream_node_max_entries=NODE_ENTRIES), commands, first)
     finally:
         real.run("CONFIG", "SET", "stream-node-max-entries", 100)
 
 
-def test_stream_commands_answer_and_store_what_redis_does(redis8: RealServer) -> None:
+def test_stream_commands_match_redis(redis8: RealServer) -> None:
     compare_streams(redis8, [*ENTRIES, *READS, *GROUP_COMMANDS], A_GROUP)

@@ -1,4 +1,4 @@
-"""Sequences of string commands give on our server what they give on Redis 8.0."""
+"""Generated string commands give the same replies and data as Redis 8.0."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ STRING_COMMANDS: list[Part] = [
 ]
 
 
-def test_string_commands_answer_and_store_what_redis_does(twin: Twin) -> None:
+def test_string_commands_match_redis(twin: Twin) -> None:
     run_any(twin, STRING_COMMANDS)
 
 

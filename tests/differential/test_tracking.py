@@ -1,8 +1,8 @@
-"""What clients that track keys are sent, by us and by a real Redis, in RESP2, RESP3 and mixed.
+"""Tracking clients receive the same bytes as from Redis, in RESP2, RESP3 and a mix of both.
 
-Where a client's own script changes a key that it tracks by prefix with NOLOOP, Redis sends it the message
-and we do not; and with NOLOOP of a key that expires while it is looked at, we send one and Redis does not. No
-test has either. Flushes say ASYNC: without it Redis answers at some later time, when a thread is done.
+The scenarios avoid two known differences with NOLOOP. If a client's own script changes a key that it tracks
+by prefix, only Redis sends an invalidation. If a key expires while the client reads it, only Shoal does.
+Flushes use ASYNC, because Redis otherwise replies later, when a thread has finished.
 """
 
 from __future__ import annotations
@@ -204,7 +204,7 @@ SCRIPTS = {
         b SET k 1
         a CLIENT TRACKING on OPTIN
     """,
-    "what does not go together": """
+    "invalid options": """
         a CLIENT TRACKING
         a CLIENT TRACKING maybe
         a CLIENT TRACKING on PREFIX x
@@ -291,7 +291,7 @@ SCRIPTS = {
         c EVAL "return redis.call('set', 'k', '2')" 1 k
         c GET k
     """,
-    "answers switched off": """
+    "replies switched off": """
         a CLIENT TRACKING on
         a GET k
         a CLIENT REPLY OFF
@@ -344,7 +344,7 @@ EXPIRED_ON_ACCESS = """
     wait {longer}
     c GET k
 """
-LIVES_MS = (3, 30, 300, 3000)
+TTLS_MS = (3, 30, 300, 3000)
 PROTOCOLS = {
     "RESP2": 2,
     "RESP3": 3,
@@ -359,7 +359,7 @@ def parse(script: str) -> list[Line]:
 
 @pytest.fixture
 def address(redis8: RealServer) -> str:
-    """Of a server whose clients have ids of two digits or more: no command here answers with such."""
+    """The server's address. Client ids are raised to two digits, so that no other reply looks like one."""
     address = str(redis8.socket.getpeername())
     for _ in range(10):
         RealServer(address).close()
@@ -368,24 +368,24 @@ def address(redis8: RealServer) -> str:
 
 @pytest.mark.parametrize("resp", PROTOCOLS.values(), ids=PROTOCOLS)
 @pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
-def test_clients_are_told_what_redis_tells(address: str, script: str, resp: int | dict[str, int]) -> None:
+def test_tracking_scenarios_match_redis(address: str, script: str, resp: int | dict[str, int]) -> None:
     check_same(address, parse(script), resp, show_ids=True)
 
 
 @pytest.mark.parametrize("resp", PROTOCOLS.values(), ids=PROTOCOLS)
-def test_keys_that_are_found_expired_are_told_of_as_redis_does(
+def test_keys_that_expire_on_access_are_invalidated_as_in_redis(
     address: str, resp: int | dict[str, int]
 ) -> None:
-    """A key must be looked at before it expires. If that may have been too late, it gets longer to live."""
-    for life_ms in LIVES_MS:
-        lines = parse(EXPIRED_ON_ACCESS.format(life=life_ms, longer=life_ms + WAIT_MS))
-        waited_ms = (life_ms + WAIT_MS) * sum(who == "wait" for who, _ in lines)
+    """Each key must be read before it expires. If the machine was too slow for that, use a longer TTL."""
+    for ttl_ms in TTLS_MS:
+        lines = parse(EXPIRED_ON_ACCESS.format(life=ttl_ms, longer=ttl_ms + WAIT_MS))
+        waited_ms = (ttl_ms + WAIT_MS) * sum(sender == "wait" for sender, _ in lines)
         began = time.monotonic()
         try:
             check_same(address, lines, resp, show_ids=True)
         except AssertionError:
-            was_slow = (time.monotonic() - began) * 1000 - waited_ms >= life_ms
-            if not was_slow or life_ms == LIVES_MS[-1]:
+            was_slow = (time.monotonic() - began) * 1000 - waited_ms >= ttl_ms
+            if not was_slow or ttl_ms == TTLS_MS[-1]:
                 raise
         else:
             return
@@ -421,10 +421,8 @@ LINES: st.SearchStrategy[Line] = st.tuples(st.sampled_from("ab"), st.one_of(READ
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(LINES, min_size=5, max_size=25), st.sampled_from(list(PROTOCOLS.values())))
-def test_any_sequence_is_told_as_redis_tells_it(
-    address: str, lines: list[Line], resp: int | dict[str, int]
-) -> None:
-    """One client tracks all the time: once nobody does, we forget what Redis still has in its table."""
+def test_generated_scenarios_match_redis(address: str, lines: list[Line], resp: int | dict[str, int]) -> None:
+    """One client always tracks: Shoal clears its table when the last one stops, and Redis does not."""
     stays: Line = ("d", ["CLIENT", "TRACKING", "on", "BCAST", "PREFIX", "never"])
     protocols = {"a": resp, "b": resp, "c": resp} if isinstance(resp, int) else resp
     check_same(address, [stays, *lines], {**protocols, "d": 2}, "abcd", show_ids=True)

@@ -1,7 +1,7 @@
-"""Our whole server and a real one, told the same in batches: every reply and then all data are compared.
+"""Runs batches of commands on a whole Shoal server and a real one, and compares replies and datasets.
 
-A batch goes to either server in one piece, so that a command costs microseconds. After the replies come the
-data: both servers' DEBUG DIGEST; then each loads what the other dumped, and digests it again.
+Each batch is one pipeline, so a command costs only microseconds. The datasets are compared by DEBUG DIGEST.
+Then each server restores the other's DUMP payloads, and the digests are compared again.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ DATABASES = 16
 
 
 class Ours:
-    """A client of a server of ours without sockets."""
+    """A client of a Shoal server without sockets."""
 
     def __init__(self, **directives: object) -> None:
         builtin_commands.load()
@@ -40,7 +40,7 @@ class Ours:
         self.session = self.server.connect("127.0.0.1:50000", "127.0.0.1:6379")
 
     def ask(self, data: bytes) -> bytes:
-        """Send some bytes and return all that comes back."""
+        """Send commands and return the raw replies."""
         server, session = self.server, self.session
         server.begin_turn(now_ms())
         server.receive(session, data)
@@ -63,13 +63,13 @@ class Theirs:
         self.socket = server.socket
 
     def ask(self, data: bytes) -> bytes:
-        """Send some bytes and return all that comes back."""
+        """Send commands and return the raw replies."""
         self.socket.sendall(data + encode_command([b"ECHO", END]))
         found = b""
         while not found.endswith(END_REPLY):
             part = self.socket.recv(1 << 20)
             if not part:
-                raise ConnectionError("the server hung up")
+                raise ConnectionError("the server closed the connection")
             found += part
         return found[: -len(END_REPLY)]
 
@@ -78,64 +78,64 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class Difference(AssertionError):  # noqa: N818
-    """What the two do not have in common, and after how many commands it shows."""
+class MismatchError(AssertionError):
+    """The servers disagree at the command with this index."""
 
-    def __init__(self, place: int, text: str) -> None:
+    def __init__(self, index: int, text: str) -> None:
         super().__init__(text)
-        self.place = place
+        self.index = index
 
 
 class Twin:
-    """The two servers, with what was counted."""
+    """A Shoal server and a real one. `probes` are extra commands for comparing their datasets."""
 
-    def __init__(self, real: RealServer, looks: Sequence[Command] = (), **directives: object) -> None:
+    def __init__(self, real: RealServer, probes: Sequence[Command] = (), **directives: object) -> None:
         self.ours = Ours(**directives)
         self.theirs = Theirs(real)
-        self._questions = [(b"SELECT", b"0"), (b"DEBUG", b"DIGEST"), *looks]
+        self._questions = [(b"SELECT", b"0"), (b"DEBUG", b"DIGEST"), *probes]
         self.question = encoded(self._questions)
 
     def check(self, commands: Sequence[Command], protocol: int = 2) -> None:
-        """Run the commands on both from an empty dataset; AssertionError with a short list that differs."""
+        """Run the commands on empty datasets. On a mismatch, shrink the list and raise AssertionError."""
         try:
             self.run(commands, protocol)
-        except Difference as difference:
-            shortest, last = list(commands[: difference.place + 1]), difference
+        except MismatchError as difference:
+            shortest, last = list(commands[: difference.index + 1]), difference
             size = len(shortest) // 2
             while size:
                 for start in range(len(shortest) - size, -1, -size):
                     shorter = shortest[:start] + shortest[start + size :]
                     try:
                         self.run(shorter, protocol)
-                    except Difference as smaller:
-                        shortest, last = shorter[: smaller.place + 1], smaller
+                    except MismatchError as smaller:
+                        shortest, last = shorter[: smaller.index + 1], smaller
                 size //= 2
-            told = "\n".join(map(repr, shortest))
-            raise AssertionError(f"RESP{protocol}, after\n{told}\n{last}") from None
+            listing = "\n".join(map(repr, shortest))
+            raise AssertionError(f"RESP{protocol}, after\n{listing}\n{last}") from None
 
     def run(self, commands: Sequence[Command], protocol: int) -> None:
-        """The same; Difference at the first difference."""
+        """Like `check`, but raises MismatchError without shrinking."""
         start = [(b"RESET",), (b"FLUSHALL",), (b"HELLO", b"%d" % protocol)]
         for server in (self.ours, self.theirs):
             server.ask(encoded(start))
-        commands = [*commands, (b"RESET",)]  # whatever was begun ends
+        commands = [*commands, (b"RESET",)]  # ends an open transaction
         data = encoded(commands)
         mine, real = self.ours.ask(data), self.theirs.ask(data)
         if mine != real:
             compare_replies(0, commands, parse_all(mine), parse_all(real))
         self.compare_data(len(commands))
 
-    def compare_data(self, place: int) -> None:
-        """Both digests, and those of each other's payloads. Ours are whole inside as well."""
+    def compare_data(self, index: int) -> None:
+        """Check Shoal's invariants, then compare digests before and after exchanging DUMP payloads."""
         check_dataset(self.ours.server.keyspace)
         seen = self.ours.ask(self.question)
-        compare_replies(place, self._questions, parse_all(seen), parse_all(self.theirs.ask(self.question)))
+        compare_replies(index, self._questions, parse_all(seen), parse_all(self.theirs.ask(self.question)))
         payloads, real_payloads = payloads_of(self.ours), payloads_of(self.theirs)
         for name, server, loaded in (("ours", self.theirs, payloads), ("Redis's", self.ours, real_payloads)):
             answers = server.ask(encoded([(b"FLUSHALL",), *loaded]))
             if answers != b"+OK\r\n" * (len(loaded) + 1):
-                raise Difference(place, f"{name} payloads are answered {answers!r}: {loaded}")
-            compare_replies(place, self._questions, parse_all(seen), parse_all(server.ask(self.question)))
+                raise MismatchError(index, f"{name} payloads are answered {answers!r}: {loaded}")
+            compare_replies(index, self._questions, parse_all(seen), parse_all(server.ask(self.question)))
 
 
 def encoded(commands: Sequence[Command]) -> bytes:
@@ -143,13 +143,15 @@ def encoded(commands: Sequence[Command]) -> bytes:
 
 
 def compare_replies(
-    place: int, commands: Sequence[Command], mine: Sequence[Reply], real: Sequence[Reply]
+    index: int, commands: Sequence[Command], mine: Sequence[Reply], real: Sequence[Reply]
 ) -> None:
-    """Difference at the first command, counted from `place`, whose replies do not say the same."""
+    """Raise MismatchError for the first pair of replies that differ. `index` is that of the first command."""
     queued: list[Command] = []
     if len(mine) != len(commands) or len(real) != len(commands):
-        raise Difference(place + min(len(mine), len(real)), f"{len(mine)} replies, Redis gives {len(real)}")
-    for place_, (command, first, second) in enumerate(zip(commands, mine, real, strict=True), place):
+        raise MismatchError(
+            index + min(len(mine), len(real)), f"{len(mine)} replies, Redis gives {len(real)}"
+        )
+    for current, (command, first, second) in enumerate(zip(commands, mine, real, strict=True), index):
         if first == second:
             if first == (b"+", b"QUEUED"):
                 queued.append(command)
@@ -160,21 +162,23 @@ def compare_replies(
         if command[0].upper() == b"EXEC":
             asked, queued = queued, []
         if comparable(asked, first) != comparable(asked, second) and not is_known(asked, first, second):
-            raise Difference(place_, f"{command} gave {first}\nRedis gives {second}")
+            raise MismatchError(current, f"{command} gave {first}\nRedis gives {second}")
 
 
 def payloads_of(server: Ours | Theirs) -> list[Command]:
-    """The commands that make a copy of all data on an empty server, by DUMP's payloads."""
-    looks = [(b"SELECT", b"%d" % database) for database in range(DATABASES)]
-    listed = parse_all(server.ask(encoded([part for look in looks for part in (look, (b"KEYS", b"*"))])))
+    """The SELECT and RESTORE commands that copy the dataset to an empty server."""
+    selects = [(b"SELECT", b"%d" % database) for database in range(DATABASES)]
+    listed = parse_all(
+        server.ask(encoded([part for select in selects for part in (select, (b"KEYS", b"*"))]))
+    )
     found: list[Command] = []
-    for look, (_, keys) in zip(looks, listed[1::2], strict=True):
+    for select, (_, keys) in zip(selects, listed[1::2], strict=True):
         assert isinstance(keys, list)
         names = sorted(name for _, name in keys)
         if names:
             asked = [(word, name) for name in names for word in (b"DUMP", b"PEXPIRETIME")]
-            answers = [value for _, value in parse_all(server.ask(encoded([look, *asked])))][1:]
-            found += [look, *map(_restore, names, answers[::2], answers[1::2])]
+            answers = [value for _, value in parse_all(server.ask(encoded([select, *asked])))][1:]
+            found += [select, *map(_restore, names, answers[::2], answers[1::2])]
     return found
 
 
@@ -185,7 +189,7 @@ def _restore(name: bytes, payload: object, expiry: object) -> Command:
 
 
 def run_any(twin: Twin, commands: Sequence[Part], first: Sequence[Command] = ()) -> None:
-    """As many generated commands as the profile asks for, in batches of either protocol."""
+    """Compare as many generated batches as the Hypothesis profile asks for, in RESP2 and RESP3."""
     counted = 0
 
     @settings(phases=[Phase.explicit, Phase.reuse, Phase.generate], suppress_health_check=list(HealthCheck))
@@ -199,7 +203,7 @@ def run_any(twin: Twin, commands: Sequence[Part], first: Sequence[Command] = ())
     try:
         batch()
     except AssertionError as difference:
-        difference.__notes__ = []  # the seed, which tells nobody anything
+        difference.__notes__ = []  # Hypothesis's note shows only the seed
         raise
     print(f"{counted} commands compared")
     assert counted >= settings.default.max_examples * COMMANDS_PER_BATCH

@@ -1,9 +1,9 @@
-"""RESP replies with the type of every part, so that a status is told from a string a map from an array."""
+"""Parses RESP and keeps each element's type, to distinguish a status from a string or a map from an array."""
 
 from __future__ import annotations
 
 Reply = tuple[bytes, object]
-"""The first byte, and what follows: a line's text, a string's bytes or the replies of an aggregate."""
+"""The type byte and the content: a line's text, a string's bytes or an aggregate's elements."""
 
 _LINES = b"+-:,(#_"
 _STRINGS = b"$=!"
@@ -12,7 +12,7 @@ _PAIRS = b"%|"
 
 
 def parse_all(data: bytes) -> list[Reply]:
-    """Every reply there is; the data end with the last one."""
+    """Parse a sequence of complete replies."""
     found = []
     position = 0
     while position < len(data):
@@ -22,7 +22,7 @@ def parse_all(data: bytes) -> list[Reply]:
 
 
 def parse(data: bytes, position: int) -> tuple[Reply, int]:
-    """The reply at a position, and the position behind it."""
+    """Return the reply at `position` and the position after it."""
     kind = data[position : position + 1]
     end = data.index(b"\r\n", position)
     line = data[position + 1 : end]
@@ -46,13 +46,13 @@ def parse(data: bytes, position: int) -> tuple[Reply, int]:
 
 
 def sorted_parts(reply: Reply) -> Reply:
-    """An aggregate without its order."""
+    """Sort the elements of an aggregate."""
     kind, parts = reply
     return (kind, sorted(parts, key=repr)) if isinstance(parts, list) else reply
 
 
 def sorted_pairs(reply: Reply) -> Reply:
-    """A flat aggregate of names and values without the order of the pairs."""
+    """Sort the name-value pairs of a flat aggregate."""
     kind, parts = reply
     if not isinstance(parts, list):
         return reply

@@ -1,7 +1,7 @@
-"""`python -m tests.suite7`: Redis 7.0.15's own Tcl suites on our server, compared with what is known to fail.
+"""`python -m tests.suite7`: runs the Tcl suites of Redis 7.0.15 against Shoal.
 
-Every file runs by itself, in a copy of the suite that lies under $SHOAL_PEERS. A failure that is not in
-known_failures.toml is an error, and so is one of that list that passes: then the list has to follow.
+Each file runs separately, in a copy of the suite under $SHOAL_PEERS. A failure that is not listed in
+known_failures.toml is an error. So is a listed failure that passes, which keeps the list current.
 """
 
 from __future__ import annotations
@@ -18,17 +18,19 @@ from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, UNIT_FILES
 from tests.suite7.known import Expectation, expectations, surprises
 from tests.suite7.suite import SUITE, Run, Suite, shoal_server
 
-MOST_AT_ONCE = 2
+MAX_PARALLEL = 2
 
 
 def main() -> int:
-    """Run the files asked for; exit status 1 for any surprise."""
+    """Run the selected files. The exit status is 1 if any result is unexpected."""
     parser = argparse.ArgumentParser(prog="python -m tests.suite7", description=__doc__.splitlines()[0])
     parser.add_argument("files", nargs="*", help="such as unit/auth or 05-slave-selection; default: all")
     parser.add_argument("--cluster", action="store_true", help="only the cluster suite")
-    parser.add_argument("--unit", action="store_true", help="only the other one")
-    parser.add_argument("--persistence", action="store_true", help="only its files about disk and replicas")
-    parser.add_argument("--clients", type=int, default=1, choices=range(1, MOST_AT_ONCE + 1), help="at once")
+    parser.add_argument("--unit", action="store_true", help="only the unit suite")
+    parser.add_argument("--persistence", action="store_true", help="only persistence and replication")
+    parser.add_argument(
+        "--clients", type=int, default=1, choices=range(1, MAX_PARALLEL + 1), help="files to run in parallel"
+    )
     parser.add_argument("--server", type=Path, default=shoal_server(), help="the server under test")
     parser.add_argument("--logs", type=Path, help="a folder for each file's output")
     options = parser.parse_args()
@@ -49,7 +51,7 @@ def main() -> int:
 
 
 def run_all(names: list[str], server: Path, clients: int, logs: Path | None) -> list[Run]:
-    """Every file's run, in the order of names; those of the cluster suite one at a time, last."""
+    """Run the files in order. Those of the cluster suite run last, one at a time."""
     expected = expectations()
     with tempfile.TemporaryDirectory(prefix="suite7-") as folder:
         idle: SimpleQueue[Suite] = SimpleQueue()
@@ -74,7 +76,7 @@ def run_all(names: list[str], server: Path, clients: int, logs: Path | None) -> 
 
 
 def show(run: Run) -> None:
-    """One file in a line."""
+    """Print a one-line summary."""
     outcome = run.outcome
     print(
         f"{run.name:32} passed {len(outcome.passed):3}  failed {len(outcome.failed) - outcome.exceptions:2}"
@@ -84,13 +86,13 @@ def show(run: Run) -> None:
 
 
 def report(runs: list[Run]) -> int:
-    """The totals, and everything that is not as expected."""
+    """Print the totals and the unexpected results. Returns the exit status."""
     expected = expectations()
     unit = [run for run in runs if not run.name[0].isdigit()]
     cluster = [run for run in runs if run.name[0].isdigit()]
     if unit:
         passed = sum(len(run.outcome.passed) for run in unit)
-        tests = sum(tests_of(run, expected.get(run.name, Expectation(0, {}))) for run in unit)
+        tests = sum(count_tests(run, expected.get(run.name, Expectation(0, {}))) for run in unit)
         print(f"{passed} of {tests} tests of {len(unit)} files pass: {100 * passed / max(tests, 1):.1f} %")
     if cluster:
         whole = sum(not run.outcome.failed for run in cluster)
@@ -104,8 +106,8 @@ def report(runs: list[Run]) -> int:
     return 1 if found else 0
 
 
-def tests_of(run: Run, expected: Expectation) -> int:
-    """How many tests a file has: as redis-server counts, or more if some ran more often here."""
+def count_tests(run: Run, expected: Expectation) -> int:
+    """The number of tests in a file: as counted with redis-server, or more if more ran here."""
     outcome = run.outcome
     ran = len(outcome.passed) + len(outcome.failed) - outcome.exceptions
     return max(expected.tests, ran + len(expected.skipped))

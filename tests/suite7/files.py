@@ -1,4 +1,4 @@
-"""Which files of Redis 7.0.15's own suites are run against us."""
+"""The files of Redis 7.0.15's suites that run against Shoal."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ UNIT_FILES = (
     "integration/redis-benchmark",
     "integration/logging",
 )
-"""One or more servers each, by `runtest`."""
+"""Run by `runtest`. Each starts one or more servers."""
 
 PERSISTENCE_FILES = (
     "integration/aof",
@@ -89,7 +89,7 @@ PERSISTENCE_FILES = (
     "unit/shutdown",
     "unit/wait",
 )
-"""What is on disk and what replicas get, by `runtest`; some take minutes."""
+"""Persistence and replication, run by `runtest`. Some take minutes."""
 
 CLUSTER_FILES = (
     "00-base",
@@ -124,4 +124,4 @@ CLUSTER_FILES = (
     "28-cluster-shards",
     "29-slot-migration-response",
 )
-"""Twenty servers each, by `runtest-cluster`."""
+"""Run by `runtest-cluster`. Each starts twenty servers."""

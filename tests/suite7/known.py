@@ -1,4 +1,4 @@
-"""The failures that are expected, each with its reason, and what a run tells apart from them."""
+"""Reads the known failures and compares a run with them."""
 
 from __future__ import annotations
 
@@ -13,19 +13,18 @@ PATH = Path(__file__).with_name("known_failures.toml")
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """A file: how many tests redis-server passes in it (counted for the unit suite only), and those we are
-    known to fail, with the reason."""
+    """A file's known failures with reasons, and how many tests redis-server passes (unit suite only)."""
 
     tests: int
     failures: dict[str, str]
     skipped: dict[str, str] = field(default_factory=dict)
-    """Tests that would never end here, each with its reason; they are left out."""
+    """Tests that are not run because they would hang, with the reasons."""
     sometimes: dict[str, str] = field(default_factory=dict)
-    """Tests that pass or fail by chance, each with its reason: neither is a surprise."""
+    """Tests that may pass or fail, with the reasons."""
 
 
 def expectations() -> dict[str, Expectation]:
-    """By file; every reason is checked to say something."""
+    """The expectations by file. Raises ValueError if an entry has no reason."""
     read: dict[str, Expectation] = {}
     for name, entry in tomllib.loads(PATH.read_text()).items():
         lists = [entry.get(kind, {}) for kind in ("failures", "skipped", "sometimes")]
@@ -36,7 +35,7 @@ def expectations() -> dict[str, Expectation]:
 
 
 def surprises(outcome: Outcome, expected: Expectation) -> list[str]:
-    """What is worse than expected, and what is better: the list has to follow."""
+    """List the unexpected failures and the unexpected passes."""
     found = [
         f"unexpected failure: {name}: {why}"
         for name, why in outcome.failed.items()

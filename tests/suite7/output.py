@@ -1,4 +1,4 @@
-"""What the suites print, as outcomes."""
+"""Parses the output of the suites."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ _FILE = re.compile(r" in tests/\S+\.tcl$")
 _CLUSTER_LINE = re.compile(r"^\d\d:\d\d:\d\d> (.*)$")
 
 STOPPED = "(the file stops)"
-"""Stands for the tests behind an exception: the suite gives up the whole file there."""
+"""A placeholder test name for an exception, which aborts the rest of the file."""
 
 
 @dataclass(slots=True)
 class Outcome:
-    """One file's tests, by name, and why each failure says it failed."""
+    """The results of one file by test name, with the message of each failure."""
 
     passed: list[str] = field(default_factory=list)
     failed: dict[str, str] = field(default_factory=dict)
@@ -25,7 +25,7 @@ class Outcome:
 
     @property
     def exceptions(self) -> int:
-        """1 if the file stopped at an error that is no failed test."""
+        """1 if an exception aborted the file, else 0."""
         return int(STOPPED in self.failed)
 
 
@@ -66,5 +66,5 @@ def cluster_outcome(text: str) -> Outcome:
         elif line.startswith("FAILED: ") or "WARNING: Aborting" in line:
             outcome.failed[STOPPED] = line
     if not any(line.startswith(("GOOD!", "WARNING")) for line in lines):
-        outcome.failed[STOPPED] = "the suite did not come to its end"
+        outcome.failed[STOPPED] = "the suite did not finish"
     return outcome

@@ -1,4 +1,4 @@
-"""A copy of the suite in a temporary folder, and running single files of it."""
+"""Copies the suite to a temporary directory and runs single files of it."""
 
 from __future__ import annotations
 
@@ -22,13 +22,11 @@ CLUSTER_SECONDS = 900
 PORTS_APART = 500
 UNIT_BASE_PORT = 21000
 CLUSTER_BASE_PORT = 13000
-"""Below the ports that the system gives to connections, which would be in the way; so are the bus ports."""
+"""These ports and their bus ports are below the ephemeral range, where connections could occupy them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One file's run."""
-
     name: str
     outcome: Outcome
     seconds: float
@@ -36,12 +34,12 @@ class Run:
 
 
 def shoal_server() -> Path:
-    """The command under test: the one that belongs to this Python."""
+    """The shoal-server installed for this interpreter."""
     return Path(sys.executable).with_name("shoal-server")
 
 
 class Suite:
-    """One copy; runs one file at a time, at ports of its own."""
+    """One copy of the suite. It runs one file at a time, in its own port range."""
 
     def __init__(self, folder: Path, number: int, server: Path) -> None:
         self.path = folder / f"suite-{number}"
@@ -63,7 +61,7 @@ class Suite:
         place.symlink_to(target)
 
     def run(self, name: str, skipped: Iterable[str] = ()) -> Run:
-        """Run a file of either suite to its end, without the tests of the unit suite that are skipped."""
+        """Run one file of either suite. `skipped` applies to the unit suite only."""
         started = time.monotonic()
         if name[0].isdigit():
             text = self._execute(CLUSTER_SECONDS, "./runtest-cluster", "--single", f"/{name}.tcl")
@@ -78,7 +76,7 @@ class Suite:
         return Run(name, outcome, time.monotonic() - started, text)
 
     def _execute(self, seconds: float, *command: str) -> str:
-        """Run a command in a session of its own, which ends with it: the suite leaves servers behind."""
+        """Run a command in a new session, then kill the session: the suite leaves servers running."""
         output = self.path / "output"
         with output.open("wb") as file:
             process = subprocess.Popen(
@@ -99,7 +97,7 @@ class Suite:
 
 
 def _end_session(process: subprocess.Popen[bytes]) -> None:
-    """Kill what is left of a process's session, by ids: its group, and servers that left the group."""
+    """Kill every process in the session by its id, including servers that left the process group."""
     for status in Path("/proc").glob("[0-9]*/stat"):
         try:
             fields = status.read_text().rpartition(")")[2].split()

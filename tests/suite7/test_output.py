@@ -1,4 +1,4 @@
-"""How the runner of Redis's own suites reads what they print."""
+"""The runner parses the suites' output and compares it with the known failures."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ def test_a_file_of_the_cluster_suite() -> None:
     assert STOPPED in cluster_outcome("Testing unit: 05").failed
 
 
-def test_a_file_that_says_nothing_failed() -> None:
+def test_a_file_without_output_counts_as_failed() -> None:
     assert STOPPED in unit_outcome("").failed
 
 
-def test_whatever_is_not_as_listed_is_told() -> None:
+def test_unlisted_failures_and_listed_passes_are_reported() -> None:
     outcome = unit_outcome(UNIT)
     assert len(surprises(outcome, Expectation(3, {}))) == 2
     listed = Expectation(3, {"AUTH fails": "why", STOPPED: "why", "AUTH (arity)": "why"})

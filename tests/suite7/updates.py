@@ -1,8 +1,8 @@
-"""Changes to our copy of the suite, where Redis 8.0 and Valkey 8.1 use other names or words than Redis 7.0.
+"""Patches the copied suite where Redis 8.0 and Valkey 8.1 use different names or texts than Redis 7.0.
 
-Many tests check such a name in passing and would stop there, before they reach what they are about. Each
-change accepts both the old and the new form. `tests/differential` compares the exact form with Redis 8.0.
-A test of behaviour that has changed is not rewritten: it is in `known_failures.toml`.
+Many tests check such a name early, and would fail before they reach their subject. Each patch accepts both
+the old and the new form. `tests/differential` compares the exact form with Redis 8.0. Tests of changed
+behaviour are not patched but listed in `known_failures.toml`.
 """
 
 from __future__ import annotations

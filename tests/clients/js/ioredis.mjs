@@ -8,12 +8,12 @@ const alone = () => {
   const client = new Redis({ host: HOST, port: ports[0], connectionName: "shop" });
   return {
     async "negotiates RESP3 and names itself"() {
-      const told = await client.client("INFO");
-      for (const part of [/name=shop /, /resp=3/, /lib-name=ioredis/]) assert.match(told, part);
+      const info = await client.client("INFO");
+      for (const part of [/name=shop /, /resp=3/, /lib-name=ioredis/]) assert.match(info, part);
       assert.match(await client.info("server"), /redis_mode:standalone/);
     },
 
-    async "brings values of every type back"() {
+    async "round-trips values of every type"() {
       assert.equal(await client.set("text", "value", "EX", 100), "OK");
       assert.deepEqual(await client.mget("text", "missing"), ["value", null]);
       assert.equal(await client.incr("count"), 1);
@@ -59,7 +59,7 @@ const alone = () => {
       assert.equal(new Set(found).size, await client.dbsize());
     },
 
-    async "tells errors"() {
+    async "reports errors"() {
       await assert.rejects(client.incr("list"), /^ReplyError: WRONGTYPE Operation against a key/);
       await assert.rejects(client.call("NONSENSE"), /unknown command/);
     },
@@ -69,7 +69,7 @@ const alone = () => {
 const guarded = () => {
   const connect = (password) => new Redis({ host: HOST, port: ports[0], password, retryStrategy: () => null });
   return {
-    async "comes in with the password"() {
+    async "authenticates with the password"() {
       assert.equal(await connect("correct horse").set("key", "value"), "OK");
     },
 

@@ -11,11 +11,11 @@ const alone = async () => {
   const bytes = client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer });
   return {
     async "negotiates RESP3 and names itself"() {
-      const told = await client.sendCommand(["CLIENT", "INFO"]);
-      for (const part of [/name=shop /, /resp=3/, /db=2 /, /lib-name=node-redis/]) assert.match(told, part);
+      const info = await client.sendCommand(["CLIENT", "INFO"]);
+      for (const part of [/name=shop /, /resp=3/, /db=2 /, /lib-name=node-redis/]) assert.match(info, part);
     },
 
-    async "brings values of every type back"() {
+    async "round-trips values of every type"() {
       assert.equal(await client.set("text", "value", { expiration: { type: "EX", value: 100 } }), "OK");
       assert.deepEqual(await client.mGet(["text", "missing"]), ["value", null]);
       assert.equal(await client.incr("count"), 1);
@@ -41,7 +41,7 @@ const alone = async () => {
       assert.ok(large.equals(await bytes.get(everyByte)));
     },
 
-    async "pipelines what is asked at once"() {
+    async "pipelines concurrent commands"() {
       const replies = await Promise.all(Array.from({ length: 500 }, () => client.incr("steps")));
       assert.deepEqual(replies, Array.from({ length: 500 }, (_, step) => step + 1));
     },
@@ -61,7 +61,7 @@ const alone = async () => {
       assert.equal(new Set(found).size, await client.dbSize());
     },
 
-    async "tells errors"() {
+    async "reports errors"() {
       await assert.rejects(client.incr("list"), /WRONGTYPE Operation against a key/);
       await assert.rejects(client.sendCommand(["NONSENSE"]), /unknown command/);
     },
@@ -72,7 +72,7 @@ const guarded = () => {
   const connect = (password) =>
     createClient({ url: url(ports[0]), password, socket: { reconnectStrategy: false } }).connect();
   return {
-    async "comes in with the password"() {
+    async "authenticates with the password"() {
       assert.equal(await (await connect("correct horse")).set("key", "value"), "OK");
     },
 

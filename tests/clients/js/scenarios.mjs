@@ -1,4 +1,4 @@
-// What the scripts share: scenarios run one after another, and slots that the test around them moves.
+// Shared helpers: run scenarios in order, and ask the Python test to move slots.
 
 import { createInterface } from "node:readline";
 
@@ -9,7 +9,7 @@ export const [mode, ...ports] = process.argv.slice(2).map((word) => Number(word)
 
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
-/** Run each function of `scenarios`, and tell the test which passed; the first failure ends the process. */
+/** Run each function of `scenarios`, and report each pass; the first failure ends the process. */
 export async function run(scenarios) {
   for (const [name, scenario] of Object.entries(scenarios)) {
     try {
@@ -23,7 +23,7 @@ export async function run(scenarios) {
   process.exit(0);
 }
 
-/** Ask again until the answer is not null: what a replica says before it has heard of a key. */
+/** Retry until the reply is not null, because a replica may not have the key yet. */
 export async function answered(ask) {
   for (const end = Date.now() + 10_000; Date.now() < end; ) {
     const answer = await ask();
@@ -34,15 +34,15 @@ export async function answered(ask) {
 
 /** Do something while the key's slot is elsewhere, or halfway there. */
 export async function whileMoved(how, key, act) {
-  await tell(`${how} ${key}`);
+  await request(`${how} ${key}`);
   try {
     await act();
   } finally {
-    await tell("home");
+    await request("home");
   }
 }
 
-async function tell(line) {
+async function request(line) {
   console.log(line);
   await answers.next();
 }
