@@ -1,4 +1,4 @@
-"""The CLUSTER subcommands that change something. Each checks everything first and only then acts."""
+"""The CLUSTER subcommands that change state. Each one validates its request before it changes anything."""
 
 from __future__ import annotations
 
@@ -36,15 +36,15 @@ from shoal.cluster.view import Node
 BUS_PORT_OFFSET = 10000
 
 
-def answer(context: Context, request: AdminRequest) -> AnswerAdmin:
-    """Carry out a request and say how it went. A refused request has changed nothing."""
+def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
+    """Execute a request and return its reply. A refused request changes nothing."""
     try:
-        return AnswerAdmin(_carry_out(context, request))
+        return AnswerAdmin(_execute(context, request))
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
 
 
-def _carry_out(context: Context, request: AdminRequest) -> str:
+def _execute(context: Context, request: AdminRequest) -> str:
     if context.view.awaiting_failover and isinstance(request, AddSlots | DelSlots | SetSlot):
         raise AdminError(
             "This master came back without its data and waits for a replica that has them to take over"
@@ -93,7 +93,7 @@ def _meet(context: Context, request: Meet) -> None:
 
 
 def _forget(context: Context, node_id: str) -> None:
-    """Forgetting a node that was just forgotten succeeds: by gossip, one call may have reached us already."""
+    """Forget a node. This succeeds for a recently forgotten node, since FORGET also spreads by gossip."""
     node = context.view.nodes.get(node_id)
     if node is None:
         if gossip.is_forgotten(context, node_id):
@@ -108,7 +108,7 @@ def _forget(context: Context, node_id: str) -> None:
 
 def _replicate(context: Context, node_id: str) -> None:
     me = context.myself
-    node = _known(context, node_id)
+    node = _known_node(context, node_id)
     if node is me:
         raise AdminError("Can't replicate myself")
     if not node.is_primary:
@@ -119,7 +119,7 @@ def _replicate(context: Context, node_id: str) -> None:
         ownership.become_replica(context, node)
 
 
-def _known(context: Context, node_id: str) -> Node:
+def _known_node(context: Context, node_id: str) -> Node:
     node = context.view.nodes.get(node_id)
     if node is None or node.handshake:
         raise AdminError(f"Unknown node {node_id}")
@@ -127,12 +127,15 @@ def _known(context: Context, node_id: str) -> Node:
 
 
 def _reset(context: Context, *, hard: bool) -> None:
-    """Leave the cluster: forget everybody, own nothing, be a primary. HARD also means to be somebody new."""
+    """Leave the cluster and become a primary without slots.
+
+    HARD also takes a new id and resets the epochs.
+    """
     me, view = context.myself, context.view
     if me.is_primary and not context.dataset.is_empty():
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
     if hard or any(node.is_in_shard_of(me) for node in view.others()):
-        me.shard_id = context.random_id()  # if it joins again, it does not have its old shard's data
+        me.shard_id = context.random_id()  # if it rejoins, it lacks its old shard's data
     if me.is_replica:
         ownership.become_primary(context)
         context.emit(ResetDataset())
@@ -176,16 +179,16 @@ def _delete_slots(context: Context, slots: Iterable[int]) -> None:
     for slot in slots:
         if context.view.slot_owner[slot] is None:
             raise AdminError(f"Slot {slot} is already unassigned")
-    _let_go(context, bits)
+    _release_slots(context, bits)
 
 
 def _flush_slots(context: Context) -> None:
     if not context.dataset.is_empty():
         raise AdminError("DB must be empty to perform CLUSTER FLUSHSLOTS.")
-    _let_go(context, context.myself.slot_bits)
+    _release_slots(context, context.myself.slot_bits)
 
 
-def _let_go(context: Context, bits: int) -> None:
+def _release_slots(context: Context, bits: int) -> None:
     context.view.unassign(bits)
     for slot in slots_of(bits & context.view.migrating_bits):
         context.view.mark_migrating(slot, None)
@@ -194,7 +197,7 @@ def _let_go(context: Context, bits: int) -> None:
 
 
 def _distinct(slots: Iterable[int]) -> int:
-    """The slots as a set, refusing one named twice."""
+    """Convert slots to a slot set. Raises AdminError for a duplicate."""
     repeated = [slot for slot, count in Counter(slots).items() if count > 1]
     if repeated:
         raise AdminError(f"Slot {repeated[0]} specified multiple times")
@@ -228,8 +231,8 @@ def _failover(context: Context, mode: FailoverMode) -> None:
         raise AdminError("I'm a replica but my master is unknown to me")
     if not context.has_copy and mode is not FailoverMode.TAKEOVER:
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")
-    in_touch = primary.connected and context.primary_link_up and not primary.fail
-    if mode is FailoverMode.NORMAL and not in_touch:
+    is_reachable = primary.connected and context.primary_link_up and not primary.fail
+    if mode is FailoverMode.NORMAL and not is_reachable:
         raise AdminError("Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if mode is FailoverMode.TAKEOVER:
         context.note(Level.WARNING, "Taking over the master (user request).")

@@ -1,6 +1,6 @@
-"""Whether the lines of a nodes.conf agree with each other.
+"""Consistency checks across the lines of nodes.conf.
 
-Mistakes that editing by hand leaves behind, and that Redis tolerates, are repaired with a warning.
+Typical mistakes from manual edits that Redis tolerates are repaired with a warning.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ Warn = Callable[[str], None]
 
 
 class ConfigFileError(Exception):
-    """nodes.conf cannot be trusted. `line` counts from 1; 0 means the file as a whole."""
+    """nodes.conf is invalid. `line` counts from 1; 0 means the file as a whole."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}" if line else problem)
@@ -26,7 +26,7 @@ class ConfigFileError(Exception):
 
 @dataclass(slots=True)
 class NodeLine:
-    """What one line says, and its number."""
+    """A parsed node line and its line number."""
 
     number: int
     node: SavedNode
@@ -35,7 +35,7 @@ class NodeLine:
 
 
 def check_nodes(lines: list[NodeLine]) -> NodeLine:
-    """Return the line of myself. Raises ConfigFileError for repeated nodes and impossible roles."""
+    """Return the `myself` line. Raises NodesConfError for duplicate nodes and impossible roles."""
     numbers: dict[str, int] = {}
     for line in lines:
         node = line.node
@@ -56,9 +56,9 @@ def check_nodes(lines: list[NodeLine]) -> NodeLine:
 
 
 def missing_nodes(lines: list[NodeLine], warn: Warn) -> list[SavedNode]:
-    """Nodes without an address for the ids that lines refer to, but that have no line of their own.
+    """Create a node without an address for each id that is referenced but has no line.
 
-    If such a node is alive, its next PING brings its address. Its replicas and open slots then work again.
+    If such a node is alive, its next PING supplies the address. Its replicas and open slots then work again.
     """
     known = {line.node.id for line in lines}
     missing = []
@@ -76,7 +76,7 @@ def missing_nodes(lines: list[NodeLine], warn: Warn) -> list[SavedNode]:
 
 
 def settle_slots(lines: list[NodeLine], warn: Warn) -> None:
-    """Give a slot that several lines list to the greatest config epoch, as on the bus; else to the first."""
+    """Give a slot that is on several lines to the greatest config epoch. In a tie, the first line wins."""
     taken = 0
     for line in sorted(lines, key=lambda line: -line.node.config_epoch):
         bits = ranges_to_bits(line.node.slots)

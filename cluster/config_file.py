@@ -1,14 +1,15 @@
-"""nodes.conf: the one file a cluster node must not lose, as a value and as text.
+"""Parsing and formatting of nodes.conf, which holds a node's cluster state across restarts.
 
 One line per node, then a `vars` line with the epochs:
 
     <id> <ip:port@bus_port[,hostname[,key=value...]]> <flags> <primary|-> <ping_sent> <pong_received>
     <config_epoch> <connected|disconnected> [<slot>|<first>-<last>|[<slot>->-<id>]|[<slot>-<-<id>]]...
 
-A server writes the `vars` line last and ends it with a newline. Editors and scripts do not always, so a file
-that ends in another way may be whole or truncated. A node that lost half its state could vote twice in an
-epoch or take itself for the majority. So such a file is either refused or loaded with a warning, and anything
-that is not understood is an error that names the line.
+Servers write the `vars` line last and end it with a newline. Editors and scripts may not, so a file with
+another ending may be complete or truncated. A node that lost part of its state could vote twice in an epoch
+or mistake itself for the majority. Such a file is therefore either refused or loaded with a warning. Any
+malformed line is an error that gives its line number.
+
 Source: the format Redis 7.0-8.x and Valkey 7.2-9.x write; `key=value` fields appeared with Redis 7.2.
 """
 
@@ -33,7 +34,7 @@ from shoal.cluster.slot_sets import ALL_SLOTS, REMEMBERED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.view import SavedConfig, SavedNode
 
-__all__ = ["ConfigFileError", "flag_names", "format_config", "line_of", "open_slot_words", "parse_config"]
+__all__ = ["NodesConfError", "flag_names", "format_config", "format_node", "format_open_slots", "parse_config"]
 
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
@@ -69,11 +70,11 @@ _match_open_slot = re.compile(r"\[([0-9]{1,5})-([<>])-([a-z0-9]{40})\]").fullmat
 
 
 def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda _: None) -> SavedConfig:
-    """Read a whole file. Raises ConfigFileError for one that is cut, edited wrongly or contradicts itself.
+    """Parse nodes.conf. Raises NodesConfError if it is truncated, malformed or inconsistent.
 
-    `tls_cluster` says what kind of port a file without `tcp-port` or `tls-port` fields (Redis 7.0) means.
-    `warn` is called for everything that is repaired or assumed.
-    An empty file is an error too: whether it may count as "no file yet" is for the caller to decide.
+    `tls_cluster` gives the kind of port in a file without `tcp-port` or `tls-port` fields (Redis 7.0). `warn`
+    is called for every repair or assumption. An empty file is an error too; the caller decides whether to
+    treat it as missing.
     """
     text = _with_safe_names(data.decode("utf-8", "replace"))
     lines, epochs = _parse_lines(text, tls_cluster, warn)
@@ -88,10 +89,10 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
 
 
 def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
-    """The file for a state; a field nobody set is left out.
+    """Format nodes.conf, leaving out unset fields.
 
-    Redis 7.2+ and Valkey read all of it. Redis 7.0 starts from it too: it takes the `key=value` fields for
-    a part of the hostname, which the first packet from that node corrects.
+    Redis 7.2+ and Valkey understand all fields. Redis 7.0 also starts from the file. It reads the `key=value`
+    fields as part of the hostname, until the first packet from that node corrects it.
     """
     lines = []
     by_id = {node.id: node for node in saved.nodes}
@@ -105,10 +106,10 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
 
 
 def _portable(node: SavedNode, by_id: dict[str, SavedNode]) -> SavedNode:
-    """The node without what would keep Redis or Valkey from starting.
+    """Adjust a node so that Redis and Valkey can start from the file.
 
     Valkey 8.1 aborts unless a replica has its primary's shard id. While roles change, the ids may differ, and
-    replicas may form a chain or a circle.
+    replicas may form a chain or a cycle.
     """
     head, seen = node, set()
     while head.primary in by_id and head.id not in seen:
@@ -139,17 +140,17 @@ def line_of(node: SavedNode, *, tls_cluster: bool = False, auxiliary: bool = Tru
         "connected" if node.connected else "disconnected",
     ]
     if node.slots:
-        words.append(_slot_words(node.slots))
+        words.append(_format_slots(node.slots))
     return " ".join(words)
 
 
 @lru_cache(REMEMBERED_SETS)
-def _slot_words(ranges: tuple[tuple[int, int], ...]) -> str:
+def _format_slots(ranges: tuple[tuple[int, int], ...]) -> str:
     return " ".join([str(first) if first == last else f"{first}-{last}" for first, last in ranges])
 
 
 def open_slot_words(saved: SavedConfig) -> list[str]:
-    """Open slots by number: `[5->-id]` moves to a node, `[5-<-id]` comes from one."""
+    """Format open slots in ascending order: `[5->-id]` is migrating, `[5-<-id]` is importing."""
     opened = [(slot, ">", peer) for slot, peer in saved.migrating]
     opened += [(slot, "<", peer) for slot, peer in saved.importing]
     return [f"[{slot}-{arrow}-{peer}]" for slot, arrow, peer in sorted(opened)]
@@ -157,7 +158,7 @@ def open_slot_words(saved: SavedConfig) -> list[str]:
 
 @lru_cache(REMEMBERED_SETS)
 def flag_names(flags: NodeFlag) -> str:
-    """Flags as the file and `CLUSTER NODES` write them; those of no interest outside are left out."""
+    """Format flags for nodes.conf and CLUSTER NODES, leaving out internal ones."""
     return ",".join([name for name, flag in FLAG_NAMES.items() if flag & flags]) or "noflags"
 
 
@@ -173,45 +174,45 @@ def _auxiliary_fields(node: SavedNode, tls_cluster: bool) -> Iterator[tuple[str,
 
 
 def _with_safe_names(text: str) -> str:
-    """Repair the two fields into which servers have written any text, even blanks and commas.
+    """Sanitize the two fields in which servers may write arbitrary text, including spaces and commas.
 
-    Nothing depends on them: our own address comes from the configuration, and names come with every PING.
+    This loses nothing: our own address comes from the configuration, and names come with every PING.
     """
     text = _replace_own_address(lambda match: bus_address(match[0].strip()), text)
     return _replace_human_names(lambda match: safe_human_name(match[0]), text)
 
 
 def _parse_lines(text: str, tls_cluster: bool, warn: Warn) -> tuple[list[NodeLine], tuple[int, int] | None]:
-    """The nodes, and the current epoch and the last vote's if there is a vars line."""
+    """Return the node lines and, if there is a vars line, the current epoch and the last vote epoch."""
     rows = text.split("\n")
     lines, epochs = [], None
     for number, row in enumerate(rows, 1):
         if not row.strip() or row.lstrip().startswith("#"):  # templates add comments
             continue
-        may_be_cut = number == len(rows)
+        may_be_truncated = number == len(rows)
         try:
             if row.split()[0] != "vars":
                 lines.append(_parse_node(number, row, tls_cluster))
             elif epochs is None:
-                epochs = _parse_vars(row, may_be_cut)
+                epochs = _parse_vars(row, may_be_truncated)
             else:
                 raise ValueError("a second vars line")
         except ValueError as problem:
-            cause = "; the file ends within this line and may be truncated" if may_be_cut else ""
+            cause = "; the file ends within this line and may be truncated" if may_be_truncated else ""
             raise ConfigFileError(number, f"{problem}{cause}") from None
-        if may_be_cut:
+        if may_be_truncated:
             warn(f"line {number}: no newline at the end. If nobody edited the file, it is truncated.")
     return lines, epochs
 
 
-def _parse_vars(line: str, may_be_cut: bool) -> tuple[int, int]:
+def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     """The two epochs. Like Redis, this skips variables of later versions."""
     words = line.split()[1:]
     names, values = words[::2], words[1::2]
     if len(names) != len(values) or any(names.count(name) != 1 for name in _EPOCHS):
         raise ValueError("the vars line does not name currentEpoch and lastVoteEpoch once each")
     current, last_vote = (_number(values[names.index(name)], name, MAX_EPOCH) for name in _EPOCHS)
-    if may_be_cut and 0 < 10 * last_vote <= current:
+    if may_be_truncated and 0 < 10 * last_vote <= current:
         last_vote = current  # digits may be missing, and no vote was later than this
     return current, last_vote
 
@@ -236,7 +237,7 @@ def _assume_epochs(lines: list[NodeLine], warn: Warn) -> tuple[int, int]:
 
 
 def _parse_node(number: int, line: str, tls_cluster: bool) -> NodeLine:
-    """One node's line. Raises ValueError saying what is wrong with it."""
+    """Parse one node line. Raises ValueError if it is malformed."""
     words = line.split()
     if len(words) < 8:
         raise ValueError(f"{len(words)} fields where a node has at least 8")
@@ -265,7 +266,7 @@ def _parse_node(number: int, line: str, tls_cluster: bool) -> NodeLine:
 
 
 def _with_address(node: SavedNode, text: str, tls_cluster: bool) -> SavedNode:
-    """`ip:port@bus_port,hostname,key=value...`: the port is of the kind the fields do not name."""
+    """Parse `ip:port@bus_port,hostname,key=value...`. `port` is the kind (TCP or TLS) that has no field."""
     address, *rest = text.split(",")
     match = _match_address(address)
     if match is None or not is_address(match["ip"]):
@@ -295,7 +296,7 @@ def _with_address(node: SavedNode, text: str, tls_cluster: bool) -> SavedNode:
 
 
 def _fields(words: list[str]) -> dict[str, str]:
-    """The `key=value` fields. Keys of later versions are read over; they describe, they do not decide."""
+    """Parse the `key=value` fields. Unknown keys from later versions are informational, so they pass."""
     fields: dict[str, str] = {}
     for word in words:
         key, separator, value = word.partition("=")
@@ -343,7 +344,7 @@ def _id(text: str) -> str:
     return text
 
 
-def _number(text: str, what: str, most: int) -> int:
-    if not _is_number(text) or int(text) > most:
-        raise ValueError(f"{what} {text!r} is not a number from 0 to {most}")
+def _number(text: str, what: str, maximum: int) -> int:
+    if not _is_number(text) or int(text) > maximum:
+        raise ValueError(f"{what} {text!r} is not a number from 0 to {maximum}")
     return int(text)

@@ -1,8 +1,8 @@
-"""What every rule works with: the view, the settings, this step's effects, and how to speak.
+"""The state that all cluster rules share: the view, the settings and the effects of the current step.
 
-A rule is a function that takes the `Context`, changes the view, and appends effects. The core keeps the two
-promises no rule may break: a message is built from the view as it stands when it is sent, and nothing that
-depends on unsaved state leaves before the save (see `persist`).
+A rule is a function that takes the `Context`, changes the view and emits effects. The context gives two
+guarantees. A message reflects the view at the time it is sent, and a message that depends on unsaved state is
+sent after the save (see `persist`).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _TYPE_OF = {
 
 
 def message_type(message: Message) -> MessageType | None:
-    """The type of a packet as the message counters know it; None for one this version does not know."""
+    """The type under which a message is counted, or None for an unknown type."""
     if isinstance(message, Ping):
         return message.kind
     if isinstance(message, Publish):
@@ -48,15 +48,15 @@ def message_type(message: Message) -> MessageType | None:
 
 
 class AdminError(Exception):
-    """An administrative request is refused with nothing changed. After `ERR ` comes this text."""
+    """A CLUSTER subcommand was refused and changed nothing. The message is the reply without `ERR `."""
 
 
 @dataclass(slots=True)
 class Election:
-    """A replica's attempt to replace its failed primary. `started_ms` is 0 while there is none.
+    """A replica's attempt to replace its primary. `started_ms` is 0 if there is none.
 
-    `jitter_ms` is drawn once; the rest of the delay is recomputed while waiting. `epoch` and `votes`
-    mean something once `requested`.
+    `jitter_ms` is drawn once, and the rest of the delay is recomputed during the wait. `epoch` and `votes`
+    are valid once `requested` is true.
     """
 
     started_ms: int = 0
@@ -87,7 +87,7 @@ class ManualFailover:
 
 
 class Context:
-    """One node's cluster state plus the means to act on it. Lives as long as the machine."""
+    """The cluster state of one node, with the methods that rules use to emit effects."""
 
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
         self.view = view
@@ -99,11 +99,11 @@ class Context:
 
         self.offset = 0
         self.has_copy = True
-        """Whether the data here are my shard's; those of a replica that has just joined it are not yet."""
+        """Whether the dataset is this shard's. False for a new replica until its first full sync."""
         self.promoted_epoch = 0
         """The config epoch with which this node took over from its primary; 0 if it did not."""
         self.imported_bits: dict[Node, int] = {}
-        """Slots taken over from each node that may go on claiming them, because it has not heard yet."""
+        """Slots that we imported and that their source may still claim, by source."""
         self.primary_link_up = False
         self.primary_last_seen_ms: int | None = None
 
@@ -121,7 +121,7 @@ class Context:
         self.announced_ip = ""
         """The value of `cluster-announce-ip` that was applied last."""
         self.bus_ip = ""
-        """What packets carry of it; if that is nothing, peers use the address of the connection."""
+        """The address in our headers. If it is empty, peers use the address of the connection."""
         self.news_sent_ms = 0
         self.last_link = 0
 
@@ -144,7 +144,7 @@ class Context:
         self._barrier_at = None
 
     def finish(self) -> list[Effect]:
-        """The step's effects with its one save put where it belongs."""
+        """Return the effects of this step, with the save inserted at its position."""
         effects, self.effects = self.effects, []
         if self._barrier_at is not None:
             effects.insert(self._barrier_at, PersistConfig(fsync=True))
@@ -159,11 +159,11 @@ class Context:
         self.effects.append(Note(level, text))
 
     def persist(self, *, fsync: bool = False) -> None:
-        """Save the configuration in this step.
+        """Request a save of nodes.conf in this step.
 
-        A save writes the state as it is when the step has ended, so one is enough however many changes
-        ask for it. It stands where the first change that must be durable happened: what was sent
-        before was built from the older state, what is sent after waits for the disk.
+        A save writes the state at the end of the step, so one save covers all requests. It is placed at the
+        first request with `fsync`. Earlier messages reflect the older state, and later ones wait for the
+        disk.
         """
         if not fsync:
             self._save_needed = True
@@ -171,14 +171,14 @@ class Context:
             self._barrier_at = len(self.effects)
 
     def changed(self, *, news: bool = False) -> None:
-        """Routing tables are stale; with `news`, other nodes should hear from us soon as well."""
+        """Record a topology change. With `announce`, also broadcast it soon."""
         self.topology_changed = True
         self.has_news = self.has_news or news
 
-    # Speaking
+    # Sending
 
     def header(self, message_flags: MessageFlag = MessageFlag.NONE) -> Header:
-        """Who we are right now. A replica speaks of its primary's slots and config epoch."""
+        """Build a header from the current view. A replica reports its primary's slots and config epoch."""
         me, settings = self.view.myself, self.settings
         primary = me.shard_primary
         if self.manual.offset_is_final and me.is_primary:
@@ -200,7 +200,7 @@ class Context:
         )
 
     def send(self, link: Link | None, message: Message) -> None:
-        """Send unless there is no usable link, or this node is lying low (see cluster_state.py)."""
+        """Send a message, unless the link is down or this node is silent (see empty_restart.py)."""
         if link is None or not link.connected or self.view.awaiting_failover:
             return
         kind = message_type(message)
@@ -209,7 +209,7 @@ class Context:
         self.effects.append(Send(link.id, message))
 
     def broadcast(self, message: Message) -> None:
-        """Send to every node with a link whose identity is known."""
+        """Send a message to every connected node that has completed its handshake."""
         for node in self.view.nodes.values():
             if node.link is not None and not node.handshake:
                 self.send(node.link, message)
@@ -220,5 +220,5 @@ class Context:
 
 
 def name_of(node: Node) -> str:
-    """A node as log lines call it: its id and, in brackets, the name a human gave it."""
+    """Format a node for the log: its id, then its human-readable name in parentheses."""
     return f"{node.id} ({node.human_name})"

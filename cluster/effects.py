@@ -1,8 +1,8 @@
-"""What the cluster machine wants done, in order.
+"""The effects that the cluster state machine returns.
 
-The law of the list: the shell carries effects out strictly one after the other, and those of one step
-before those of the next. In particular nothing listed after a `PersistConfig(fsync=True)` may happen
-before that configuration is on disk. A crash may cut the list anywhere.
+The driver performs effects strictly in order, and finishes one step's effects before the next step's. In
+particular, nothing after `PersistConfig(fsync=True)` may happen until the configuration is on disk. A crash
+may interrupt the list at any point.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class CloseLink:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Queue a message on a link. A link that has gone meanwhile swallows it."""
+    """Queue a message on a link. If the link has closed, the message is dropped."""
 
     link: int
     message: Message
@@ -41,9 +41,9 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class PersistConfig:
-    """Write `machine.saved()`, as it is when this effect is carried out, to nodes.conf.
+    """Write the current `machine.saved()` to nodes.conf.
 
-    With `fsync` the file is durable before the next effect.
+    With `fsync`, the file must be durable before the next effect.
     """
 
     fsync: bool
@@ -51,7 +51,7 @@ class PersistConfig:
 
 @dataclass(frozen=True, slots=True)
 class BecomePrimary:
-    """Stop following; this node is a primary from now on and keeps the data it has."""
+    """Stop replicating and become a primary, keeping the dataset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,16 +70,16 @@ class ResetDataset:
 
 @dataclass(frozen=True, slots=True)
 class ReplicateOpenSlots:
-    """Put these into the replication stream, behind every write so far: they are for the replicas."""
+    """Append these SETSLOT commands to the replication stream, after all earlier writes."""
 
     requests: tuple[SetSlot, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PauseWrites:
-    """Refuse no write but hold all of them back until `until_ms` or `ResumeWrites`; reads go on.
+    """Block writes until `until_ms` or `ResumeWrites`. Reads continue.
 
-    Once that is so, step `WritesPaused` with the offset reached.
+    The driver must then step `WritesPaused` with the current offset.
     """
 
     until_ms: int
@@ -87,24 +87,24 @@ class PauseWrites:
 
 @dataclass(frozen=True, slots=True)
 class ResumeWrites:
-    """Let held-back writes through."""
+    """Unblock writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterStateChanged:
-    """The cluster became able, or unable, to serve."""
+    """The cluster state changed to ok or to fail."""
 
     ok: bool
 
 
 @dataclass(frozen=True, slots=True)
 class TopologyChanged:
-    """Who is who, or who owns what, changed: routing tables and blocked clients want another look."""
+    """Nodes, roles or slot owners changed. Refresh routing tables and recheck blocked clients."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeliverPublish:
-    """Another node's publish for this node's subscribers."""
+    """Deliver a Pub/Sub message from another node to local subscribers."""
 
     channel: bytes
     payload: bytes
@@ -113,14 +113,14 @@ class DeliverPublish:
 
 @dataclass(frozen=True, slots=True)
 class AnswerAdmin:
-    """The reply to the administrative request of this step: a simple string, or an error's full text."""
+    """The reply to this step's `AdminRequest`: a simple string or a complete error text."""
 
     text: str = "OK"
     is_error: bool = False
 
 
 class Level(Enum):
-    """How loud a note is."""
+    """A log level."""
 
     DEBUG = "debug"
     VERBOSE = "verbose"
@@ -130,7 +130,7 @@ class Level(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A line for the log."""
+    """Write a line to the log."""
 
     level: Level
     text: str

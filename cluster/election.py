@@ -1,4 +1,7 @@
-"""How a replica takes its failed primary's place: standing, asking, voting, winning."""
+"""The candidate's side of an election: a replica waits its turn, requests votes and replaces its primary.
+
+The voter's side is in voting.py.
+"""
 
 from __future__ import annotations
 
@@ -24,49 +27,47 @@ RANK_DELAY_MS = 1000
 SHARD_RANK_DELAY_MS = 500
 MINIMUM_VOTE_WAIT_MS = 2000
 RETRY_FACTOR = 2
-REVOTE_FACTOR = 2
 REPEAT_REASON_MS = 10_000
 
 
-# The candidate
 
 
-def check(context: Context) -> None:
-    """Advance the election this replica may be in. Called after everything that may matter to it."""
+def advance(context: Context) -> None:
+    """Start, continue or abandon this replica's election. Runs after every event."""
     primary, manual = context.myself.primary, context.manual
-    # Its time is looked at here, not left to the next tick: a process that was stopped reads the votes that
-    # waited for it first, and by then the primary may take writes again.
-    planned = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
-    if primary is None or not primary.slot_count or not (primary.fail or planned):
-        _stand_down(context)
+    # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
+    # first, and by then the primary may be accepting writes again.
+    is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
+    if primary is None or not primary.slot_count or not (primary.fail or is_manual):
+        _abandon_attempt(context)
         return
-    if not planned and (reason := _reason_not_to_stand(context)):
-        _cannot(context, reason)
-        _stand_down(context)
+    if not is_manual and (reason := _reason_ineligible(context)):
+        _log_obstacle(context, reason)
+        _abandon_attempt(context)
         return
     if context.now_ms >= retry_at_ms(context):
-        _schedule(context, planned)
+        _schedule(context, is_manual)
     election = context.election
     if not election.requested:
         if context.now_ms >= start_at_ms(context):
-            _request_votes(context, primary, planned)
+            _request_votes(context, primary, is_manual)
         else:
-            _cannot(context, "waiting the delay before a new failover can start")
+            _log_obstacle(context, "waiting the delay before a new failover can start")
     elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
-        _cannot(context, "the failover attempt expired")
+        _log_obstacle(context, "the failover attempt expired")
     elif len(election.votes) >= context.view.quorum:
         _win(context, primary)
     else:
-        _cannot(context, "waiting for votes")
+        _log_obstacle(context, "waiting for votes")
 
 
-def _stand_down(context: Context) -> None:
-    """Drop an attempt, but remember one that has asked for votes until voters may vote about us again."""
+def _abandon_attempt(context: Context) -> None:
+    """Drop the attempt. If it requested votes, keep it until voters may vote on this shard again."""
     if not context.election.requested or context.now_ms >= retry_at_ms(context):
         context.election = Election()
 
 
-def _reason_not_to_stand(context: Context) -> str | None:
+def _reason_ineligible(context: Context) -> str | None:
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
     if not context.has_copy:
@@ -77,23 +78,25 @@ def _reason_not_to_stand(context: Context) -> str | None:
 
 
 def vote_wait_ms(context: Context) -> int:
-    """How long votes are awaited; twice that must pass from one attempt to the next."""
+    """How long to wait for votes. Attempts are twice this far apart."""
     return max(2 * context.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
 
 
 def start_at_ms(context: Context) -> int:
-    """When this replica asks for votes, if its rank stays what it is now.
+    """Return when this replica will request votes, given its current rank.
 
-    How it arises: all replicas of a failed primary learn of the failure within moments, and more than one
-    primary may fail at once.
-    What goes wrong without a delay: they ask in the same epoch, each voter has one vote in it, the votes
-    split, nobody wins, and the next attempt is several node timeouts away.
-    The rule: a short wait, partly random, lets the FAIL verdict and the replicas' offsets spread; one second
-    per sibling that has more data gives the best its chance; and half a second per failed shard before ours
-    (by primary id) keeps simultaneous failovers in different epochs. A replica with no living sibling has
-    nobody to wait for.
-    Why it ends: ranks are recomputed while waiting. As soon as the shard before ours has its new primary
-    our turn comes; and no wait is longer than the ranks, which are bounded by the nodes.
+    How it arises: all replicas of a failed primary learn of the failure at about the same time, and several
+    primaries may fail at once.
+    Why it matters: without a delay, they request votes in the same epoch. Each voter has one vote per epoch,
+    so the vote splits, and the next attempt is several node timeouts away.
+    The rule: the delay has three parts.
+    - A short, partly random wait lets the FAIL message and the replicas' offsets spread. A replica without
+      reachable siblings skips it.
+    - One second per sibling with more data lets the most up-to-date replica go first.
+    - Half a second per failed shard with a smaller primary id puts simultaneous failovers in different
+      epochs.
+    Why it ends: ranks are recomputed during the wait, so our turn comes as soon as the shard ahead of ours
+    has a new primary. The number of nodes bounds the ranks.
 
     Source: Redis Cluster specification, "Replica election and promotion"; Valkey 8.1 and 9.0.
     """
@@ -109,7 +112,7 @@ def start_at_ms(context: Context) -> int:
 
 
 def retry_at_ms(context: Context) -> float:
-    """When a fresh attempt may begin: now if there is none, else when voters may vote about us again."""
+    """When a new attempt may start: now if there is none, otherwise once voters may vote again."""
     election = context.election
     if not election.started_ms:
         return 0
@@ -117,16 +120,16 @@ def retry_at_ms(context: Context) -> float:
 
 
 def deadline_ms(context: Context) -> float:
-    """When `check` has something to do again, if only time passes."""
+    """When `advance` must run next if no event arrives."""
     if not context.election.started_ms or context.myself.primary is None:
         return inf
     return retry_at_ms(context) if context.election.requested else start_at_ms(context)
 
 
-def _schedule(context: Context, planned: bool) -> None:
-    siblings = _living_siblings(context)
+def _schedule(context: Context, is_manual: bool) -> None:
+    siblings = _reachable_siblings(context)
     context.election = Election(started_ms=context.now_ms)
-    if planned:
+    if is_manual:
         return
     if siblings:
         base = min(MAXIMUM_BASE_DELAY_MS, context.settings.node_timeout_ms // BASE_DELAY_DIVISOR)
@@ -143,30 +146,30 @@ def _schedule(context: Context, planned: bool) -> None:
 
 
 def siblings_changed(context: Context) -> None:
-    """A sibling's offset came in: our rank may have got worse while we wait."""
+    """Recompute our rank after an offset changed. During the wait, the rank can only get worse."""
     election = context.election
     if election.started_ms and not election.requested and not context.manual.can_start:
         election.rank = max(election.rank, _rank(context))
 
 
-def _living_siblings(context: Context) -> list[Node]:
+def _reachable_siblings(context: Context) -> list[Node]:
     primary = context.myself.primary
     replicas = primary.replicas if primary is not None else []
     return [node for node in replicas if not node.is_myself and not node.is_failing]
 
 
 def _rank(context: Context) -> int:
-    """How many siblings should go first: those with more data, ties going to the smaller id."""
+    """Count the siblings that go first: those with more data, or with as much and a smaller id."""
     mine = (-context.offset, context.myself.id)
     return sum(
         (-node.replication_offset, node.id) < mine
-        for node in _living_siblings(context)
+        for node in _reachable_siblings(context)
         if not node.nofailover
     )
 
 
 def _shard_rank(context: Context) -> int:
-    """How many other failing shards, with a replica to save them, come before ours."""
+    """Count the failing shards that have a reachable replica and go before ours."""
     mine = context.myself.primary
     return sum(
         node.votes and node.is_failing and node.id < mine.id and any(not r.is_failing for r in node.replicas)
@@ -176,9 +179,9 @@ def _shard_rank(context: Context) -> int:
 
 
 def _data_too_old(context: Context) -> bool:
-    """Whether this replica was out of touch for so long that its data should not win.
+    """Whether this replica has been disconnected from its primary for too long to take over.
 
-    The node timeout itself is forgiven: that much silence is what makes a primary FAIL.
+    One node timeout is not counted, because detecting the failure takes that long.
     """
     factor = context.settings.replica_validity_factor
     if not factor:
@@ -192,21 +195,22 @@ def _data_too_old(context: Context) -> bool:
     return age > context.settings.repl_ping_replica_period_s * 1000 + timeout * factor
 
 
-def _cannot(context: Context, reason: str) -> None:
+def _log_obstacle(context: Context, reason: str) -> None:
     if context.reason_noted == reason and context.now_ms - context.reason_noted_ms < REPEAT_REASON_MS:
         return
     context.reason_noted, context.reason_noted_ms = reason, context.now_ms
     context.note(Level.NOTICE, f"Currently unable to failover: {reason}.")
 
 
-def _request_votes(context: Context, primary: Node, planned: bool) -> None:
-    """Ask every node for its vote in a fresh epoch, which is on disk before anyone hears of it.
+def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
+    """Request votes from all nodes in a new epoch, which is saved before it is announced.
 
-    A voter grants only if it holds the primary FAIL itself. The verdict may still be on its way to it by
-    another path, so we repeat it on the very link the request follows on.
+    A voter must itself have marked the primary FAIL. That message may still be in transit on another link, so
+    we send it again just before the request.
 
-    Who stands in an epoch has voted in it. Else a winner, a primary by then, could help another replica to
-    win the same epoch: in planned failovers the replaced primary votes too, so there are votes for two.
+    Running in an epoch counts as voting in it. Otherwise the winner, now a primary, could help a second
+    replica win the same epoch: in a manual failover the old primary votes too, so there are enough votes for
+    two winners.
     """
     epoch = context.view.last_vote_epoch = epochs.next_epoch(context)
     context.election.epoch = epoch
@@ -215,12 +219,12 @@ def _request_votes(context: Context, primary: Node, planned: bool) -> None:
     if primary.fail:
         context.broadcast(Fail(context.header(), primary.id))
     context.broadcast(
-        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if planned else MessageFlag.NONE))
+        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if is_manual else MessageFlag.NONE))
     )
 
 
 def receive_vote(context: Context, sender: Node, header: Header) -> None:
-    """Count a vote: only from a primary with slots, only for this attempt, only once."""
+    """Count a vote for the current attempt, once per primary with slots."""
     if sender.votes and context.election.requested and header.current_epoch >= context.election.epoch:
         context.election.votes.add(sender.id)
 
@@ -234,7 +238,7 @@ def _win(context: Context, primary: Node) -> None:
 
 
 def replace_primary(context: Context, primary: Node) -> None:
-    """Take the primary's slots and tell everybody. The caller has given me an epoch that makes it stick."""
+    """Take over the primary's slots and announce it. The caller must have set a winning config epoch."""
     context.election = Election()
     context.promoted_epoch = context.myself.config_epoch
     slots = primary.slot_bits
@@ -244,67 +248,3 @@ def replace_primary(context: Context, primary: Node) -> None:
     gossip.broadcast_pong(context)
 
 
-# The voter
-
-
-def receive_request(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
-    """Grant at most one vote per epoch, and only to a replica whose claim would make things right.
-
-    How it arises: any replica that believes its primary failed may ask, in any epoch, as often as it likes.
-    What goes wrong without the rule: two winners of one epoch own the same slots with equal right, or
-    a replica that missed a migration takes back slots that have moved on.
-    The rule: I vote only as a primary with slots; for an epoch not older than mine that I have not voted in;
-    for a replica whose primary I hold FAIL (or that asks with the primary's consent); not again about one
-    primary within twice the node timeout, so that the winner has time to make itself heard; and only if no
-    slot it claims has an owner with a greater config epoch. The vote is on disk before it is sent, so a
-    restarted voter cannot vote twice.
-
-    Source: Redis Cluster specification, "Replica election and promotion".
-    """
-    view, me = context.view, context.myself
-    if not me.votes or view.awaiting_failover:
-        return
-    refusal = _reason_to_refuse(context, sender, header)
-    if refusal:
-        context.note(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
-        return
-    view.last_vote_epoch = view.current_epoch
-    if sender.primary is not None:
-        sender.primary.voted_about_ms = context.now_ms
-    context.persist(fsync=True)
-    link = sender.link if sender.link is not None and sender.link.connected else arrived_on
-    context.send(link, FailoverAuthAck(context.header()))
-    context.note(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
-
-
-def _reason_to_refuse(context: Context, sender: Node, header: Header) -> str | None:
-    view, primary = context.view, sender.primary
-    if header.current_epoch < view.current_epoch:
-        return f"reqEpoch ({header.current_epoch}) < curEpoch({view.current_epoch})"
-    if view.last_vote_epoch == view.current_epoch:
-        return f"already voted for epoch {view.current_epoch}"
-    if sender.is_primary:
-        return "it is a master node"
-    if primary is None:
-        return "I don't know its master"
-    if not primary.fail and not header.message_flags & MessageFlag.FORCE_ACK:
-        return "its master is up"
-    wait = primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms
-    if primary.voted_about_ms and wait > 0:
-        return f"can't vote about this master before {wait} milliseconds"
-    claimed = bitmap_to_bits(header.slots)
-    for owner in view.nodes.values():
-        if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
-            return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
-    return None
-
-
-def _defended_slots(context: Context, owner: Node) -> int:
-    """The slots of `owner` that a candidate with an older config epoch must not claim.
-
-    A slot that its owner has stopped announcing must not block a failover for ever. It still counts for one
-    node timeout: it may have moved, with its keys, to a third node whose claim has not arrived yet.
-    """
-    if context.now_ms - owner.dropped_claim_ms < context.settings.node_timeout_ms:
-        return owner.slot_bits
-    return owner.slot_bits & ~context.view.unclaimed_bits

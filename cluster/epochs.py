@@ -1,7 +1,7 @@
-"""The two clocks of the cluster: current_epoch, which everybody shares, and each primary's config_epoch.
+"""The cluster's logical clocks: the shared current epoch and each primary's config epoch.
 
-Neither ever falls. A slot belongs to whoever claims it with the greater config epoch, so an epoch is a
-promise about who came later; it is on disk before anyone may hear of it.
+Neither ever decreases. The claim with the greater config epoch wins a slot, so a node must never forget an
+epoch that it has announced. Each new epoch is saved first.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from shoal.cluster.view import Node
 
 
 def observe(context: Context, epoch: int) -> None:
-    """Somebody has seen `epoch`: we are not behind it."""
+    """Raise our current epoch to `epoch` if it is behind."""
     if epoch > context.view.current_epoch:
         context.view.current_epoch = epoch
         context.persist(fsync=True)
 
 
 def observe_header(context: Context, sender: Node, header: Header) -> None:
-    """Take in the epochs a known node speaks with.
+    """Record the epochs in a known node's header.
 
-    A replica speaks with its primary's config epoch. From a node we still hold to be a primary, that epoch
-    is not its own: taken for its own, it would defend the slots it has just lost.
+    A replica sends its primary's config epoch. If our view still has the sender as a primary, we must not
+    record that epoch as its own, or it would defend the slots that it has just lost.
     """
     observe(context, max(header.current_epoch, header.config_epoch))
     if header.replica_of is not None and sender.is_primary:
@@ -41,7 +41,7 @@ def next_epoch(context: Context) -> int:
 
 
 def set_own(context: Context, epoch: int) -> None:
-    """Give myself a config epoch, if it is an advance."""
+    """Raise this node's config epoch to `epoch` if it is behind."""
     if epoch > context.myself.config_epoch:
         context.myself.config_epoch = epoch
         context.persist(fsync=True)
@@ -49,10 +49,10 @@ def set_own(context: Context, epoch: int) -> None:
 
 
 def bump_without_consensus(context: Context) -> bool:
-    """Give myself an epoch greater than any known, asking nobody. False if mine is the greatest already.
+    """Take a config epoch above all known ones without a vote. Return False if ours already is the greatest.
 
-    Used where an operator's word stands in for a vote: an import finished, a TAKEOVER, BUMPEPOCH. Two nodes
-    may pick the same number; `resolve_collision` parts them.
+    This is for an operator's decisions, such as the end of an import or BUMPEPOCH. Two nodes may pick the
+    same number, which `resolve_collision` repairs.
     """
     greatest = max(node.config_epoch for node in context.view.nodes.values())
     greatest = max(greatest, context.view.current_epoch)

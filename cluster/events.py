@@ -1,4 +1,4 @@
-"""What can happen to the cluster machine. Every event is a value; `now_ms` goes beside it into `step`."""
+"""The events that the cluster state machine handles. Each is a value that is passed to `step`."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class MessageReceived:
-    """A packet came in. `link` is the outbound link's id, or a negative number the shell gave an accepted
-    connection. `peer_ip` is the other end's address, `local_ip` the address it reached us at.
+    """A packet arrived.
+
+    `link` is the id of an outbound link, or the negative id that the driver gave an inbound one. `peer_ip`
+    and `local_ip` are the two ends of the connection.
     """
 
     link: int
@@ -27,7 +29,7 @@ class MessageReceived:
 
 @dataclass(frozen=True, slots=True)
 class LinkConnected:
-    """A connection asked for by `Connect` is up."""
+    """The connection requested by `Connect` is established."""
 
     link: int
 
@@ -41,11 +43,11 @@ class LinkClosed:
 
 @dataclass(frozen=True, slots=True)
 class ReplicationProgress:
-    """How far this node's data stream is. Send it whenever it matters: before a Tick or a message.
+    """The state of replication. If it has changed, step this before the next tick or message.
 
-    `offset` is produced (primary) or processed (replica) bytes. `primary_last_seen_ms` is the last moment
-    this replica was in touch with its primary and had its data, None if never. `primary` is the node that the
-    last `FollowPrimary` carried out named: the machine may have decided for another since.
+    `offset` counts the bytes that a primary has produced or a replica has applied. `primary_last_seen_ms` is
+    when this replica was last connected to its primary and synced, or None if never. `primary` is the node in
+    the last `FollowPrimary` that was performed; the machine may have chosen another since.
     """
 
     offset: int
@@ -56,21 +58,21 @@ class ReplicationProgress:
 
 @dataclass(frozen=True, slots=True)
 class DataLoaded:
-    """At the start, once: this node has found keys in these slots on its disk."""
+    """Sent once at startup: the loaded dataset has keys in these slots."""
 
     slots: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class WritesPaused:
-    """`PauseWrites` has been carried out: `offset` is where the stream stands still until `ResumeWrites`."""
+    """`PauseWrites` has taken effect. The replication stream stays at `offset` until `ResumeWrites`."""
 
     offset: int
 
 
 @dataclass(frozen=True, slots=True)
 class PublishToCluster:
-    """A client published; carry it to every node, or to this shard's nodes when `sharded`."""
+    """A client published a message. Forward it to all nodes, or to this shard if `sharded`."""
 
     channel: bytes
     payload: bytes
@@ -79,7 +81,7 @@ class PublishToCluster:
 
 @dataclass(frozen=True, slots=True)
 class SettingsChanged:
-    """The `ClusterSettings` handed in at the start were modified."""
+    """The machine's `ClusterSettings` object was modified."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,14 +155,14 @@ SetSlot = SetSlotMigrating | SetSlotImporting | SetSlotStable | SetSlotNode
 
 @dataclass(frozen=True, slots=True)
 class SlotChangedByPrimary:
-    """On a replica: the primary's stream has a CLUSTER SETSLOT."""
+    """On a replica: a CLUSTER SETSLOT arrived in the replication stream."""
 
     request: SetSlot
 
 
 @dataclass(frozen=True, slots=True)
 class OpenSlotsCopied:
-    """On a replica: a full synchronisation ended, and these (slot, node id) pairs came with the data."""
+    """On a replica: a full sync ended, and its snapshot had these open slots as (slot, node id) pairs."""
 
     migrating: tuple[tuple[int, str], ...] = ()
     importing: tuple[tuple[int, str], ...] = ()
@@ -174,7 +176,7 @@ class Replicate:
 
 
 class FailoverMode(Enum):
-    """How CLUSTER FAILOVER goes about it: with the primary's help, without it, or without anybody's."""
+    """NORMAL coordinates with the primary, FORCE skips that, and TAKEOVER skips the election too."""
 
     NORMAL = "normal"
     FORCE = "force"
@@ -229,7 +231,7 @@ AdminRequest = (
     | SetConfigEpoch
     | SaveConfig
 )
-"""What an operator asks for. Each is answered by exactly one `AnswerAdmin` in the same step."""
+"""A CLUSTER subcommand. Its step returns exactly one `AnswerAdmin`."""
 
 Event = (
     Tick

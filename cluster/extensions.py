@@ -1,8 +1,9 @@
-"""The optional parts at the end of a PING, PONG or MEET: typed, length-prefixed, padded to eight bytes.
+"""Ping extensions: the optional, typed records at the end of a PING, PONG or MEET.
 
-Each one is `u32 length` (these eight bytes included), `u16 type`, `u16 unused`, then its data. A type
-that is not known is stepped over: that is how versions of Redis and Valkey live together. Type 4 is
-such a one on purpose, for it means a cluster secret to Redis 8 and a client address to Valkey 8.1.
+Each is `u32 length` (including these eight bytes), `u16 type`, `u16 unused`, then its data, padded to eight
+bytes. Unknown types are skipped, which lets different versions of Redis and Valkey share a cluster. Type 4 is
+skipped on purpose: it is a cluster secret in Redis 8 and a client address in Valkey 8.1.
+
 Source: Redis Cluster bus, ping extensions (Redis 7.0 and later).
 """
 
@@ -21,9 +22,9 @@ FORGOTTEN_NODE = 2
 SHARD_ID = 3
 
 REMEMBERED_TEXTS = 4096
-"""How many ids, and addresses, are kept in decoded form: the same few come in every packet."""
+"""How many decoded ids and addresses are cached. The same few appear in every packet."""
 
-MAX_REMEMBERED_BYTES = 512
+MAX_CACHED_BYTES = 512
 MAX_NAME_BYTES = 255
 
 _PREFIX = Struct(">IHH")
@@ -35,20 +36,20 @@ _is_hostname = re.compile(rb"[A-Za-z0-9._-]{0,255}").fullmatch
 _is_human_name = re.compile(rb"[^\x00-\x1f]*").fullmatch
 
 
-class MalformedPacket(Exception):  # noqa: N818 (the name the field uses; it is a verdict on the bytes)
+class MalformedPacket(Exception):  # noqa: N818 (the usual name in network code)
     """The bytes are not a packet of the cluster bus. The packet is dropped; the link may stay."""
 
 
 @lru_cache(maxsize=REMEMBERED_TEXTS)
 def node_id(raw: bytes) -> str:
-    """The 40 characters of a node or shard id, each one of a-z0-9."""
+    """Decode a node or shard id: 40 characters of a-z0-9."""
     if not _is_node_id(raw):
         raise MalformedPacket("an id is not 40 characters of a-z0-9")
     return raw.decode("ascii")
 
 
 def encode_extensions(extensions: Extensions) -> tuple[int, bytes]:
-    """How many extensions there are, and their bytes, in the order real servers send them."""
+    """Return the number of extensions and their bytes, in the order in which Redis sends them."""
     parts: list[bytes] = []
     if extensions.hostname:
         parts.append(_extension(HOSTNAME, extensions.hostname.encode("ascii") + b"\0"))
@@ -68,11 +69,11 @@ def _extension(kind: int, body: bytes) -> bytes:
 
 
 def decode_extensions(tail: bytes, count: int) -> Extensions:
-    """Read `count` extensions; they must end exactly where the bytes do.
+    """Decode `count` extensions, which must fill `tail` exactly.
 
-    A node says the same in packet after packet, so what short ones meant is remembered.
+    A node sends the same extensions in every packet, so short ones are cached.
     """
-    return _remembered(tail, count) if len(tail) <= MAX_REMEMBERED_BYTES else _decode(tail, count)
+    return _decode_cached(tail, count) if len(tail) <= MAX_CACHED_BYTES else _decode(tail, count)
 
 
 def _decode(tail: bytes, count: int) -> Extensions:
@@ -90,7 +91,7 @@ def _decode(tail: bytes, count: int) -> Extensions:
     return Extensions(hostname, human_name, shard_id, tuple(forgotten))
 
 
-_remembered = lru_cache(maxsize=REMEMBERED_TEXTS)(_decode)
+_decode_cached = lru_cache(maxsize=REMEMBERED_TEXTS)(_decode)
 
 
 def _split(tail: bytes, count: int) -> Iterator[tuple[int, bytes]]:

@@ -1,8 +1,8 @@
-"""From "I cannot reach it" to "it has failed", and back.
+"""Failure detection: setting and clearing the PFAIL and FAIL flags.
 
-PFAIL is one node's own observation. FAIL is the cluster's verdict: a majority of the voting primaries
-observed it within a short window. Only the verdict starts a failover, so a node cut off from the majority
-cannot bring anybody down.
+PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voting primaries reported
+the same within a short window. Only FAIL starts a failover, so a node in a minority partition cannot cause
+one.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ SHORTEST_TIMEOUT_MS = 100
 
 
 def suspect_at_ms(context: Context, node: Node) -> int | None:
-    """When `node` becomes PFAIL if it stays silent: one node timeout after the unanswered ping or the last
-    data from it, whichever is later. None if it owes no answer or is suspected already.
+    """When `node` becomes PFAIL if it stays silent. None if no ping is pending or it is already failing.
 
-    No answer is expected within less than SHORTEST_TIMEOUT_MS: Redis looks so often, and clusters made with a
-    node timeout of a millisecond, as tests do, work there.
+    That is one node timeout after the pending ping or its last packet, whichever is later. The timeout is at
+    least SHORTEST_TIMEOUT_MS, the interval at which Redis checks. Test clusters with a node timeout of one
+    millisecond work in Redis and must work here too.
     """
     if not node.ping_sent_ms or node.is_failing or node.handshake or node.is_myself:
         return None
@@ -34,7 +34,7 @@ def suspect_at_ms(context: Context, node: Node) -> int | None:
 
 
 def detect(context: Context) -> None:
-    """Mark every node PFAIL whose time has come."""
+    """Mark all nodes PFAIL that have timed out."""
     if context.view.awaiting_failover:
         return
     suspects = [
@@ -46,17 +46,16 @@ def detect(context: Context) -> None:
         context.note(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
         node.pfail = True
     for node in suspects:
-        judge(context, node)
+        _fail_if_quorum(context, node)
     if suspects:
         context.changed()
-        _tell_other_voters(context)
+        _notify_voters(context)
 
 
-def _tell_other_voters(context: Context) -> None:
-    """Put a fresh suspicion before the other judges at once, instead of with the next routine ping.
+def _notify_voters(context: Context) -> None:
+    """Report a new PFAIL to the other voters now, instead of with the next routine ping.
 
-    All voting primaries reach the same suspicion within moments of each other; with the words
-    exchanged at once the last of them completes the majority one round trip later.
+    All voters time out at about the same time, so the majority is complete one round trip later.
     """
     if context.myself.votes:
         for node in context.view.others():
@@ -65,7 +64,7 @@ def _tell_other_voters(context: Context) -> None:
 
 
 def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntry]) -> None:
-    """Count what a voting primary says about others, and judge anew whom it suspects."""
+    """Record a voting primary's failure reports, and check each reported node for a quorum."""
     if not sender.votes:
         return
     for entry in entries:
@@ -74,7 +73,7 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
             continue
         if entry.flags & (NodeFlag.PFAIL | NodeFlag.FAIL):
             node.fail_reports[sender.id] = context.now_ms
-            judge(context, node)
+            _fail_if_quorum(context, node)
         else:
             node.fail_reports.pop(sender.id, None)
 
@@ -87,16 +86,15 @@ def count_reports(node: Node, now_ms: int, node_timeout_ms: int) -> int:
     return len(node.fail_reports)
 
 
-def judge(context: Context, node: Node) -> None:
-    """Turn my suspicion into FAIL if a majority of the voting primaries shares it.
+def _fail_if_quorum(context: Context, node: Node) -> None:
+    """Change PFAIL to FAIL if a majority of the voting primaries agrees.
 
-    How it arises: a node cannot tell a dead peer from a broken path to it.
-    What goes wrong without the rule: whoever is partitioned off would declare the majority dead, and its
-    replicas would take over.
-    The rule: PFAIL held by me, and valid reports (with my own, if I vote) from a majority of the primaries
-    that own slots. Reports expire after twice the node timeout, so that the majority existed at about one
-    time. The verdict is broadcast, and whoever hears it obeys without counting again, because the counting
-    nodes' windows differ and only agreement lets a replica find voters.
+    How it arises: a node cannot distinguish a dead peer from a broken network path.
+    Why it matters: an isolated node would declare the majority failed and trigger failovers.
+    The rule: we must have marked the node PFAIL ourselves, and a majority of the primaries with slots
+    (including us, if we are one) must report it. Reports expire after two node timeouts, so they all refer to
+    about the same time. The FAIL is broadcast, and receivers accept it without counting again: each node's
+    window is different, and a replica gets votes only if the voters agree.
 
     Source: Redis Cluster specification, "Failure detection".
     """
@@ -113,7 +111,7 @@ def judge(context: Context, node: Node) -> None:
 
 
 def receive_fail(context: Context, sender: Node, node_id: str) -> None:
-    """Obey another's verdict, unless it is about us: we know better."""
+    """Accept a FAIL message, unless it is about this node."""
     node = context.view.nodes.get(node_id)
     if node is None or node.is_myself or node.fail:
         return
@@ -128,8 +126,8 @@ def _mark_failed(context: Context, node: Node) -> None:
     context.persist()
 
 
-def answered(context: Context, node: Node) -> None:
-    """`node` answered our ping. PFAIL was only our own view, so it ends here; FAIL ends by its own rule."""
+def receive_pong(context: Context, node: Node) -> None:
+    """Handle a PONG on our link to `node`. It always clears PFAIL, and may clear FAIL."""
     node.pong_received_ms = context.now_ms
     node.ping_sent_ms = 0
     if node.pfail:
@@ -141,11 +139,11 @@ def answered(context: Context, node: Node) -> None:
 
 
 def _clear_failed(context: Context, node: Node) -> None:
-    """Take FAIL back from a reachable node.
+    """Clear FAIL for a node that is reachable again.
 
-    A replica, or a primary without slots, has nothing a failover could be taking over. A voting primary's
-    FAIL may be the basis of an election right now; it is cleared only when twice the node timeout has
-    passed and its slots are still its own, that is, when nobody took over.
+    A node without slots is cleared at once, since no failover can depend on its flag. For a primary with
+    slots, an election may be in progress. It is cleared only if it still has its slots after two node
+    timeouts.
 
     Source: Redis Cluster specification, "Failure detection".
     """

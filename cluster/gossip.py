@@ -1,8 +1,8 @@
-"""Whom to ping, what to tell them, and what to believe of what they tell.
+"""Gossip: which nodes to ping, what the packets contain, and how received gossip changes the view.
 
-Every PING, PONG and MEET carries the sender's own state and a few lines about others. With n nodes, each
-packet tells of n/10 of them (at least three) chosen at random, so that within a failure detection window
-nearly every node hears from nearly every other about any third; what is suspected is always told.
+Every PING, PONG and MEET carries the sender's state and entries about other nodes. With n nodes, a packet has
+n/10 random entries (at least three). Within one failure detection window, nearly every node then gets every
+other node's opinion of any third. PFAIL nodes are always included.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
 FRESH_MS = 2000
 FRESH_ENTRIES = 10
-NEWS_INTERVAL_MS = 50
+ANNOUNCE_INTERVAL_MS = 50
 CLOCK_SKEW_MS = 500
 
 
-# Whom to ping
+# Sending pings
 
 
 def greet(context: Context, link_id: int) -> None:
-    """An outbound link is up: speak first, MEET to whom we were told to meet, PING to all others."""
+    """Send the first packet on a new outbound link: MEET after CLUSTER MEET, otherwise PING."""
     link = context.view.links.get(link_id)
     if link is None or link.node is None:
         return
@@ -35,7 +35,7 @@ def greet(context: Context, link_id: int) -> None:
 
 
 def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING) -> None:
-    """A PING, PONG or MEET on our link to `node`. An answer already overdue stays as overdue as it is."""
+    """Send a PING, PONG or MEET on our link to `node`. A pending ping keeps its timestamp."""
     if node.link is None or not node.link.connected:
         return
     if context.view.awaiting_failover:
@@ -50,7 +50,7 @@ def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING
 
 
 def broadcast_pong(context: Context) -> None:
-    """Tell everybody how we are now, asking for no answer."""
+    """Announce our current state to all nodes. A PONG needs no reply."""
     context.has_news = False
     context.news_sent_ms = context.now_ms
     for node in context.view.nodes.values():
@@ -59,22 +59,22 @@ def broadcast_pong(context: Context) -> None:
 
 
 def news_due_ms(context: Context) -> int:
-    """When news may be spread: at once, but not more often than the cluster can bear."""
-    return context.news_sent_ms + max(NEWS_INTERVAL_MS, 2 * len(context.view.nodes))
+    """The earliest time for the next announcement. The interval grows with the size of the cluster."""
+    return context.news_sent_ms + max(ANNOUNCE_INTERVAL_MS, 2 * len(context.view.nodes))
 
 
 def spread_news(context: Context) -> None:
-    """Announce a change of ours, or a node we just learnt of, without waiting for the next random ping.
+    """Announce a change of ours or a new node without waiting for the next routine ping.
 
-    A change that several steps make (a whole cluster being created) is announced a few times rather
-    than once per step: the first at once, the rest together at the end of each interval.
+    Announcements are rate-limited. In a burst of changes, such as creating a cluster, the first is announced
+    at once and the rest at the end of each interval.
     """
     if context.has_news and context.now_ms >= news_due_ms(context):
         broadcast_pong(context)
 
 
 def ping_random_node(context: Context) -> None:
-    """Of a few random nodes with no ping under way, ping the one heard from longest ago."""
+    """Sample a few nodes. Of those without a pending ping, ping the one with the oldest PONG."""
     members = [node for node in context.view.others() if not node.handshake]
     sample = context.rng.sample(members, min(RANDOM_PING_SAMPLE, len(members)))
     idle = [node for node in sample if node.connected and not node.ping_sent_ms]
@@ -83,34 +83,34 @@ def ping_random_node(context: Context) -> None:
 
 
 def repeat_meet(context: Context) -> None:
-    """Send MEET to nodes we know that show no sign of knowing us.
+    """Send MEET to known nodes that do not seem to know us.
 
-    How it arises: two nodes shook hands, and the answers of one were lost until the other had given up.
-    Or gossip told us of a node that it never told of us.
-    What goes wrong without the rule: the node answers our pings, as anybody does, and ignores what they
-    say; it stands outside a cluster that counts it in until an operator notices.
-    The rule: a node we came to know while running that has not spoken on a link of its own as one who
-    knows us, for twice as long as a handshake may take, is sent a MEET; and again after as long. A PING
-    within the time of one handshake proves nothing, for a stranger who tries to meet us sends it too.
-    Why it ends: a MEET that arrives makes it connect to us, and one proof is enough for ever. So a node that
-    later forgets us on purpose is left in peace.
+    How it arises: one side of a handshake timed out because its replies were lost. Or we learned of a node by
+    gossip, but it never learned of us.
+    Why it matters: the node answers our pings, as every node does, but ignores their content. It stays
+    outside a cluster that counts it as a member until an operator notices.
+    The rule: if a node that we met since startup has not shown on its own link that it knows us, we send it a
+    MEET every two handshake timeouts. A PING within the first handshake timeout is no proof, because it may
+    be part of the handshake.
+    Why it ends: a MEET makes the node connect to us. One proof is enough, so a node that later forgets us on
+    purpose gets no further MEET.
 
     Source: Valkey 8.0, "reliable meet".
     """
     if context.view.awaiting_failover:
         return
-    patience = 2 * links.handshake_limit_ms(context)
+    interval_ms = 2 * links.handshake_limit_ms(context)
     for node in context.view.others():
         if node.heard_inbound or node.handshake or not node.connected:
             continue
-        if context.now_ms - max(node.created_ms, node.meet_sent_ms) >= patience:
+        if context.now_ms - max(node.created_ms, node.meet_sent_ms) >= interval_ms:
             send_ping(context, node, MessageType.MEET)
 
 
 def note_inbound(context: Context, node: Node, kind: MessageType) -> None:
-    """`node` spoke on a link it opened: a PONG unasked, or a PING long after meeting, is for members only."""
-    settled = context.now_ms - max(node.created_ms, node.meet_sent_ms) > links.handshake_limit_ms(context)
-    if kind is MessageType.PONG or (kind is MessageType.PING and settled):
+    """Handle a packet on `node`'s own link. A PONG, or a PING after the handshake, proves it knows us."""
+    is_past_handshake = context.now_ms - max(node.created_ms, node.meet_sent_ms) > links.handshake_limit_ms(context)
+    if kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake):
         node.heard_inbound = True
 
 
@@ -119,29 +119,29 @@ def _last_pong(node: Node) -> int:
 
 
 def ping_quiet_nodes(context: Context) -> None:
-    """Ping whoever has not answered for half the node timeout, so that silence is noticed within it."""
+    """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time."""
     interval = context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
     for node in context.view.others():
         if not node.ping_sent_ms and node.connected and context.now_ms - node.pong_received_ms > interval:
             send_ping(context, node)
 
 
-# What to tell
+# Building packets
 
 
 def ping_for(context: Context, receiver: Node | None, kind: MessageType) -> Ping:
-    """The packet `receiver` should get; None for a sender we do not know."""
+    """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
     return Ping(
         kind,
         context.header(),
-        tuple(_entry(context, node) for node in _worth_telling(context, receiver)),
+        tuple(_entry(context, node) for node in _select_nodes(context, receiver)),
         _extensions_for(context, receiver),
     )
 
 
-def _worth_telling(context: Context, receiver: Node | None) -> list[Node]:
-    """A few random nodes, all suspected ones, and those we have only just met."""
-    nodes = [node for node in context.view.others() if node is not receiver and _tellable(node)]
+def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
+    """Select a few random nodes, all PFAIL nodes, and recently added nodes."""
+    nodes = [node for node in context.view.others() if node is not receiver and _is_gossip_candidate(node)]
     wanted = max(3, len(context.view.nodes) // 10)
     if len(nodes) <= wanted:
         return nodes
@@ -152,7 +152,7 @@ def _worth_telling(context: Context, receiver: Node | None) -> list[Node]:
     return list(chosen.values())
 
 
-def _tellable(node: Node) -> bool:
+def _is_gossip_candidate(node: Node) -> bool:
     return not (
         node.handshake or node.noaddr or (node.link is None and not node.slot_count and not node.pfail)
     )
@@ -173,7 +173,7 @@ def _entry(context: Context, node: Node) -> GossipEntry:
 
 
 def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
-    """Only nodes that said they understand extensions are sent any."""
+    """Build our extensions, if the receiver has advertised support for them."""
     if receiver is None or not receiver.extensions_supported:
         return Extensions()
     me = context.myself
@@ -181,44 +181,42 @@ def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
         hostname=context.settings.announce_hostname or None,
         human_name=context.settings.announce_human_name or None,
         shard_id=me.shard_id,
-        forgotten=tuple(_untold_forgotten(context, receiver)),
+        forgotten=tuple(_unsent_forgotten(context, receiver)),
     )
 
 
-def _untold_forgotten(context: Context, receiver: Node) -> list[ForgottenNode]:
-    """Forgotten nodes this receiver was not told of yet.
+def _unsent_forgotten(context: Context, receiver: Node) -> list[ForgottenNode]:
+    """Return the forgotten nodes that `receiver` has not been sent yet.
 
-    Telling a peer twice is not harmless: Redis 7.2.0 stops when told to forget what it already
-    has forgotten. So each peer is told once, and again only after it has shown by its own gossip that
-    it still knows the node.
+    Redis 7.2.0 crashes when asked to forget a node twice. So each peer gets an entry once, and again only if
+    its gossip shows that it still knows the node.
     """
-    untold = []
+    unsent = []
     for node_id, until_ms in context.view.forgotten_until_ms.items():
-        told = context.forgotten_told.setdefault(node_id, set())
+        sent_to = context.forgotten_told.setdefault(node_id, set())
         remaining_s = (until_ms - context.now_ms) // 1000
-        if remaining_s > 0 and receiver.id not in told:
-            told.add(receiver.id)
-            untold.append(ForgottenNode(node_id, remaining_s))
-    return untold
+        if remaining_s > 0 and receiver.id not in sent_to:
+            sent_to.add(receiver.id)
+            unsent.append(ForgottenNode(node_id, remaining_s))
+    return unsent
 
 
-# What to believe
+# Receiving gossip
 
 
 def receive(context: Context, sender: Node, message: Ping) -> None:
-    """Take in the gossip and extensions of a packet from a known node. Failure reports are
-    failure_detection.py's."""
+    """Apply a known node's gossip and extensions. For failure reports, see failure_detection.py."""
     for entry in message.gossip:
         node = context.view.nodes.get(entry.node)
         if node is None:
-            _learn(context, entry, sender)
+            _add_node(context, entry, sender)
         elif not node.is_myself and node is not sender:
-            _refresh(context, node, entry)
+            _update_node(context, node, entry)
     _receive_extensions(context, sender, message.extensions)
 
 
-def _learn(context: Context, entry: GossipEntry, sender: Node) -> None:
-    """Somebody we know knows somebody we do not: connect to them directly."""
+def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
+    """Add a node that we first see in gossip, and connect to it."""
     if entry.flags & (NodeFlag.NOADDR | NodeFlag.HANDSHAKE) or not (entry.ip and entry.bus_port):
         return
     if is_forgotten(context, entry.node):
@@ -235,11 +233,11 @@ def _learn(context: Context, entry: GossipEntry, sender: Node) -> None:
     context.persist()
 
 
-def _refresh(context: Context, node: Node, entry: GossipEntry) -> None:
-    """A known node is spoken of: it may have shown life to others since, or have moved.
+def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
+    """Update a known node's last PONG or its address from gossip.
 
-    Another's word that a node is alive only spares us a ping while we have no doubt of our own. Its word
-    about a new address is taken only when we cannot reach the node and the other can.
+    A reported PONG saves us a ping, unless we have a pending ping or failure reports for the node. A reported
+    address is accepted only if the sender can reach the node and we cannot.
     """
     if entry.flags & (NodeFlag.PFAIL | NodeFlag.FAIL):
         return
@@ -249,8 +247,8 @@ def _refresh(context: Context, node: Node, entry: GossipEntry) -> None:
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
         return
     pong_ms = entry.pong_received * 1000 - context.view.calendar_ahead_ms
-    believable = node.pong_received_ms < pong_ms <= context.now_ms + CLOCK_SKEW_MS
-    if believable and not node.ping_sent_ms and not node.fail_reports:
+    is_plausible = node.pong_received_ms < pong_ms <= context.now_ms + CLOCK_SKEW_MS
+    if is_plausible and not node.ping_sent_ms and not node.fail_reports:
         node.pong_received_ms = pong_ms
 
 
@@ -260,8 +258,8 @@ def _receive_extensions(context: Context, sender: Node, extensions: Extensions) 
         sender.hostname, sender.human_name = hostname, human_name
         context.changed()
         context.persist()
-    # Redis before 7.2 has no shard ids. A random one, the same for a primary and its replicas, tells a
-    # failover from a slot that went to another shard.
+    # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
+    # a failover from a slot that moved to another shard.
     shard_id = extensions.shard_id or sender.shard_primary.shard_id or context.random_id()
     if sender.shard_id != shard_id:
         sender.shard_id = shard_id
@@ -291,7 +289,7 @@ def adopt_shard_id(context: Context) -> None:
 
 
 def is_forgotten(context: Context, node_id: str) -> bool:
-    """Whether `node_id` was forgotten too recently to be learnt again by gossip."""
+    """Whether `node_id` was forgotten too recently to be added again by gossip."""
     until_ms = context.view.forgotten_until_ms.get(node_id)
     if until_ms is None:
         return False
@@ -303,9 +301,9 @@ def is_forgotten(context: Context, node_id: str) -> bool:
 
 
 def forget_node(context: Context, node: Node, ttl_s: int) -> None:
-    """Remove a node and refuse to learn it again for a while.
+    """Remove a node and ignore gossip about it for `ttl_s`.
 
-    Without the while, the next gossip from anybody who has not been told would bring it back.
+    Otherwise, any peer that still knows the node would add it again.
     """
     links.forget(context, node)
     context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000

@@ -1,4 +1,4 @@
-"""What must hold of a view at any time, whatever the network did. Checked in tests and in simulation."""
+"""The invariants of a cluster view. Tests and the simulator check them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.cluster.view import ClusterView
 
 
 def check(view: ClusterView) -> list[str]:
-    """Every broken invariant as a sentence; empty when all hold."""
+    """Return a description of each violated invariant."""
     return [*_members(view), *_roles(view), *_slots(view), *_epochs(view)]
 
 
@@ -71,7 +71,7 @@ def _slots(view: ClusterView) -> Iterator[str]:
 
 
 def _routed_bits(view: ClusterView) -> dict[str, int]:
-    """The slots routed to each node. Runs of slots with one owner are taken in one piece."""
+    """Convert `slot_owner` to a slot set per node id, one run of consecutive slots at a time."""
     routed: dict[str, int] = {}
     slot = 0
     for owner, run in groupby(view.slot_owner):

@@ -1,7 +1,7 @@
-"""Outbound links, addresses, and how a stranger becomes a member.
+"""Outbound links, node addresses and handshakes.
 
-Every node keeps one outbound link to every other node it knows, and speaks first on it. An answer counts as
-proof of life only on that link: an inbound packet shows that they can reach us, not that we can reach them.
+Every node keeps one outbound link to each other node and sends the first packet on it. Only a PONG on that
+link proves that the peer is reachable. An inbound packet shows only that the peer can reach us.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address
 from shoal.cluster.view import Link, Node
 
 MINIMUM_HANDSHAKE_MS = 1000
-WORKED_MS = 100
+STABLE_LINK_MS = 100
 
 
 def connect_missing(context: Context) -> None:
@@ -36,10 +36,9 @@ def connect(context: Context, node: Node) -> None:
 
 
 def on_closed(context: Context, link_id: int) -> None:
-    """A link is gone. Lost after it had worked a while, it is opened again at once, else at the next cron.
+    """Handle a closed link. Reconnect at once if it had been up for a while, otherwise in the next tick.
 
-    From here on the node owes us an answer, so the clock of its failure starts now even if no ping
-    was on its way.
+    The node timeout starts now, even if no ping was pending.
     """
     link = context.view.links.pop(link_id, None)
     if link is None or link.node is None or link.node.link is not link:
@@ -48,13 +47,13 @@ def on_closed(context: Context, link_id: int) -> None:
     node.link = None
     if node.ping_sent_ms == 0 and not node.handshake:
         node.ping_sent_ms = context.now_ms
-    worked = link.connected and context.now_ms - link.created_ms >= WORKED_MS
-    if worked and not context.view.awaiting_failover:
+    was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS
+    if was_stable and not context.view.awaiting_failover:
         connect(context, node)
 
 
 def close(context: Context, node: Node) -> None:
-    """Drop our link to `node`; the next cron opens a new one if it still has an address."""
+    """Close our link to `node`. The next tick reconnects if the node has an address."""
     if node.link is not None:
         context.view.links.pop(node.link.id, None)
         context.emit(CloseLink(node.link.id))
@@ -62,7 +61,7 @@ def close(context: Context, node: Node) -> None:
 
 
 def recycle_stalled(context: Context) -> None:
-    """Replace links whose answer is overdue by half the timeout: the connection, not the node, may be ill."""
+    """Close links with no reply for half the node timeout, in case only the connection is broken."""
     timeout = context.settings.node_timeout_ms
     for node in context.view.others():
         link = node.link
@@ -77,11 +76,11 @@ def recycle_stalled(context: Context) -> None:
 
 
 def end_silence(context: Context) -> None:
-    """Speak again after having lain low (see cluster_state.py), on fresh connections.
+    """Rejoin the cluster bus after a silent start (see empty_restart.py), on new connections.
 
-    The pings we left unanswered would otherwise stay so: our packets on our own links count as life, so the
-    peer neither replaces its link nor asks again, and never sees the answer that takes its suspicion back.
-    Our own links have carried only probes, so they start again too, and with them all handshakes.
+    On the old connections, the peers' pings would stay unanswered. Our own packets count as signs of life, so
+    a peer would neither reconnect nor ping again, and would never get the PONG that clears its PFAIL. Our
+    outbound links have carried only probes, so they restart too, as do all handshakes.
     """
     if not context.view.awaiting_failover:
         return
@@ -106,10 +105,9 @@ def forget(context: Context, node: Node) -> None:
 
 
 def start_handshake(context: Context, ip: str, port: int, bus_port: int, *, meet: bool) -> bool:
-    """Begin to get to know whoever is at this address. False if the address cannot be one.
+    """Start a handshake with an address, unless one is in progress. Return False if it is invalid.
 
-    The node stands under a random id until it has told us its own. A second handshake with the same
-    address adds nothing, so it is left out.
+    The node has a random id until its reply gives us the real one.
     """
     if not (ip and 0 < port < 65536 and 0 < bus_port < 65536):
         return False
@@ -126,12 +124,11 @@ def start_handshake(context: Context, ip: str, port: int, bus_port: int, *, meet
 
 
 def handshake_limit_ms(context: Context) -> int:
-    """How long a handshake may take."""
     return max(context.settings.node_timeout_ms, MINIMUM_HANDSHAKE_MS)
 
 
 def expire_handshakes(context: Context) -> None:
-    """Give up on strangers who did not say who they are. A silent node has not introduced itself yet."""
+    """Drop handshakes that timed out. A silent node keeps them, since it has sent no MEET yet."""
     if context.view.awaiting_failover:
         return
     limit = handshake_limit_ms(context)
@@ -150,7 +147,7 @@ def expire_handshakes(context: Context) -> None:
 
 
 def complete_handshake(context: Context, node: Node, header: Header) -> bool:
-    """`node` answered on our link and so told us who it is. False if we know it already under its own id."""
+    """Give `node` the id in its reply. Return False if we already know a node with that id."""
     known = context.view.nodes.get(header.sender)
     if known is not None:
         context.note(
@@ -177,7 +174,7 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
 
 
 def lose_address(context: Context, node: Node) -> None:
-    """Somebody else answers where `node` used to be: keep the node, without an address."""
+    """Clear the address of `node`, because a different node answers there."""
     context.note(Level.DEBUG, f"The address of node {node.id} is now used by another node")
     node.noaddr = True
     node.ip, node.tcp_port, node.tls_port, node.bus_port = "", 0, 0, 0
@@ -186,7 +183,7 @@ def lose_address(context: Context, node: Node) -> None:
 
 
 def learn_address(context: Context, node: Node, header: Header, link: Link | None, peer_ip: str) -> None:
-    """Follow a node that says it lives elsewhere now. What comes on our own link to it proves nothing new."""
+    """Update a node's address from a packet on an inbound link."""
     if link is None or link is node.link:
         return
     set_address(context, node, header.ip or peer_ip, header.port, header.bus_port, header)
@@ -195,7 +192,7 @@ def learn_address(context: Context, node: Node, header: Header, link: Link | Non
 def set_address(
     context: Context, node: Node, ip: str, port: int, bus_port: int, header: Header | None = None
 ) -> None:
-    """Record an address; if it changed, connect anew and let a replica follow its primary there."""
+    """Record an address. If it changed, reconnect the bus link and, for our primary, the primary link."""
     known_port = node.tls_port if context.settings.tls_cluster else node.tcp_port
     if header is not None:
         _set_secondary_port(context, node, header.secondary_port)
@@ -239,7 +236,7 @@ def warn_of_announced_ip(context: Context) -> None:
 
 
 def learn_own_ip(context: Context, local_ip: str) -> None:
-    """A node does not know which of its addresses others use until one of them reaches it."""
+    """Learn our own address from the local end of a peer's connection."""
     me = context.myself
     if (context.announced_ip and is_address(context.announced_ip)) or not local_ip or me.ip == local_ip:
         return
@@ -250,14 +247,14 @@ def learn_own_ip(context: Context, local_ip: str) -> None:
 
 
 def learn_ports(context: Context, node: Node, port: int, bus_port: int, secondary_port: int) -> None:
-    """Ports as gossip or a header gives them: the bus's kind of client port first, then the other kind."""
+    """Record ports from gossip or a header. `port` is the TLS port with `tls-cluster`, else the TCP port."""
     _set_port(context, node, port)
     _set_secondary_port(context, node, secondary_port)
     node.bus_port = bus_port
 
 
 def follow(context: Context, primary: Node) -> None:
-    """Have the shell replicate from `primary`, if it is known where that is."""
+    """Start replicating from `primary`, if its address is known."""
     if primary.ip:
         port = primary.tls_port if context.settings.tls_replication else primary.tcp_port
         context.emit(FollowPrimary(primary.id, primary.ip, port))

@@ -1,18 +1,19 @@
-"""One node's part in the cluster, as a function: an event and the time in, an ordered list of effects out.
+"""The cluster state machine: an event and the time go in, an ordered list of effects comes out.
 
-The machine touches nothing. Whoever runs it (a server, a simulator, a test) feeds it what happened and
-carries out what it answers, strictly in order (see effects.py). The same events, times and random
-numbers always give the same effects.
+The machine does no I/O. Its driver (the server, the simulator or a test) passes in events and performs the
+effects strictly in order (see effects.py). The same events, times and random numbers always produce the same
+effects.
 
-How a shell drives it:
+To drive it:
 
-- Load the data first, then build the machine, then step `Tick` once: the first step, whatever its event,
-  resumes following a primary and saves a fresh identity; the first `Tick` opens links.
-- Step `Tick` again whenever `next_deadline()` is reached. It moves with every step, so ask anew after each.
-- Step `ReplicationProgress` when it has changed, before a Tick or a message; and `WritesPaused` right after
-  carrying out `PauseWrites`: a paused primary announces its final offset only after that.
-- `now_ms` never jumps: every timeout goes by it. `calendar_ms` is the time of day in unix milliseconds,
-  which is only told to others.
+- Load the dataset, create the machine, then step `Tick`. The first step of any kind resumes replication and
+  saves a new node's identity. The first `Tick` opens the links.
+- Step `Tick` whenever `next_deadline()` is reached. Any step can move the deadline.
+- If replication has progressed, step `ReplicationProgress` before the next tick or message.
+- Step `WritesPaused` right after performing `PauseWrites`. Only then does the primary announce its final
+  offset.
+- Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
+  for the timestamps that other nodes and clients see.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from shoal.cluster import (
     admin,
     cluster_state,
     election,
+    empty_restart,
     failure_detection,
     gossip,
     links,
@@ -58,10 +60,10 @@ CRON_MS = 100
 
 
 class ClusterMachine:
-    """The door to the cluster rules. `view` is for reading only.
+    """The cluster logic of one node. Callers may read `view` but must not change it.
 
-    `saved` is what nodes.conf said, None for a node that never ran: it takes a random id and is a
-    primary without slots. Raises ValueError if `saved` contradicts itself.
+    `saved` is the content of nodes.conf. With None, the node is new: it takes a random id and starts as a
+    primary without slots. Raises ValueError if `saved` is inconsistent.
     """
 
     def __init__(
@@ -75,41 +77,39 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms)
         if not view.myself.shard_id:
             view.myself.shard_id = f"{rng.getrandbits(160):040x}"
-        self._core = Context(view, settings, rng, dataset)
+        self._context = Context(view, settings, rng, dataset)
         self._fresh = saved is None
         self._started = False
         self._last_cron_ms = 0
         self._last_random_ping_ms = 0
-        _apply_settings(self._core)
+        _apply_settings(self._context)
 
     # Reading
 
     @property
     def view(self) -> ClusterView:
-        """All this node knows. `slot_owner`, `migrating`, `importing`, `nodes`, `myself` and `state_ok` are
-        plain attributes of it, for routing. The object stays the same for the machine's life.
-        """
-        return self._core.view
+        """This node's view of the cluster. It is always the same object, so callers may keep a reference."""
+        return self._context.view
 
     @property
     def settings(self) -> ClusterSettings:
-        return self._core.settings
+        return self._context.settings
 
     def saved(self) -> SavedConfig:
-        """What `PersistConfig` asks to be written."""
-        return self._core.view.saved()
+        """The configuration to write for a `PersistConfig` effect."""
+        return self._context.view.saved()
 
     def header(self) -> Header | None:
-        """What this node says of itself in every packet; None while it keeps silent on purpose."""
-        return None if self._core.view.awaiting_failover else self._core.header()
+        """The header of this node's packets, or None while it is silent (see empty_restart.py)."""
+        return None if self._context.view.awaiting_failover else self._context.header()
 
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
         return failure_detection.count_reports(node, now_ms, self.settings.node_timeout_ms)
 
     def next_deadline(self) -> int:
-        """The millisecond by which the next `Tick` is wanted, at most a cron period away."""
-        context = self._core
+        """When the next `Tick` is due. This is at most `CRON_MS` away."""
+        context = self._context
         due: float = self._last_cron_ms + CRON_MS
         for node in context.view.nodes.values():
             suspect_ms = failure_detection.suspect_at_ms(context, node)
@@ -124,8 +124,8 @@ class ClusterMachine:
     # Stepping
 
     def step(self, event: Event, now_ms: int, calendar_ms: int | None = None) -> list[Effect]:
-        """Take in one event and say what to do about it, in order. `calendar_ms` is `now_ms` unless given."""
-        context = self._core
+        """Handle one event and return its effects in order. `unix_ms` defaults to `now_ms`."""
+        context = self._context
         context.view.calendar_ahead_ms = 0 if calendar_ms is None else calendar_ms - now_ms
         context.begin(now_ms)
         if not self._started:
@@ -142,10 +142,10 @@ class ClusterMachine:
             case DataLoaded(slots):
                 ownership.answer_for_data(context, slots)
             case ReplicationProgress():
-                _note_progress(context, event)
+                _record_progress(context, event)
             case WritesPaused(offset):
                 context.offset = offset
-                manual_failover.paused(context)
+                manual_failover.on_writes_paused(context)
             case SlotChangedByPrimary(request):
                 open_slots.receive_from_primary(context, request)
             case OpenSlotsCopied():
@@ -159,20 +159,20 @@ class ClusterMachine:
                 context.changed(news=True)
                 context.persist()
             case _:
-                reply = admin.answer(context, event)
-                self._settle()
+                reply = admin.handle(context, event)
+                self._after_event()
                 context.emit(reply)
                 return context.finish()
-        self._settle()
+        self._after_event()
         return context.finish()
 
-    def _settle(self) -> None:
-        """What any event may have made due."""
-        context = self._core
+    def _after_event(self) -> None:
+        """Apply the rules that any event can trigger."""
+        context = self._context
         if context.myself.is_replica:
             ownership.follow_grandparent(context)
-            election.check(context)
-        cluster_state.reconsider_silence(context)
+            election.advance(context)
+        empty_restart.end_silence_if_due(context)
         cluster_state.update_state(context)
         gossip.spread_news(context)
         open_slots.replicate(context)
@@ -180,7 +180,7 @@ class ClusterMachine:
             context.emit(TopologyChanged())
 
     def _on_tick(self) -> None:
-        context = self._core
+        context = self._context
         failure_detection.detect(context)
         manual_failover.expire(context)
         if context.now_ms - self._last_cron_ms < CRON_MS:
@@ -199,26 +199,27 @@ class ClusterMachine:
         replica_migration.migrate(context)
 
     def _start(self) -> None:
-        context = self._core
+        context = self._context
         self._started = True
         if self._fresh:
             context.persist(fsync=True)
         links.warn_of_announced_ip(context)
-        cluster_state.prepare_start(context)
+        cluster_state.delay_start(context)
+        empty_restart.start_silence_if_empty(context)
         if context.myself.primary is not None:
-            # A replica that changed its shard and stopped before its first copy has the old shard's keys.
+            # A replica that changed shards and stopped before its first full sync has the old shard's keys.
             slots = chain(context.myself.primary.slots(), context.view.importing)
             context.has_copy = any(map(context.dataset.count_keys_in_slot, slots))
             links.follow(context, context.myself.primary)
 
 
-def _note_progress(context: Context, event: ReplicationProgress) -> None:
-    """Take in how far the data are.
+def _record_progress(context: Context, event: ReplicationProgress) -> None:
+    """Record the replication offset and the state of the primary link.
 
-    How it arises: a node that has just joined a shard still has the data, and the offset, of its old one.
-    What goes wrong without a rule: it announces that offset, which may be greater than those of the shard's
-    true replicas. When the primary dies it stands first, wins, and they delete their copies of the data.
-    The rule: until it has been in touch with its new primary, its offset is 0 and it does not stand.
+    How it arises: a node that has just joined a shard still has the data and the offset of its old shard.
+    Why it matters: that offset may exceed those of the shard's other replicas. If the primary fails, this
+    node ranks first and wins, and the others discard their copies of the data.
+    The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
     """
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
@@ -233,11 +234,11 @@ def _note_progress(context: Context, event: ReplicationProgress) -> None:
 
 
 def _publish(context: Context, event: PublishToCluster) -> None:
-    """Carry a publish to every member, or to those of our shard.
+    """Forward a Pub/Sub message to all nodes, or to our shard.
 
-    To whoever can read it it goes behind a light header, 16 bytes instead of 2,256. That one does not say who
-    speaks: the receiver must know already whose link it is, and closes the link if it does not. So a node
-    gets it only once it has shown that it knows us; the PING that opened our link told the rest.
+    Nodes that support it get the light header: 16 bytes instead of 2,256. That header has no sender id, and a
+    receiver closes the link unless it already knows the sender. So we use it only after the node has shown
+    that it knows us. The first PING on our link has identified the link as ours.
     """
     full = Publish(context.header(), event.channel, event.payload, event.sharded)
     light = Publish(None, event.channel, event.payload, event.sharded)

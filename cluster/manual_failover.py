@@ -1,9 +1,9 @@
-"""CLUSTER FAILOVER: a replica and its primary change places without losing a write.
+"""CLUSTER FAILOVER: a replica and its primary swap roles without losing a write.
 
-The replica asks its primary to hold writes back (MFSTART). The primary announces the offset at which its
-stream now stands still, and when the replica has processed exactly that much, it asks for votes at
-once, with a mark that excuses the primary's being alive. FORCE leaves the primary out, TAKEOVER the
-voters too.
+The replica asks its primary to pause writes (MFSTART), and the primary announces its final offset. Once the
+replica reaches that offset, it requests votes without delay. The FORCE_ACK flag lets voters grant them
+although the primary has not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the
+election.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PAUSE_FACTOR = 2
 
 
 def request(context: Context, *, force: bool) -> None:
-    """On the replica: begin. A second request replaces the first."""
+    """On the replica: start a manual failover, replacing any that is in progress."""
     end(context)
     context.manual = ManualFailover(
         until_ms=context.now_ms + context.settings.manual_failover_timeout_ms, can_start=force
@@ -32,10 +32,10 @@ def request(context: Context, *, force: bool) -> None:
 
 
 def receive_start(context: Context, sender: Node) -> None:
-    """On the primary: hold writes back, well beyond the time the replica has.
+    """On the primary: pause writes for well beyond the replica's deadline.
 
-    The offset is not announced in this step: until the shell says that the pause took hold, commands may
-    still move it, and a replica that stopped at the earlier number would lose them.
+    The offset is announced only after `WritesPaused`. Until then commands may still advance it, and a replica
+    that took over at the earlier offset would lose them.
     """
     if sender.primary is not context.myself:
         return
@@ -46,27 +46,27 @@ def receive_start(context: Context, sender: Node) -> None:
     context.emit(PauseWrites(context.now_ms + PAUSE_FACTOR * timeout))
 
 
-def paused(context: Context) -> None:
-    """On the primary: the pause took hold and our offset is final."""
+def on_writes_paused(context: Context) -> None:
+    """On the primary: writes are paused, so our offset is final."""
     if context.manual.replica is not None:
         context.manual.offset_is_final = True
         announce(context)
 
 
 def progressed(context: Context) -> None:
-    """On the replica: our offset moved, and may have caught up."""
+    """On the replica: start the election if our offset has caught up."""
     if context.manual.active:
         _start_when_caught_up(context)
 
 
 def announce(context: Context) -> None:
-    """On the paused primary: tell the replica where the stream stands still. Repeated with each cron."""
+    """On the paused primary: send the final offset to the replica. Repeated in every tick."""
     if context.manual.offset_is_final and context.manual.replica is not None:
         gossip.send_ping(context, context.manual.replica)
 
 
 def receive_offset(context: Context, sender: Node, header: Header) -> None:
-    """On the replica: the paused primary's offset. The first one counts."""
+    """On the replica: record the first offset that the paused primary reports."""
     manual = context.manual
     if not manual.active or manual.replica is not None or sender is not context.myself.primary:
         return
@@ -95,7 +95,7 @@ def expire(context: Context) -> None:
 
 
 def end(context: Context) -> None:
-    """Forget the manual failover, letting writes go on if they were held back."""
+    """End the manual failover, and resume writes if it paused them."""
     paused = context.manual.replica is not None
     context.manual = ManualFailover()
     if paused:

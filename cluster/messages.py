@@ -1,7 +1,7 @@
-"""What nodes say to each other on the cluster bus, one frozen dataclass per message.
+"""The messages of the cluster bus, one frozen dataclass each.
 
-These are values, not bytes: `wire.py` turns them into `RCmb` packets and back, and the state machine
-sees only them. Names follow the Redis Cluster specification; a "primary" is what old texts call a master.
+The state machine sees only these values; wire.py converts them to and from `RCmb` packets. Names follow the
+Redis Cluster specification, with "primary" for "master".
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class MessageType(IntEnum):
 
 
 class NodeFlag(IntFlag):
-    """Node flags as they travel in headers and gossip (16 bits); unknown bits are ignored."""
+    """The 16 bits of node flags in headers and gossip. Unknown bits are ignored."""
 
     NONE = 0
     PRIMARY = 1
@@ -56,10 +56,10 @@ class MessageFlag(IntFlag):
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """What every full packet says about its sender.
+    """The sender's state, at the start of every full packet.
 
-    `slots` is the 2,048-byte bitmap (a replica sends its primary's); `ip` is empty unless the sender
-    announces one, in which case it replaces the address its connection comes from.
+    `slots` is the 2,048-byte bitmap; a replica sends its primary's. `ip` is empty unless the sender announces
+    an address, which then overrides the source address of its connection.
     """
 
     sender: str
@@ -79,7 +79,7 @@ class Header:
 
 @dataclass(frozen=True, slots=True)
 class GossipEntry:
-    """What a sender believes about another node. Times are unix seconds, as the wire carries them."""
+    """The sender's view of another node. Times are Unix seconds, as on the wire."""
 
     node: str
     ping_sent: int
@@ -93,7 +93,7 @@ class GossipEntry:
 
 @dataclass(frozen=True, slots=True)
 class ForgottenNode:
-    """FORGET spreading by gossip: do not learn this node again for `ttl_seconds`."""
+    """CLUSTER FORGET spread by gossip: remove this node and ignore it for `ttl_seconds`."""
 
     node: str
     ttl_seconds: int
@@ -121,7 +121,7 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Fail:
-    """A majority of voting primaries holds `node` to be unreachable."""
+    """A majority of the voting primaries cannot reach `node`."""
 
     header: Header
     node: str
@@ -129,9 +129,9 @@ class Fail:
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """A Pub/Sub message for every node (or, when `sharded`, for the shard).
+    """A Pub/Sub message for all nodes, or for one shard if `sharded`.
 
-    `header` is None when it came behind Valkey's light header, which names no sender.
+    `header` is None for Valkey's light header, which has no sender id.
     """
 
     header: Header | None
@@ -156,7 +156,7 @@ class FailoverAuthAck:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """`node` owns `slots` with this config epoch: news for a sender whose claim is older."""
+    """A correction of an outdated claim: `node` owns `slots` with this config epoch."""
 
     header: Header
     config_epoch: int
@@ -173,10 +173,10 @@ class ManualFailoverStart:
 
 @dataclass(frozen=True, slots=True)
 class Module:
-    """What a loaded module tells its like on other nodes. There are no modules here: counted and ignored.
+    """A message between instances of a Redis module. Shoal counts and ignores it.
 
-    `module` is a number made of the module's name, `kind` the module's own. `header` is None when it came
-    behind Valkey's light header.
+    `module` is derived from the module's name, and the module defines `kind`. `header` is None for Valkey's
+    light header.
     """
 
     header: Header | None

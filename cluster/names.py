@@ -1,4 +1,4 @@
-"""Which addresses and names of nodes fit into a packet and into a line of nodes.conf."""
+"""Validation of node addresses and names, which must fit in a packet and in a line of nodes.conf."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ def is_address(text: str) -> bool:
 
 
 def bus_address(text: str) -> str:
-    """The address if a packet can carry it, else the empty one. A name that was cut would lead nowhere."""
+    """Return the address if a packet can carry it, else an empty string. A truncated name is useless."""
     return text if len(text) <= MAX_ADDRESS_LENGTH and is_address(text) else ""
 
 
 def safe_human_name(name: str) -> str:
-    """The name with `_` for blanks, quotes and other characters that would break a line of nodes.conf."""
+    """Replace spaces, quotes and other characters that would break a line of nodes.conf with `_`."""
     return _replace_unsafe("_", name)

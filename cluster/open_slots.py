@@ -1,14 +1,13 @@
-"""Slots on their way from one shard to another: who knows of them, and where their keys are.
+"""Open slots: keeping the MIGRATING and IMPORTING marks correct across replication and failovers.
 
-While a slot is open, some of its keys are at the source (MIGRATING) and some at the target (IMPORTING), and a
-client finds each key by these two marks alone. Whoever loses a mark loses the keys behind it, so:
+While a slot is open, its keys are split between the source (MIGRATING) and the target (IMPORTING). Clients
+find a key only through these two marks, so losing a mark makes keys unreachable. Three rules prevent that:
 
-- A shard's marks are part of its data. The primary puts every change of them into the replication stream, in
-  order with the writes, and a full synchronisation brings them along. A replica that is promoted therefore
-  knows of a mark whenever it knows of a key that was moved.
-- A mark names a shard, not a process: when the node at the other end is failed over, the mark follows.
-- No key is deleted because its slot went to another node. The slot is marked as importing from its owner
-  instead, as a node does that finds such keys at its start: `check` tells of them, and `fix` moves them.
+- Marks are part of a shard's data. The primary propagates each change in order with its writes, and a full
+  sync includes them. If a promoted replica saw a key move, it also has the mark.
+- A mark refers to a shard. When the node at the other end is failed over, the mark points to its successor.
+- Losing a slot never deletes keys. The slot is marked as importing from its new owner, just as at startup.
+  `shoal check` reports it and `shoal fix` moves the keys.
 
 Source: Valkey 8.0 replicates SETSLOT and has open slots follow failovers; Redis 7.0 does neither.
 """
@@ -29,7 +28,7 @@ from shoal.cluster.events import (
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.view import Node
 
-# The marks of a shard, on its primary and its replicas
+# Replicating marks within a shard
 
 
 def replicate(context: Context) -> None:
@@ -42,10 +41,10 @@ def replicate(context: Context) -> None:
 
 
 def _request_for(context: Context, slot: int) -> SetSlot:
-    """The SETSLOT that gives a replica the mark this slot has now.
+    """Return the SETSLOT that reproduces this slot's mark on a replica.
 
-    A slot that went to another node is closed by NODE, never by STABLE. A replica that promoted itself with
-    a STABLE slot, before it had heard of the new owner, would serve the slot as if its keys did not exist.
+    A slot that moved away is closed with NODE, never STABLE. After STABLE, a replica that is promoted before
+    it learns of the new owner would serve the slot as if it were empty.
     """
     view = context.view
     if slot in view.migrating:
@@ -57,10 +56,10 @@ def _request_for(context: Context, slot: int) -> SetSlot:
 
 
 def receive_from_primary(context: Context, request: SetSlot) -> None:
-    """The primary's stream changes a mark.
+    """Apply a SETSLOT from the replication stream.
 
-    Who owns a slot is known from the bus alone, with the epoch that makes it stick. So a mark that NODE
-    closes stays until the new owner is heard (`settle_marks`): until then it leads to the keys.
+    Ownership changes only through the cluster bus, where a claim comes with its epoch. After NODE, the mark
+    therefore stays and leads clients to the keys until the new owner's claim arrives (see `update_marks`).
     """
     if context.myself.is_primary:
         return
@@ -83,7 +82,7 @@ def receive_from_primary(context: Context, request: SetSlot) -> None:
 
 
 def receive_copy(context: Context, copied: OpenSlotsCopied) -> None:
-    """A full synchronisation ended: the primary's marks take the place of ours, as its keys do."""
+    """Replace our marks with the primary's after a full sync."""
     if context.myself.is_primary:
         return
     view = context.view
@@ -96,14 +95,15 @@ def receive_copy(context: Context, copied: OpenSlotsCopied) -> None:
     context.persist()
 
 
-# Slots that change hands
+# Changes of ownership
 
 
 def settle_marks(context: Context, claimant: Node, won: int) -> None:
-    """Bring the marks of slots in line with their new owner.
+    """Update the marks of the slots that `claimant` has won.
 
-    If the claimant took over from another node of its shard, the move goes on with it. If it is of a
-    third shard, an operator decided so, and the move is over. Keys that are still here then are marked.
+    If the claimant replaced another node of its shard, the migration continues with it. If it belongs to a
+    third shard, an operator reassigned the slot and the migration is over. A slot with keys here stays
+    marked.
     """
     view, shard = context.view, context.myself.shard_primary
     for slot in slots_of(won & view.migrating_bits):
@@ -119,12 +119,13 @@ def settle_marks(context: Context, claimant: Node, won: int) -> None:
 
 
 def keep_lost_keys(context: Context, owner: Node, lost: int) -> None:
-    """Mark the slots that went to `owner` while keys of theirs are still here.
+    """Mark lost slots as importing from `owner` if they still have keys here.
 
-    How it arises: a slot was given away before all its keys had moved, by a tool in a hurry or two tools at
-    once; or this node was cut off while its slots were given to others, and took writes meanwhile.
-    What goes wrong if the keys are deleted: they may be the only copy.
-    A replica leaves the marks to its primary, whose stream brings them.
+    How it arises: a slot was reassigned before all its keys had moved, by a hasty tool or by two tools at
+    once. Or this node accepted writes during a partition while its slots were reassigned.
+    Why it matters: these keys may be the only copies, so they must not be deleted.
+
+    A replica gets the marks from its primary's replication stream.
     """
     if not context.myself.is_primary:
         return
@@ -141,7 +142,7 @@ def keep_lost_keys(context: Context, owner: Node, lost: int) -> None:
 
 
 def holds_keys_of_others(context: Context, lost: int) -> bool:
-    """Whether there are keys here of slots just lost or being imported: maybe the only copies."""
+    """Whether any lost or importing slot has keys here. They may be the only copies."""
     return bool(_with_keys(context, lost | context.view.importing_bits))
 
 
@@ -150,9 +151,9 @@ def _with_keys(context: Context, slots: int) -> list[int]:
 
 
 def follow_failover(context: Context, successor: Node, predecessor: Node | None = None) -> None:
-    """`successor` is its shard's primary now: marks that name another node of the shard name it.
+    """Point all marks that name a node of `successor`'s shard to `successor`, its new primary.
 
-    The primary that it followed counts whatever the shard ids say, because Redis 7.0 sends none.
+    Marks that name `predecessor` move regardless of shard ids, because Redis 7.0 sends none.
     """
     view = context.view
     if successor.is_in_shard_of(context.myself):
@@ -175,7 +176,7 @@ def follow_failover(context: Context, successor: Node, predecessor: Node | None 
 
 
 def drop_stale_marks(context: Context) -> None:
-    """On a primary: a mark of a slot that has moved on meanwhile is of no use."""
+    """On a primary: unmark migrating slots that it does not own and importing slots that it does."""
     view = context.view
     for slot in slots_of(view.migrating_bits & ~view.myself.slot_bits):
         view.mark_migrating(slot, None)
@@ -183,23 +184,23 @@ def drop_stale_marks(context: Context) -> None:
         view.mark_importing(slot, None)
 
 
-# Two claims to one slot while a migration is being closed
+# Competing claims at the end of a migration
 
 
 def note_import(context: Context, slot: int, source: Node | None) -> None:
-    """We closed the import of a slot; `source` may not know yet."""
+    """Record that we finished importing a slot, which `source` may still claim."""
     if source is not None:
         context.imported_bits[source] = context.imported_bits.get(source, 0) | 1 << slot
 
 
 def forget_import(context: Context, slot: int) -> None:
-    """An operator moves the slot on: a claim to it, also its old owner's, counts like any other again."""
+    """Stop protecting an imported slot from its source's claim, because an operator is moving it again."""
     for source in context.imported_bits:
         context.imported_bits[source] &= ~(1 << slot)
 
 
 def note_claims(context: Context, claimant: Node, claimed: int) -> None:
-    """What a source does not claim any more it has let go of; a replica has no claim of its own."""
+    """Stop protecting imported slots that their source has stopped claiming. A replica claims none."""
     if claimant.is_replica:
         context.imported_bits.pop(claimant, None)
         return
@@ -210,17 +211,17 @@ def note_claims(context: Context, claimant: Node, claimed: int) -> None:
 
 
 def weigh_by_migration(context: Context, claimant: Node, contested: int, won: int) -> int:
-    """Correct who wins contested slots where one side is about to learn that their migration has ended.
+    """Adjust the slots `won` by a claim when only one side knows that a migration has ended.
 
-    How it arises: the target closes a migration and claims the slot. Before the source hears that, it takes a
-    fresh epoch for another reason: it is itself the target of a second reshard, say, or was failed over.
-    What goes wrong without the rule: its old claim has the greater epoch now. The target gives the slot
-    back, with all its keys; the source then hears the target's claim, or is told by the tool, and lets go as
-    well. Nobody has the slot, and no node that is asked for its keys has them.
-    The rule: the target does not yield a slot to its source before the source has once stopped claiming it,
-    and takes a greater epoch if it needs one for the others. The source yields a slot it is migrating, and
-    has no key of any more, to the node it is migrating it to, whatever the epochs.
-    Why it ends: the source hears the greater epoch, or the target's plain claim, and stops claiming.
+    How it arises: the target finishes a migration and claims the slot. Before that claim reaches the source,
+    the source takes a new epoch for another reason, such as an import of its own or a failover.
+    Why it matters: the source's stale claim now has the greater epoch, so the target gives up the slot
+    although it holds all the keys. The source then gets the target's claim or the tool's SETSLOT and gives it
+    up too. The slot has no owner, and its keys are unreachable.
+    The rule: the target does not yield the slot to the source until the source has once stopped claiming it.
+    If necessary, it bumps its epoch to convince the other nodes. The source yields an empty migrating slot to
+    its target regardless of epochs.
+    Why it ends: the source receives the target's claim, with either epoch, and stops claiming the slot.
     """
     given = contested & context.view.migrating_bits & context.myself.slot_bits & ~won
     for slot in slots_of(given):

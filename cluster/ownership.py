@@ -1,7 +1,7 @@
-"""Who owns which slot: claims, news for the outdated, and what losing slots makes of us.
+"""Slot ownership and roles: which claim wins a slot, and what a node does when it loses slots.
 
-Every packet carries its sender's slots (a replica's its primary's) and config epoch: a claim. In a settled
-cluster the claim equals what we hold already and is dismissed by comparing 2,048 bytes.
+Every packet carries a claim: the sender's slots and config epoch, or its primary's if it is a replica. In a
+stable cluster the claim matches our view, and handling it costs one comparison of 2,048 bytes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from shoal.cluster.view import Link, Node
 
 
 def receive_claim(context: Context, sender: Node, header: Header, link: Link) -> None:
-    """Weigh the slots a packet claims, and tell its sender if it is behind."""
+    """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
     claimant = sender.shard_primary
     if context.imported_bits:
         open_slots.note_claims(context, sender, bitmap_to_bits(header.slots))
@@ -25,23 +25,23 @@ def receive_claim(context: Context, sender: Node, header: Header, link: Link) ->
         return
     claimed = bitmap_to_bits(header.slots)
     if sender.is_primary:
-        _note_silence(context, sender, header.config_epoch, claimed, link)
-        settle_claim(context, sender, header.config_epoch, claimed)
+        _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
+        _resolve_claim(context, sender, header.config_epoch, claimed)
         if context.promoted_epoch > header.config_epoch and sender.slot_bits:
-            _succeed(context, sender)
-    inform_outdated(context, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
+            _inherit_slots(context, sender)
+    _send_update(context, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
 
 
-def _succeed(context: Context, predecessor: Node) -> None:
-    """Take the slots too that the primary we replaced had got shortly before.
+def _inherit_slots(context: Context, predecessor: Node) -> None:
+    """Take over slots that our old primary acquired just before we replaced it.
 
-    How it arises: a primary closes the import of a slot. Its replica is promoted before it has heard of
-    that, and claims the slots that it knew.
-    What goes wrong without the rule: the old primary has a slot left and stays one. Two primaries have the
-    shard's data, and a tool that mends that may take the older values.
-    The rule: a promoted replica takes over all slots of the primary it replaced.
-    Why it ends: the old primary hears the claim, and follows. What it is given from then on has a greater
-    epoch.
+    How it arises: a primary finishes importing a slot. Its replica is promoted before it learns of that, and
+    claims only the slots it knows.
+    Why it matters: the old primary keeps a slot and stays a primary. Two primaries then hold the shard's
+    data, and a repair tool may pick the older values.
+    The rule: a promoted replica takes over all slots of the primary that it replaced.
+    Why it ends: the old primary receives the claim and becomes a replica. Any slot it gets later comes with a
+    greater epoch.
     """
     me = context.myself
     if me.is_primary and predecessor.is_in_shard_of(me):
@@ -51,15 +51,15 @@ def _succeed(context: Context, predecessor: Node) -> None:
         context.persist(fsync=True)
 
 
-def _note_silence(context: Context, owner: Node, config_epoch: int, claimed: int, link: Link) -> None:
-    """Note which slots their owner announces no more: anybody's claim wins them, whatever its epoch.
+def _record_dropped_claims(context: Context, owner: Node, config_epoch: int, claimed: int, link: Link) -> None:
+    """Mark the slots that their owner has stopped claiming. Any claim wins those, whatever its epoch.
 
-    How it arises: two links join us to each node, its own and ours, and packets keep their order on each
-    alone. One that was sent before a slot moved to `owner` may arrive after one that announced it.
-    What goes wrong without the rule: the slot's old owner, or a replica of it that is being elected, gets
-    the slot back, without its keys.
-    The rule: silence counts on the link on which the owner last announced slots that were new to us.
-    Why it ends: there are packets on both links all the time, and a link that is closed does not count.
+    How it arises: there are two links to each node, one opened by each side, and packets are ordered only
+    within a link. A packet sent before a slot moved to `owner` may arrive after one that claims the slot.
+    Why it matters: if the stale packet counted, the slot's old owner, or a replica elected in its place,
+    would get the slot back without its keys.
+    The rule: a missing slot counts only on the link where the owner last claimed slots that were new to us.
+    Why it ends: both links carry packets regularly, and the restriction ends when that link closes.
     """
     view = context.view
     if claimed & ~owner.slot_bits:
@@ -76,17 +76,16 @@ def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
         owner.dropped_claim_ms = context.now_ms
 
 
-def settle_claim(context: Context, claimant: Node, config_epoch: int, claimed: int) -> None:
-    """Bind to `claimant` the slots of a claim that prevail.
+def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed: int) -> None:
+    """Assign to `claimant` the slots that its claim wins.
 
-    How it arises: after a failover or a migration two nodes announce the same slot, the old owner because it
-    has not heard, the new one because it was elected or told to.
-    What goes wrong without the rule: nodes would follow whoever spoke last, and the slot's owner
-    would flap with packet order.
-    The rule: a claim wins a slot if nobody owns it, if its owner itself stopped announcing it, or if
-    its config epoch is strictly greater than the owner's. A slot the claimant had and announces no more stays
-    bound to it but counts as unclaimed: somebody must answer for it until another, or it again, claims it.
-    Why it ends: an owner's epoch only grows, and no two primaries keep equal epochs (epochs.py).
+    How it arises: after a failover or a migration, the old and the new owner both claim a slot until the old
+    one learns of the change.
+    Why it matters: if the last packet won, the owner would flap with the order of packets.
+    The rule: a claim wins a slot if the slot has no owner, if its owner has stopped claiming it, or if the
+    claim's config epoch is strictly greater than the owner's. An unclaimed slot stays assigned to its last
+    owner, because some node must be responsible for it until the next claim.
+    Why it ends: config epochs only grow, and no two primaries keep the same one (see epochs.py).
 
     Source: Redis Cluster specification, "UPDATE messages" and "hash slots configuration propagation".
     """
@@ -104,19 +103,19 @@ def settle_claim(context: Context, claimant: Node, config_epoch: int, claimed: i
             won |= owner.slot_bits & contested
     won = open_slots.weigh_by_migration(context, claimant, contested, won)
     if won:
-        _hand_over(context, claimant, won)
+        _reassign_slots(context, claimant, won)
 
 
-def _hand_over(context: Context, claimant: Node, won: int) -> None:
-    """Rebind slots, then look at what that makes of us.
+def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
+    """Give slots to `claimant`, and change our role if our primary lost its last slot.
 
-    With its last slot gone to one node, a shard has been failed over or moved away: its members follow
-    the new owner. Unless they have keys of these slots, or of slots on their way here, that the new owner may
-    lack: to follow it would be to delete them.
+    A primary that loses its last slot was failed over or drained, so it and its replicas follow the new
+    owner. The exception is a node with keys in the lost or importing slots. The new owner may lack those
+    keys, and a full sync would delete them.
 
-    If another node of the shard has slots, it is the primary to follow, even if a third node took the last
-    slot. That is so when the source of a migration was replaced: its successor and the target share its
-    slots, and either may be heard first.
+    If another node of our shard has slots, we follow that node, even if a third node took the last slot. This
+    happens when the source of a migration is failed over: its successor and the target share its slots, and
+    either claim may arrive first.
     """
     me = context.myself
     shard_primary = me.shard_primary
@@ -132,8 +131,8 @@ def _hand_over(context: Context, claimant: Node, won: int) -> None:
         open_slots.keep_lost_keys(context, claimant, lost)
         if open_slots.holds_keys_of_others(context, lost):
             return
-        moves_on = context.settings.allow_replica_migration or lost == claimant.slot_bits
-        if shard_primary.slot_count or not moves_on:
+        may_change_shard = context.settings.allow_replica_migration or lost == claimant.slot_bits
+        if shard_primary.slot_count or not may_change_shard:
             return
     primary = successor or claimant
     context.note(
@@ -143,7 +142,7 @@ def _hand_over(context: Context, claimant: Node, won: int) -> None:
 
 
 def _successor(context: Context, claimant: Node) -> Node | None:
-    """The primary of our shard, now that the one we know has no slot any more."""
+    """Find our shard's new primary after the old one lost its last slot."""
     members = [
         node
         for node in context.view.nodes.values()
@@ -152,12 +151,11 @@ def _successor(context: Context, claimant: Node) -> Node | None:
     return claimant if claimant in members else max(members, key=lambda node: node.config_epoch, default=None)
 
 
-def inform_outdated(context: Context, sender: Node, config_epoch: int, outdated: int) -> None:
-    """Send one UPDATE to a node that claims a slot somebody else holds with a greater epoch.
+def _send_update(context: Context, sender: Node, config_epoch: int, outdated: int) -> None:
+    """Send an UPDATE to a node that claims a slot whose owner has a greater epoch.
 
-    A primary that was away while its replica took over comes back with its old claim. Its claim loses
-    everywhere, but it would learn so only when the new owner happens to ping it; we need not wait. One
-    owner per packet is enough: the corrected sender's next packet is weighed again.
+    A primary that was failed over returns with its old claim. Without an UPDATE, it would find out only when
+    the new owner pings it. One owner per packet is enough, because the sender's next packet is checked too.
     """
     outdated &= ~context.view.unclaimed_bits
     if not outdated or sender.link is None:
@@ -169,49 +167,49 @@ def inform_outdated(context: Context, sender: Node, config_epoch: int, outdated:
 
 
 def receive_update(context: Context, message: Update) -> None:
-    """A third party tells of an owner whose epoch is beyond what we know of it."""
+    """Handle an UPDATE: a third node reports an owner's newer claim."""
     node = context.view.nodes.get(message.node)
     if node is not None:
-        accept_news_of(context, node, message.config_epoch, message.slots)
+        _accept_indirect_claim(context, node, message.config_epoch, message.slots)
 
 
-def accept_news_of(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
-    """Believe a claim made on `node`'s behalf if it is newer than anything we know of the node.
+def _accept_indirect_claim(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
+    """Apply a claim made on behalf of `node` if its epoch is newer than the one we know.
 
-    What is said about ourselves is not news: our role, slots and epoch are our own decisions.
+    Claims about this node are ignored: it decides its own role, slots and epoch.
     """
     if node.is_myself or node.handshake or node.config_epoch >= config_epoch:
         return
     if node.is_replica:
-        _note_promotion(context, node, config_epoch, slots)
+        _record_promotion(context, node, config_epoch, slots)
     node.config_epoch = config_epoch
     epochs.observe(context, config_epoch)
     context.changed()
     context.persist(fsync=True)
     claimed = bitmap_to_bits(slots)
     _mark_unclaimed(context, node, claimed)
-    settle_claim(context, node, config_epoch, claimed)
+    _resolve_claim(context, node, config_epoch, claimed)
 
 
 # Roles
 
 
 def receive_role(context: Context, sender: Node, header: Header) -> None:
-    """A node's own word about being a primary or a replica is final.
+    """Accept the role that a node reports for itself.
 
-    A primary that turned replica says in the same packet which slots its new primary owns. Weighing that
-    before the old owner's slots are let go keeps them served without a gap.
+    When a primary becomes a replica, the same packet carries the slots of its new primary. Applying that
+    claim first means that the slots are never without an owner.
     """
     if header.replica_of is None:
         if not sender.is_primary:
-            _note_promotion(context, sender, header.config_epoch, header.slots)
+            _record_promotion(context, sender, header.config_epoch, header.slots)
             context.changed()
             context.persist()
         return
     primary = context.view.nodes.get(header.replica_of)
     if sender.is_primary:
         if primary is not None:
-            accept_news_of(context, primary, header.config_epoch, header.slots)
+            _accept_indirect_claim(context, primary, header.config_epoch, header.slots)
         context.view.unassign(sender.slot_bits)
         sender.is_primary, sender.is_replica = False, True
         sender.migrate_to = False
@@ -226,8 +224,8 @@ def receive_role(context: Context, sender: Node, header: Header) -> None:
         context.persist()
 
 
-def _note_promotion(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
-    """A replica is a primary now. Without slots or a newer epoch it was reset, and has replaced nobody."""
+def _record_promotion(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
+    """Record that a replica became a primary. Without slots or a newer epoch, it was reset, not elected."""
     predecessor = node.primary
     context.view.make_primary(node)
     if predecessor is None or config_epoch > predecessor.config_epoch or any(slots):
@@ -235,7 +233,7 @@ def _note_promotion(context: Context, node: Node, config_epoch: int, slots: byte
 
 
 def follow_grandparent(context: Context) -> None:
-    """If the primary we follow became a replica itself, follow whom it follows: chains do not replicate."""
+    """If our primary became a replica, follow its primary. A cluster has no chained replication."""
     primary = context.myself.primary
     if primary is None or not primary.is_replica or primary.primary is None:
         return
@@ -244,10 +242,10 @@ def follow_grandparent(context: Context) -> None:
 
 
 def become_replica(context: Context, primary: Node) -> None:
-    """Follow `primary`; a manual failover is over.
+    """Start replicating from `primary`, and end any manual failover.
 
-    Within a shard the data stay what they are, and open slots are part of them. Of another shard we have
-    nothing before its first copy has arrived.
+    Within a shard, the dataset and its open slots stay valid. After a move to another shard, we have no
+    usable data until the first full sync.
     """
     me, view = context.myself, context.view
     if me.is_primary:
@@ -268,7 +266,7 @@ def become_replica(context: Context, primary: Node) -> None:
 
 
 def become_primary(context: Context) -> None:
-    """Stop following. Slots and epoch are the caller's business."""
+    """Stop replicating. The caller assigns the slots and the epoch."""
     context.view.make_primary(context.myself)
     context.primary_link_up = False
     context.primary_last_seen_ms = None
@@ -278,17 +276,17 @@ def become_primary(context: Context) -> None:
     manual_failover.end(context)
 
 
-# At start
+# Startup
 
 
 def answer_for_data(context: Context, slots: Iterable[int]) -> None:
-    """At the start: make what we own and what we hold agree.
+    """Reconcile slot ownership with the keys loaded at startup.
 
-    How it arises: the data come from another folder, or an older copy of it, than nodes.conf does.
-    What goes wrong without: keys that nobody can reach, in a slot that is nobody's or another's.
-    The rule: a slot that is nobody's becomes ours. One that is another's is open for import: who asks for it
-    with ASKING finds the keys, `check` tells of it, and an operator moves or drops them. A replica's data
-    are its primary's affair.
+    How it arises: the data files and nodes.conf come from different directories or different backups.
+    Why it matters: clients cannot reach keys in a slot that is unassigned or belongs to another node.
+    The rule: we take an unassigned slot, and mark another node's slot as importing. Its keys are then
+    reachable with ASKING, `shoal check` reports it, and an operator can move or delete them. A replica does
+    nothing, because its primary decides what it holds.
 
     Source: what redis-server does after loading ("I have keys for slot").
     """

@@ -1,7 +1,7 @@
-"""What happens with a packet: whose is it, what may it change, what goes back.
+"""Handle a received packet: identify its sender, pass it to the rules, and reply.
 
-The order matters. What a packet says about its sender counts only if the sender is a member; what it
-says about others comes last, when the sender's own role and slots are settled.
+The order matters. The header counts only if the sender is a known node. Gossip about other nodes comes last,
+after the sender's own role and slots are updated.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from shoal.cluster import (
     manual_failover,
     ownership,
     probes,
+    voting,
 )
 from shoal.cluster.context import Context, message_type
 from shoal.cluster.effects import DeliverPublish, Level
@@ -36,7 +37,6 @@ from shoal.cluster.view import Link, Node
 
 
 def receive(context: Context, event: MessageReceived) -> None:
-    """Take in one packet."""
     message = event.message
     kind = message_type(message)
     if kind is not None:
@@ -48,7 +48,7 @@ def receive(context: Context, event: MessageReceived) -> None:
         return
     sender = _sender(context, link, header)
     if sender is not None:
-        _note_sender(context, sender, header)
+        _record_sender(context, sender, header)
     if isinstance(message, Ping):
         _on_ping(context, event, message, link, sender)
     elif sender is not None:
@@ -56,9 +56,9 @@ def receive(context: Context, event: MessageReceived) -> None:
 
 
 def _receive_light(context: Context, event: MessageReceived, link: Link) -> None:
-    """A packet that names no sender is its link's, whose owner a full packet has named.
+    """Handle a packet with a light header. An earlier full packet on the link identifies the sender.
 
-    That one may have come before we knew the owner: a node that joins says MEET first.
+    That packet may have arrived before we knew the sender, because a joining node starts with MEET.
     """
     message, sender = event.message, link.node or context.view.nodes.get(link.said_id)
     if isinstance(message, Publish) and sender is not None and not sender.handshake:
@@ -72,7 +72,7 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
         case Publish(_, channel, payload, sharded):
             context.emit(DeliverPublish(channel, payload, sharded))
         case FailoverAuthRequest():
-            election.receive_request(context, sender, header, link)
+            voting.grant_or_deny_vote(context, sender, header, link)
         case FailoverAuthAck():
             election.receive_vote(context, sender, header)
         case Update() as update:
@@ -84,7 +84,7 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
 def _on_ping(
     context: Context, event: MessageReceived, message: Ping, link: Link, sender: Node | None
 ) -> None:
-    """PING, PONG and MEET: the sender's state, its view of others, and proof of life both ways."""
+    """Handle PING, PONG and MEET."""
     header = message.header
     if message.kind is MessageType.MEET or not context.myself.ip:
         links.learn_own_ip(context, event.local_ip)
@@ -96,7 +96,7 @@ def _on_ping(
         if context.view.awaiting_failover:
             probes.receive_answer(context, link.node, sender, message)
             return
-        sender = _on_answer(context, link.node, header)
+        sender = _on_pong(context, link.node, header)
     if sender is None:
         return
     if not link.is_outbound:
@@ -124,22 +124,22 @@ def _on_meet(context: Context, header: Header, link: Link, sender: Node | None, 
         )
 
 
-def _on_answer(context: Context, node: Node, header: Header) -> Node | None:
-    """A PONG on our link to `node`. Returns who sent it, None if it was not who we took it for."""
+def _on_pong(context: Context, node: Node, header: Header) -> Node | None:
+    """Handle a PONG on our link to `node`. Return the node, or None if a different node replied."""
     if node.handshake:
         if not links.complete_handshake(context, node, header):
             return None
-        _note_sender(context, node, header)
+        _record_sender(context, node, header)
     elif node.id != header.sender:
         links.lose_address(context, node)
         return None
     node.meet = False
-    failure_detection.answered(context, node)
+    failure_detection.receive_pong(context, node)
     return node
 
 
 def _link_of(context: Context, link_id: int) -> Link:
-    """The link a message came on. An accepted connection is known from its first message on."""
+    """Look up a link. An inbound link is registered with its first message."""
     link = context.view.links.get(link_id)
     if link is None:
         link = context.view.links[link_id] = Link(link_id, None, context.now_ms, connected=True)
@@ -147,7 +147,7 @@ def _link_of(context: Context, link_id: int) -> Link:
 
 
 def _sender(context: Context, link: Link, header: Header) -> Node | None:
-    """The member that sent this, if it is one. What it says about itself counts only then."""
+    """Return the sender if it is a known node, and associate an inbound link with it."""
     if not link.is_outbound:
         link.said_id = header.sender
     node = context.view.nodes.get(header.sender)
@@ -158,8 +158,8 @@ def _sender(context: Context, link: Link, header: Header) -> Node | None:
     return node
 
 
-def _note_sender(context: Context, sender: Node, header: Header) -> None:
-    """What every packet of a member tells: it lives, its epochs, its offset, what it can do."""
+def _record_sender(context: Context, sender: Node, header: Header) -> None:
+    """Record what every header shows: that the sender is alive, its epochs, offset and capabilities."""
     sender.data_received_ms = context.now_ms
     sender.replication_offset = header.replication_offset
     sender.nofailover = bool(header.flags & NodeFlag.NOFAILOVER)

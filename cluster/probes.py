@@ -1,8 +1,8 @@
-"""How a silent primary (see cluster_state.py) finds its replicas when all addresses have changed.
+"""How a silent primary (see empty_restart.py) finds its replicas when all addresses have changed.
 
 How it arises: all nodes of a cluster without persistence restart at new addresses, and an operator sends
 CLUSTER MEET. Each primary stays silent until its replicas report that they are empty too.
-What goes wrong without the rule: the replicas cannot find their primary, so the cluster is down for five node
+Why it matters: the replicas cannot find their primary, so the cluster is down for five node
 timeouts. The primary must not just send or answer the MEET either. Every packet with its id is a sign of
 life, so a script that repeats the MEET would prevent the failover to a replica that does have the data.
 The rule: after a MEET, requested or received, a silent primary sends probes. A probe is a PING under a random
@@ -25,7 +25,7 @@ _UNREACHABLE = NodeFlag.PFAIL | NodeFlag.FAIL | NodeFlag.NOADDR
 
 
 def send(context: Context, node: Node) -> None:
-    """Send a probe in the place of a PING or a MEET."""
+    """Send a probe instead of a PING or MEET."""
     if context.probing and node.link is not None:
         header = replace(
             context.header(), sender=context.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE
@@ -35,17 +35,17 @@ def send(context: Context, node: Node) -> None:
         context.emit(Send(node.link.id, Ping(MessageType.PING, header, ())))
 
 
-def receive_answer(context: Context, asked: Node, sender: Node | None, answer: Ping) -> None:
-    """Learn addresses from the answer to a probe. The caller has noted the offset of a known `sender`."""
+def receive_answer(context: Context, probed: Node, sender: Node | None, answer: Ping) -> None:
+    """Learn addresses from the reply to a probe. The caller has recorded the offset of `sender`."""
     if sender is None:
         return
-    if sender is asked:
-        asked.ping_sent_ms, asked.pong_received_ms = 0, context.now_ms
-    elif asked.handshake:
-        links.complete_handshake(context, asked, answer.header)
+    if sender is probed:
+        probed.ping_sent_ms, probed.pong_received_ms = 0, context.now_ms
+    elif probed.handshake:
+        links.complete_handshake(context, probed, answer.header)
     else:
-        ip = answer.header.ip or asked.ip
-        links.lose_address(context, asked)
+        ip = answer.header.ip or probed.ip
+        links.lose_address(context, probed)
         links.set_address(context, sender, ip, answer.header.port, answer.header.bus_port)
     for entry in filter(_is_reached, answer.gossip):
         node = context.view.nodes.get(entry.node)
@@ -54,5 +54,5 @@ def receive_answer(context: Context, asked: Node, sender: Node | None, answer: P
 
 
 def _is_reached(entry: GossipEntry) -> bool:
-    """Whether the sender gets answers at this address, and does not just remember it from its nodes.conf."""
+    """Whether the sender reaches the node at this address, as opposed to only having it in nodes.conf."""
     return bool(entry.ip and entry.bus_port) and not entry.ping_sent and not entry.flags & _UNREACHABLE

@@ -1,8 +1,9 @@
-"""What a node says about its cluster when asked: CLUSTER NODES, SLOTS, SHARDS, INFO and LINKS.
+"""The replies of CLUSTER NODES, SLOTS, SHARDS, INFO and LINKS.
 
-Each report is computed from the view alone and returned as plain values (bytes, int, None, list, dict),
-in the shape and field order of Redis 7.0, since clients and tools parse them. A dict is a map in RESP3
-and a flat list in RESP2. `tls` says that the asking client uses TLS and wants TLS ports.
+Each is computed from the view and returned as plain values. Shape and field order match Redis 7.0, because
+clients and tools parse them. A dict becomes a map in RESP3 and a flat list in RESP2. With `tls`, the reply
+has TLS ports.
+
 Source: Redis 7.0 command reference for the named commands.
 """
 
@@ -60,7 +61,7 @@ def node_line(view: ClusterView, node: Node, *, tls: bool = False) -> str:
         view.saved_node(node), tcp_port=port_of(node, tls=tls), config_epoch=node.shard_primary.config_epoch
     )
     line = line_of(shown, auxiliary=False)
-    shows_open_slots = node.is_myself and node.is_primary  # a replica's are its primary's to report
+    shows_open_slots = node.is_myself and node.is_primary  # only the primary reports a shard's open slots
     return " ".join([line, *open_slot_words(view.saved())]) if shows_open_slots else line
 
 
@@ -173,7 +174,7 @@ def _message_lines(counts: Counter[MessageType], direction: str) -> Iterator[str
 
 
 def cluster_links(view: ClusterView, buffer_of: Callable[[int], LinkBuffer]) -> list[Value]:
-    """CLUSTER LINKS: for each known node the link to it, then the one from it. `buffer_of` takes an id."""
+    """CLUSTER LINKS: each known node's outbound link, then its inbound one. `buffer_of` takes a link id."""
     links = sorted(view.links.values(), key=lambda link: (link.node.id if link.node else "", -link.id))
     return [
         _link_entry(link.id, link.node, view.calendar_ms(link.created_ms), buffer_of(link.id))

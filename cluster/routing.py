@@ -1,8 +1,8 @@
-"""Whether this node serves a command, or where a client has to go instead.
+"""Decide whether this node serves a command or redirects the client.
 
-`route` is the whole decision, in the order in which real servers take it, for the cases a quick look at
-"is it one stable slot of mine" cannot settle. It is called with plain facts and answers with a value;
-the value knows the exact error text that cluster clients match.
+The fast path handles commands for one stable slot that this node owns. `route` handles every case, with its
+checks in Redis's order. It returns a value that has the exact error text that cluster clients parse.
+
 Source: Redis Cluster specification, "MOVED redirection", "ASK redirection" and "Multiple keys operations".
 """
 
@@ -18,7 +18,7 @@ from shoal.cluster.view import ClusterView, Node
 
 
 class RoutingSettings(Protocol):
-    """The three directives routing reads; `ClusterSettings` has them."""
+    """The part of `ClusterSettings` that routing reads."""
 
     allow_reads_when_down: bool
     allow_pubsubshard_when_down: bool
@@ -27,11 +27,10 @@ class RoutingSettings(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What routing has to know about one command.
+    """The facts about a command that routing needs.
 
-    `keys` are those the command names (for EXEC those of all queued commands). `is_write` is EXEC's too
-    when a queued command writes. `asking` is the client's one-shot ASKING flag or a command that carries
-    its own (RESTORE-ASKING). `readonly` is the session's READONLY flag.
+    For EXEC, `keys` and `is_write` cover all queued commands. `asking` is the client's one-shot ASKING flag,
+    which RESTORE-ASKING implies. `readonly` is the session's READONLY flag.
     """
 
     keys: Sequence[bytes]
@@ -44,12 +43,12 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Serve:
-    """Carry the command out here."""
+    """Run the command on this node."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """The slot belongs to another node: ask there, and remember it."""
+    """Another node owns the slot. The client should retry there and update its slot map."""
 
     slot: int
     node: Node
@@ -60,7 +59,7 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """The key may already have moved: ask there this once, after ASKING, and remember nothing."""
+    """The key may have migrated. The client should retry there with ASKING and keep its slot map."""
 
     slot: int
     node: Node
@@ -70,7 +69,7 @@ class Ask:
 
 
 class Refusal(Enum):
-    """No node can serve the command as it stands; the value is the error text."""
+    """No node can serve the command now. The value is the error text."""
 
     UNBOUND = "CLUSTERDOWN Hash slot not served"
     DOWN = "CLUSTERDOWN The cluster is down"
@@ -79,7 +78,7 @@ class Refusal(Enum):
     TRY_AGAIN = "TRYAGAIN Multiple keys request during rehashing of slot"
 
     def error_text(self, preferred_endpoint_type: str = "ip", *, tls: bool = False) -> str:
-        """The text of the error; it names no node, so the arguments change nothing."""
+        """The error text. The arguments only match the signature in `Moved` and `Ask`."""
         return self.value
 
 
@@ -90,7 +89,7 @@ SERVE = Serve()
 
 @dataclass(frozen=True, slots=True)
 class _Presence:
-    """Which of a request's keys are here, counted only while their slot is open."""
+    """How many of a request's keys are on this node. Counted only for an open slot."""
 
     missing: int = 0
     existing: int = 0
@@ -99,10 +98,10 @@ class _Presence:
 def route(
     request: Request, view: ClusterView, settings: RoutingSettings, exists: Callable[[bytes], bool]
 ) -> Decision:
-    """Decide about a command. `exists` says whether a key is here, without touching it or expiring it.
+    """Route a command. `exists` must look up a key without expiring it or updating its last access.
 
-    The order matters and clients see it: that keys span slots is told before who owns them, that the
-    cluster is down before a redirection, and a half-moved set of keys neither here nor there is TRYAGAIN.
+    Clients can observe the order of the checks: CROSSSLOT comes before CLUSTERDOWN, and both come before a
+    redirection. Keys that are split between source and target get TRYAGAIN.
     """
     keys = request.keys
     if not keys:
@@ -124,18 +123,18 @@ def route(
     if migrating_to is not None and presence.missing:
         return Refusal.TRY_AGAIN if presence.existing else Ask(slot, migrating_to)
     if is_importing and request.asking:
-        half_arrived = presence.missing and len(set(keys)) > 1
-        return Refusal.TRY_AGAIN if half_arrived else SERVE
+        partly_imported = presence.missing and len(set(keys)) > 1
+        return Refusal.TRY_AGAIN if partly_imported else SERVE
     if owner is view.myself or _replica_may_serve(request, owner, view):
         return SERVE
     return Moved(slot, owner)
 
 
 def route_blocked(key: bytes, *, readonly: bool, is_write: bool, view: ClusterView) -> Decision:
-    """Decide whether a client blocked on `key` may go on waiting here (Serve) or is sent away.
+    """Decide whether a client blocked on `key` keeps waiting here (`Serve`) or gets an error.
 
-    To be asked again whenever the topology changes. The down state sends every waiting client away even
-    where reads are allowed, since the write it waits for may never come.
+    Call this after every topology change. While the cluster is down, all blocked clients get an error even if
+    reads are allowed, because the write they wait for may never come.
     """
     if not view.state_ok:
         return Refusal.DOWN
@@ -156,7 +155,7 @@ def address_of(node: Node, preferred_endpoint_type: str, *, tls: bool = False) -
 
 
 def endpoint_of(node: Node, preferred_endpoint_type: str) -> str:
-    """The host clients should use: `?` is an unset hostname, empty means "the one you used for me"."""
+    """The host for clients to use. `?` is an unset hostname; empty means the host they connected to."""
     match preferred_endpoint_type:
         case "hostname":
             return node.hostname or "?"
@@ -166,14 +165,14 @@ def endpoint_of(node: Node, preferred_endpoint_type: str) -> str:
 
 
 def port_of(node: Node, *, tls: bool) -> int:
-    """The client port of the wanted kind, or the other one where a node has only that."""
+    """The node's TLS or plain client port, falling back to the other kind."""
     return (node.tls_port or node.tcp_port) if tls else (node.tcp_port or node.tls_port)
 
 
 def _open_slot(slot: int, owner: Node, request: Request, view: ClusterView) -> tuple[Node | None, bool]:
-    """The node the slot is migrating to, if it is leaving this shard, and whether it is being imported.
+    """Return the target if this shard is migrating the slot, and whether it is importing the slot.
 
-    On a replica an open slot counts only for a READONLY client: any other is sent to the owner anyway.
+    On a replica, an open slot matters only to READONLY clients. All others are redirected to the owner.
     """
     if not (view.myself.is_primary or request.readonly):
         return None, False
@@ -196,7 +195,7 @@ def _refusal_when_down(request: Request, settings: RoutingSettings) -> Refusal |
 
 
 def _replica_may_serve(request: Request, owner: Node, view: ClusterView) -> bool:
-    """A replica serves reads of its primary's slots to clients that said READONLY."""
+    """A replica serves reads of its primary's slots to READONLY clients."""
     myself = view.myself
     return (
         (request.readonly or request.is_shard_pubsub)

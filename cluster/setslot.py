@@ -1,7 +1,7 @@
-"""CLUSTER SETSLOT: a slot's way from one primary to another.
+"""CLUSTER SETSLOT: the steps that move a slot from one primary to another.
 
-A slot is opened on both sides (IMPORTING at the target, MIGRATING at the source), its keys are moved one by
-one, and NODE at the target, then at the source, closes it. Only the last step changes an owner.
+A tool opens the slot on both sides (IMPORTING on the target, MIGRATING on the source) and moves its keys. It
+then sends NODE to the target and to the source. Only NODE changes the owner.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ from shoal.cluster.view import Node
 
 
 def set_slot(context: Context, request: SetSlot) -> None:
-    """Carry out one SETSLOT. Raises AdminError with the text clients know.
+    """Execute one SETSLOT. Raises AdminError with Redis's error text.
 
-    The save need not be durable at once: a node that loses it to a power failure comes back with an older
-    slot table, which the others' gossip and greater epochs put right. (A new epoch, where the importer
-    takes one, is durable before anybody hears of it: see epochs.py.) Resharding a thousand slots
-    would otherwise wait for thousands of fsyncs on every node.
+    The save skips fsync, or moving a thousand slots would wait for thousands of fsyncs on every node. After a
+    power failure the node may have an older slot table, which claims with greater epochs correct. If the
+    target takes a new epoch, that is still durable before it is announced (see epochs.py).
     """
     if context.myself.is_replica:
         raise AdminError("Please use SETSLOT only with masters.")
@@ -49,14 +48,14 @@ def _set_importing(context: Context, slot: int, node_id: str) -> None:
 
 
 def _set_node(context: Context, slot: int, node_id: str) -> None:
-    """Bind a slot by the operator's word: at the target first, then at the source.
+    """Assign a slot as the operator requests, first on the target and then on the source.
 
-    The target gives itself an epoch above all others when it closes the import: its claim must beat the
-    source's, whose epoch may be the greater one, and no vote has raised it.
+    When the target finishes the import, it takes an epoch above all others. Its claim must beat the source's,
+    and no election has raised its epoch.
 
-    The source answers for the slot until it hears that claim, usually before the operator's word reaches it.
-    Did it let go at once, and the target died before it was heard, nobody would own the slot: the target's
-    replicas do not know yet that it is theirs, and the source has given it away.
+    The source keeps the slot until it receives that claim, which usually arrives before the operator's
+    command. If it released the slot at once and the target died before announcing its claim, the slot would
+    have no owner: the target's replicas do not yet know that it is theirs.
     """
     view, me = context.view, context.myself
     node = _primary(context, node_id, f"Unknown node {node_id}")

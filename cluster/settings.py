@@ -1,4 +1,4 @@
-"""What an operator configures about the cluster, and what the machine may ask about the data."""
+"""The cluster's settings, and the interface through which the state machine reads the dataset."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Protocol
 
 @dataclass(slots=True)
 class ClusterSettings:
-    """The `cluster-*` directives the machine acts on. Changing one takes a `SettingsChanged` event.
+    """The directives that the machine uses. After changing one, step `SettingsChanged`.
 
-    Ports are those a node advertises (an announced port replaces the listening one before it gets here).
+    The ports are the advertised ones: an announced port has already replaced the listening port.
     """
 
     node_timeout_ms: int = 15000

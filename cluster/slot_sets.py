@@ -17,10 +17,10 @@ NO_SLOTS = bytes(SLOT_BITMAP_BYTES)
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 
 REMEMBERED_SETS = 64
-"""Every save of nodes.conf lists every node's slots, of which one or two nodes' have changed since."""
+"""Each save of nodes.conf formats all nodes' slots, but only one or two sets change between saves."""
 
 FEW_SLOTS = 16
-"""Up to here it is cheaper to look for each slot than to walk the bitmap: moving one slot asks for one."""
+"""Up to this many slots, finding each bit is faster than scanning the bitmap. Resharding often has one."""
 
 _find_runs = re.compile("1+").finditer
 

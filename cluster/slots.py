@@ -1,8 +1,10 @@
-"""Which of the 16,384 hash slots a key belongs to, and sets of slots.
+"""The mapping from keys to the 16,384 hash slots.
 
-Slot of a key: CRC16 (XMODEM: polynomial 0x1021, start 0) of the key modulo 16,384. If the key holds a
-`{`, and a `}` after it with at least one byte between, only those bytes count (a hash tag), so that
-related keys can be made to share a slot. Source: Redis Cluster specification, "Key distribution model".
+A key's slot is its CRC16 (XMODEM: polynomial 0x1021, initial value 0) modulo 16,384. If the key has a hash
+tag, at least one byte between the first `{` and the next `}`, only the tag is hashed. This lets related keys
+share a slot.
+
+Source: Redis Cluster specification, "Key distribution model".
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ SLOT_COUNT = 16384
 SLOT_BITMAP_BYTES = SLOT_COUNT // 8
 
 BRACE = ord("{")
-"""To be looked for as a number: of a byte string Python first tries to make one, at ten times the cost."""
+"""`BRACE in key` is ten times faster than `b"{" in key`, which first tries to convert to an integer."""
 
 
 def key_slot(key: bytes) -> int:
@@ -25,14 +27,6 @@ def key_slot(key: bytes) -> int:
         if closing > opening + 1:
             key = key[opening + 1 : closing]
     return crc_hqx(key, 0) & 16383
-
-
-def slots_to_bitmap(slots: Iterable[int]) -> bytes:
-    """The 2,048-byte bitmap of the bus protocol: slot n is bit n & 7 of byte n >> 3."""
-    bitmap = bytearray(SLOT_BITMAP_BYTES)
-    for slot in slots:
-        bitmap[slot >> 3] |= 1 << (slot & 7)
-    return bytes(bitmap)
 
 
 def bitmap_to_slots(bitmap: bytes) -> Iterator[int]:

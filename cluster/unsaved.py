@@ -1,20 +1,21 @@
-"""What a node may still say and do while its configuration cannot be saved.
+"""The limits on a node while nodes.conf cannot be saved.
 
-How it arises: the disk is full or broken. That may last for hours, and all nodes of a machine may share it.
-What goes wrong without a rule: a node that stops is lost for a reason that has nothing to do with its data,
-and with it every other node on that disk. A node that carries on as if nothing had happened breaks its word
-once it restarts: it votes twice in one epoch, or it comes back as the replica it was before it won an
-election, and the writes it took as a primary are lost.
+How it arises: the disk is full or broken. This may last for hours and affect all nodes on a machine.
+Why it matters: stopping would take down every node on that disk although their data is intact. Ignoring the
+error is unsafe after a restart: the node could vote twice in one epoch, or forget an election that it won,
+return as a replica and lose the writes that it accepted.
 
-The rule: only two things are promises, a vote and a config epoch of one's own. Until they are on disk,
-- votes, and requests for votes, are not sent. For the others such a packet was lost, as packets may be.
-- every other packet says of this node what nodes.conf says. So it stays a member, at its old place.
-- this node takes no new role and deletes no keys; this happens, in order, once the configuration is saved.
-What a node learnt about others is no promise. If it forgets that in a crash, it hears it again. So it may
-follow another primary at once, unless an earlier change of its role waits.
+The rule: a node commits itself to only two things, a vote and its own config epoch. Until they are on disk,
 
-Why it ends: the save is tried again until it succeeds. Meanwhile others hold elections without this node, and
-whoever wins has a greater epoch than any that this node took and could not save.
+- it sends no votes and no requests for votes. To other nodes, this looks like packet loss.
+- its other packets describe it as nodes.conf does, so it stays a member in its old role.
+- it postpones role changes and the deletion of keys. They happen in order once the save succeeds.
+
+What it knows about other nodes need not be durable, because gossip restores that after a crash. So it may
+follow another primary at once, unless an earlier role change is pending.
+
+Why it ends: the save is retried until it succeeds. Meanwhile elections proceed without this node, and a
+winner has a greater epoch than any that this node took but could not save.
 """
 
 from __future__ import annotations
@@ -42,13 +43,13 @@ from shoal.cluster.view import ClusterView
 
 Other = TypeVar("Other")
 _ROLES = NodeFlag.PRIMARY | NodeFlag.REPLICA
-_PROMISES = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Update)
-"""An UPDATE may tell of this node's own epoch; a manual failover ends in a request for votes."""
+_NEED_SAVE = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Update)
+"""An UPDATE may carry this node's own epoch, and a manual failover ends in a request for votes."""
 
 
 @dataclass(frozen=True, slots=True)
 class SavedWord:
-    """What nodes.conf says of this node itself."""
+    """This node's id, role, epochs and slots as saved in nodes.conf."""
 
     sender: str
     own_epoch: int
@@ -60,7 +61,7 @@ class SavedWord:
 
     @classmethod
     def of(cls, view: ClusterView) -> SavedWord:
-        """What it says once this view has been saved."""
+        """Capture the identity in a view that has just been saved."""
         me = view.myself
         return cls(
             sender=me.id,
@@ -72,18 +73,18 @@ class SavedWord:
             role=me.flags & _ROLES,
         )
 
-    def repeat(self, message: Message) -> Message | None:
-        """The message without anything that is not saved; None if nothing else is in it."""
-        if isinstance(message, _PROMISES):
+    def restrict(self, message: Message) -> Message | None:
+        """Remove unsaved state from a message. Return None if the message must not be sent."""
+        if isinstance(message, _NEED_SAVE):
             return None
         if message.header is None or message.header.flags & NodeFlag.HANDSHAKE:  # a probe stays anonymous
             return message
         return replace(message, header=self.correct(message.header))
 
     def correct(self, header: Header) -> Header:
-        """The header with what is saved in the place of what is not.
+        """Replace unsaved state in a header with the saved state.
 
-        A replica speaks of its primary's epoch, which is the primary's promise; a primary of its own.
+        A replica's header has its primary's config epoch, which the primary has saved, so that may stay.
         """
         epoch = min(header.current_epoch, self.current_epoch)
         is_saved = header.replica_of is not None or (
@@ -103,24 +104,24 @@ class SavedWord:
 
 
 class Unsaved:
-    """The time during which a promise is not on disk."""
+    """Filters effects from the time a durable save fails until one succeeds."""
 
-    def __init__(self, word: SavedWord | None) -> None:
-        self._word = word
-        """None if this node was never saved: nobody may hear of it yet."""
+    def __init__(self, saved: SavedWord | None) -> None:
+        self._saved = saved
+        """None if this node has never been saved. It must then send nothing."""
         self.waiting: list[Effect] = []
-        """Changes of this node's role and data, to be carried out in order once the save has succeeded."""
+        """Postponed changes of role and data, to be performed in order once the save succeeds."""
 
     def correct(self, header: Header) -> Header | None:
-        """What may be said of this node; None if nothing may."""
-        return self._word.correct(header) if self._word is not None else None
+        """Return the header that may be sent, if any."""
+        return self._saved.correct(header) if self._saved is not None else None
 
     def admit(self, effect: Other) -> Other | Effect | None:
-        """What of an effect may be done now, maybe nothing. Takes any effect, not only the cluster's."""
+        """Return the effect to perform now, if any. Effects from outside the cluster pass unchanged."""
         match effect:
             case Send(link, message):
-                said = self._word.repeat(message) if self._word is not None else None
-                return Send(link, said) if said is not None else None
+                allowed = self._saved.restrict(message) if self._saved is not None else None
+                return Send(link, allowed) if allowed is not None else None
             case BecomePrimary() | ResetDataset():
                 self.waiting.append(effect)
                 return None

@@ -1,8 +1,8 @@
-"""Everything one node knows about its cluster: the nodes, who owns which slot, and the epochs.
+"""One node's view of the cluster: the nodes, the slot owners and the epochs.
 
-`ClusterView` is plain state with the few operations that keep its parts consistent (a slot has one
-owner, a primary knows its replicas). It decides nothing: the rules are in the modules that change it.
-Reports and routing read it; only the machine writes it. Slot sets are integers (see slot_sets.py).
+`ClusterView` is plain state. Its methods keep the parts consistent (a slot has one owner, a primary lists its
+replicas) but make no decisions. Reports and routing read it, and only the state machine changes it. Slot sets
+are integers (see slot_sets.py).
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 
 @dataclass(slots=True, eq=False)
 class Link:
-    """One bus connection. Outbound links are ours to a node; inbound ones are a node's to us.
+    """One connection on the cluster bus.
 
-    Outbound ids are positive and chosen by the machine, inbound ids negative and chosen by the shell,
-    so the two never pick the same. `node` is None while an inbound link's peer is not known; `said_id` is
-    what the peer calls itself, known or not.
+    The machine gives outbound links positive ids, and the driver gives inbound links negative ids. `node` is
+    None while the peer of an inbound link is unknown. `sender_id` is the id in the peer's last header.
     """
 
     id: int
@@ -38,13 +37,14 @@ class Link:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Node:
-    """One member as this node sees it. All times are milliseconds of the machine's `now_ms`, 0 for never.
+    """A cluster member as this node sees it. Times use the machine's `now_ms`, and 0 means never.
 
-    `pong_received_ms` and `ping_sent_ms` follow the protocol: `ping_sent_ms` is 0 when no answer is
-    awaited. `shard_id` is empty until it is learnt. A node in handshake has neither role.
-    `heard_inbound` says that it has spoken on a link of its own as one who knows us. `claimed_on` is the link
-    on which it last announced slots that we did not know it had; 0 if there was none.
-    `dropped_claim_ms` is when it last stopped announcing a slot that we have bound to it.
+    - A node in handshake has no role.
+    - `shard_id` is empty until it is known.
+    - `ping_sent_ms` is 0 when no ping is pending.
+    - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
+    - `claimed_on` is the link on which it last claimed slots that were new to us, or 0.
+    - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
     """
 
     id: str
@@ -114,7 +114,7 @@ class Node:
 
     @property
     def votes(self) -> bool:
-        """Whether this node's word counts in failure detection and elections: a primary with slots."""
+        """Whether this node counts in failure detection and elections. Only primaries with slots do."""
         return self.is_primary and self.slot_count > 0
 
     @property
@@ -123,7 +123,7 @@ class Node:
 
     @property
     def connected(self) -> bool:
-        """Whether our outbound link is up; myself always is."""
+        """Whether our outbound link to the node is up. Always true for `myself`."""
         return self.is_myself or (self.link is not None and self.link.connected)
 
     @property
@@ -132,7 +132,7 @@ class Node:
         return self.primary if self.is_replica and self.primary is not None else self
 
     def is_in_shard_of(self, other: Node) -> bool:
-        """Whether the two have the same data: a primary and its replicas, also after a failover."""
+        """Whether both nodes belong to one shard. A failover does not change this."""
         return self is other or (bool(self.shard_id) and self.shard_id == other.shard_id)
 
     def slots(self) -> Iterator[int]:
@@ -167,7 +167,7 @@ class SavedNode:
 
 @dataclass(frozen=True, slots=True)
 class SavedConfig:
-    """All that survives a restart: what nodes.conf says. Exactly one node carries the MYSELF flag.
+    """The content of nodes.conf. Exactly one node has the MYSELF flag.
 
     `migrating` and `importing` are (slot, id of the other node) pairs.
     """
@@ -181,10 +181,10 @@ class SavedConfig:
 
 @dataclass(slots=True, eq=False, repr=False)
 class ClusterView:
-    """The state of one node's cluster. Epochs only grow (CLUSTER RESET HARD starts a new identity).
+    """The cluster as one node sees it. Epochs only grow, except in CLUSTER RESET HARD.
 
-    `migrating` and `importing` are the open slots of my shard, with the node at the other end; they are
-    changed by the methods only. What they mean stands in open_slots.py.
+    `migrating` and `importing` map this shard's open slots to the node at the other end (see open_slots.py).
+    Change them only through the methods.
     """
 
     myself: Node
@@ -203,7 +203,7 @@ class ClusterView:
     size: int = 0
     awaiting_failover: bool = False
     calendar_ahead_ms: int = 0
-    """How far the time of day is ahead of the clock by which all moments here are noted."""
+    """Unix time minus the machine's monotonic `now_ms`."""
     forgotten_until_ms: dict[str, int] = field(default_factory=dict)
     links: dict[int, Link] = field(default_factory=dict)
     messages_sent: Counter[MessageType] = field(default_factory=Counter)
@@ -228,7 +228,7 @@ class ClusterView:
     # Slots
 
     def assign(self, bits: int, node: Node) -> None:
-        """Make `node` the owner of the slots in `bits`, taking them from whoever has them."""
+        """Make `node` the owner of the slots in `bits`, taking them from their current owners."""
         self.unassign(bits & ~node.slot_bits)
         node.slot_bits |= bits
         self.assigned_bits |= bits
@@ -261,11 +261,11 @@ class ClusterView:
     # Open slots
 
     def mark_migrating(self, slot: int, target: Node | None) -> None:
-        """Note where a slot of my shard is moving to; None: nowhere."""
+        """Mark a slot as migrating to `target`. None removes the mark."""
         self.migrating_bits = self._mark(self.migrating, self.migrating_bits, slot, target)
 
     def mark_importing(self, slot: int, source: Node | None) -> None:
-        """Note whose slot my shard is taking in, or has keys of; None: it is not."""
+        """Mark a slot as importing from `source`. None removes the mark."""
         self.importing_bits = self._mark(self.importing, self.importing_bits, slot, source)
 
     def _mark(self, marks: dict[int, Node], bits: int, slot: int, peer: Node | None) -> int:
@@ -290,10 +290,10 @@ class ClusterView:
     # Roles
 
     def make_primary(self, node: Node) -> None:
-        """Give `node` the primary role, detached from the primary it followed.
+        """Make `node` a primary and detach it from its old primary.
 
-        A promoted replica belonged to a shard with replicas, so it may be sent one when it has none
-        (`migrate_to`); what we say of ourselves in that respect comes from having had replicas.
+        A promoted replica comes from a shard that had replicas, so it is a target for replica migration
+        (`migrate_to`). `myself` gets that flag only once it has a replica of its own.
         """
         node.migrate_to = node.migrate_to or (node.primary is not None and not node.is_myself)
         self._detach(node)
@@ -301,7 +301,7 @@ class ClusterView:
         self.count_voters()
 
     def make_replica(self, node: Node, primary: Node) -> None:
-        """Make `node` follow `primary`. The caller has taken its slots away."""
+        """Make `node` a replica of `primary`. The caller must have unassigned its slots."""
         self._detach(node)
         node.is_primary, node.is_replica, node.primary = False, True, primary
         primary.replicas.append(node)
@@ -319,13 +319,13 @@ class ClusterView:
         self.nodes[node.id] = node
 
     def rename(self, node: Node, new_id: str) -> None:
-        """A handshake ended: `node` turned out to be `new_id`."""
+        """Change a node's id, after a handshake or a hard reset."""
         del self.nodes[node.id]
         node.id = new_id
         self.nodes[new_id] = node
 
     def remove(self, node: Node) -> None:
-        """Forget `node`, its slots and its word about others. Its links are the caller's to close."""
+        """Remove `node` with its slots and its failure reports. The caller closes its links."""
         self.unassign(node.slot_bits)
         del self.nodes[node.id]
         for replica in node.replicas:
@@ -342,7 +342,7 @@ class ClusterView:
     # Saving
 
     def saved(self) -> SavedConfig:
-        """What must survive a restart. Nodes in handshake are not saved: they have no identity yet."""
+        """Return the state to save. Nodes in handshake are left out, because their ids are temporary."""
         return SavedConfig(
             nodes=tuple(self.saved_node(node) for node in self.nodes.values() if not node.handshake),
             current_epoch=self.current_epoch,
@@ -352,7 +352,7 @@ class ClusterView:
         )
 
     def saved_node(self, node: Node) -> SavedNode:
-        """A node as nodes.conf and CLUSTER NODES have it."""
+        """Describe a node for nodes.conf and CLUSTER NODES."""
         return SavedNode(
             id=node.id,
             ip=node.ip,
@@ -371,9 +371,9 @@ class ClusterView:
             slots=node.slot_ranges(),
         )
 
-    def calendar_ms(self, noted_ms: int) -> int:
-        """The time of day of a moment, for others; 0 stays "never"."""
-        return noted_ms + self.calendar_ahead_ms if noted_ms else 0
+    def calendar_ms(self, monotonic_ms: int) -> int:
+        """Convert a monotonic time to Unix time. 0 still means never."""
+        return monotonic_ms + self.calendar_ahead_ms if monotonic_ms else 0
 
 
 def _slot_of(entry: tuple[int, Node]) -> int:
@@ -381,7 +381,7 @@ def _slot_of(entry: tuple[int, Node]) -> int:
 
 
 def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
-    """The view a restarted node begins with. Raises ValueError if the saved state contradicts itself."""
+    """Build the view of a restarted node. Raises ValueError if the saved state is inconsistent."""
     loaded = {entry.id: _restore_node(entry, now_ms) for entry in saved.nodes}
     mine = [node for node in loaded.values() if node.is_myself]
     if len(mine) != 1:
@@ -402,7 +402,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
                 raise ValueError(f"slot {slot} is open towards {node_id}, which is not among the nodes")
             mark(slot, loaded[node_id])
     view.reopened_slots.clear()
-    # A file written by hand, or by a version without the vars line's guarantee, may lag its own nodes.
+    # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(view.current_epoch, *(node.config_epoch for node in loaded.values()))
     view.count_voters()
     return view
@@ -429,7 +429,7 @@ def _restore_node(entry: SavedNode, now_ms: int) -> Node:
         migrate_to=bool(flags & NodeFlag.MIGRATE_TO),
         nofailover=bool(flags & NodeFlag.NOFAILOVER),
         config_epoch=entry.config_epoch,
-        pong_received_ms=now_ms if entry.pong_received_ms else 0,  # by a calendar that may have changed
+        pong_received_ms=now_ms if entry.pong_received_ms else 0,  # the wall clock may have changed
     )
     node.heard_inbound = True
     if node.is_myself:

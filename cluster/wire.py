@@ -1,9 +1,10 @@
-"""Messages of the cluster bus as bytes and back: the `RCmb` protocol, version 1.
+"""Encoding and decoding of cluster bus packets: the `RCmb` protocol, version 1.
 
-Every packet carries its own length and a type; a full packet has a 2,256-byte header that describes its
-sender, a light one (Valkey 8) only 16 bytes. All integers are big-endian. What comes in is hostile until
-it has passed `decode`: each type has one exact length rule, ids are 40 characters of a-z0-9, addresses
-and names hold no control characters.
+Every packet carries its length and type. A full packet has a 2,256-byte header that describes its sender, and
+a light one (Valkey 8) has a 16-byte header. Integers are big-endian. Input is untrusted, so `decode` checks
+that each type has its exact length, that ids are 40 characters of a-z0-9, and that addresses and names have
+no control characters.
+
 Source: Redis Cluster specification, and the packet layout shared by Redis 4.0-8.x and Valkey 7.2-9.x.
 """
 
@@ -79,15 +80,15 @@ _KNOWN_MESSAGE_FLAGS = int(~MessageFlag(0))
 
 
 class FramingError(Exception):
-    """The stream is no longer a stream of packets; its link has to be closed."""
+    """The packet boundaries are lost, so the link must be closed."""
 
 
 def encode(message: Message) -> bytes:
-    """The packet of a message: the inverse of `decode`.
+    """Encode a message. This is the inverse of `decode`.
 
-    What a peer may be sent is decided by who makes the message. Extensions are only for a peer that has set
-    EXT_DATA once; older ones drop such a packet. A Publish or Module without a header goes behind Valkey's
-    light one: only to a peer that advertises it, and never first on a link, for it does not name its sender.
+    The caller must check what the peer supports. Extensions need a peer that has set EXT_DATA; older servers
+    drop such a packet. A Publish or Module without a header gets Valkey's light header. That needs a peer
+    that advertises it, and cannot be the first packet on a link, because it has no sender id.
     """
     match message:
         case Ping():
@@ -163,7 +164,7 @@ def _gossip_bytes(entry: GossipEntry) -> bytes:
 
 
 def _pack_either(kind: MessageType, header: Header | None, body: bytes) -> bytes:
-    """Behind a full header if there is one, else behind a light one."""
+    """Pack with a full header if one is given, otherwise with a light header."""
     if header is not None:
         return _pack(kind, header, body)
     total = LIGHT_HEADER_BYTES + len(body)
@@ -171,9 +172,9 @@ def _pack_either(kind: MessageType, header: Header | None, body: bytes) -> bytes
 
 
 def decode(packet: bytes) -> Message:
-    """The message of one whole packet. Raises MalformedPacket, and nothing else, for bad bytes.
+    """Decode one complete packet. Invalid bytes raise MalformedPacket and no other exception.
 
-    A packet of another protocol version or an unknown type becomes `Unknown`: it is counted and ignored.
+    A packet of another protocol version or of an unknown type becomes `Unknown`.
     """
     if len(packet) < LIGHT_HEADER_BYTES:
         raise MalformedPacket("shorter than the shortest header")
@@ -193,7 +194,7 @@ def decode(packet: bytes) -> Message:
 
 
 def _decode_header(packet: bytes) -> tuple[Header, int]:
-    """The header, and how many extensions follow the gossip: none unless the EXT_DATA flag says so."""
+    """Return the header and the number of extensions, which is 0 without the EXT_DATA flag."""
     (
         _signature,
         _total,
@@ -246,10 +247,10 @@ def _message_flags(bits: int) -> MessageFlag:
 
 
 def _epoch(value: int) -> int:
-    """An epoch that still leaves room to count on.
+    """Reject an epoch that is close to overflowing.
 
-    Epochs only ever grow and every node adopts the greatest it hears of, so one mutilated packet near the
-    end of the 64-bit range would leave a cluster unable to elect anybody again. No real one gets there.
+    Every node adopts the greatest epoch that it sees. One corrupt packet near the end of the 64-bit range
+    would prevent all future elections. Real epochs never get that large.
     """
     if value > MAX_EPOCH:
         raise MalformedPacket("an epoch is out of range")
@@ -363,11 +364,10 @@ def _decode_module(packet: bytes, offset: int, header: Header | None) -> Module:
 
 
 class PacketReader:
-    """Cuts the bytes of one link into packets.
+    """Splits the byte stream of one link into packets.
 
-    A wrong signature, a length below that of the header, or one above `max_packet_bytes` raises
-    FramingError: from there on nobody knows where the next packet starts, so the link must be closed.
-    Memory: what has arrived of one packet, at most `max_packet_bytes`, and never by the length it claims.
+    A wrong signature, or a length below the header size or above `max_packet_bytes`, raises FramingError. The
+    buffer grows only with the bytes that arrive, never by the length that a packet claims.
     """
 
     __slots__ = ("_buffer", "max_packet_bytes")
@@ -377,9 +377,9 @@ class PacketReader:
         self.max_packet_bytes = max_packet_bytes
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Take what arrived; yield each packet that is now complete.
+        """Add received bytes and yield each complete packet.
 
-        The packets before a framing error are yielded, then the error is raised.
+        Packets before a framing error are yielded before the error is raised.
         """
         buffer = self._buffer
         buffer += data

@@ -23,7 +23,7 @@ from shoal.cluster.messages import (
     Ping,
 )
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.slots import slots_to_bitmap
+from tests.cluster.bitmaps import slots_to_bitmap
 from shoal.cluster.view import SavedConfig, SavedNode
 
 START_MS = 1_700_000_000_000

@@ -22,7 +22,7 @@ from shoal.cluster.messages import (
     Publish,
     Update,
 )
-from shoal.cluster.slots import slots_to_bitmap
+from tests.cluster.bitmaps import slots_to_bitmap
 
 u16 = st.integers(0, 0xFFFF)
 u32 = st.integers(0, 0xFFFFFFFF)

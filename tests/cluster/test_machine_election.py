@@ -7,7 +7,8 @@ from dataclasses import replace
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.messages import Extensions, Fail, FailoverAuthAck, FailoverAuthRequest, MessageFlag, Ping
-from shoal.cluster.slots import SLOT_COUNT, slots_to_bitmap
+from shoal.cluster.slots import SLOT_COUNT
+from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, TIMEOUT_MS, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import World, settled
 

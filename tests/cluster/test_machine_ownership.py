@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.messages import FailoverAuthRequest, MessageType, Ping, Update
-from shoal.cluster.slots import slots_to_bitmap
+from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import Host, World, settled
 

@@ -25,7 +25,7 @@ from shoal.cluster.messages import (
     Unknown,
     Update,
 )
-from shoal.cluster.slots import slots_to_bitmap
+from tests.cluster.bitmaps import slots_to_bitmap
 from shoal.cluster.wire import FramingError, MalformedPacket, PacketReader, decode, encode
 from tests.cluster.strategies import messages, modules, publishes
 
