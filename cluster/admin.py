@@ -147,12 +147,12 @@ def _reset(context: Context, *, hard: bool) -> None:
     for node in list(view.others()):
         links.forget(context, node)
     view.forgotten_until_ms.clear()
-    context.forgotten_told.clear()
+    context.forgotten_sent_to.clear()
     me.migrate_to = view.awaiting_failover = context.probing = False
     if hard:
         view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
         view.rename(me, context.random_id())
-        context.note(Level.NOTICE, f"Node hard reset, now I'm {me.id}")
+        context.log(Level.NOTICE, f"Node hard reset, now I'm {me.id}")
     context.changed()
     context.persist(fsync=True)
 
@@ -170,7 +170,7 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
     for slot in slots:
         context.view.mark_importing(slot, None)
     context.view.assign(bits, context.myself)
-    context.changed(news=True)
+    context.changed(announce=True)
     context.persist(fsync=True)
 
 
@@ -192,7 +192,7 @@ def _release_slots(context: Context, bits: int) -> None:
     context.view.unassign(bits)
     for slot in slots_of(bits & context.view.migrating_bits):
         context.view.mark_migrating(slot, None)
-    context.changed(news=True)
+    context.changed(announce=True)
     context.persist(fsync=True)
 
 
@@ -229,13 +229,13 @@ def _failover(context: Context, mode: FailoverMode) -> None:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise AdminError("I'm a replica but my master is unknown to me")
-    if not context.has_copy and mode is not FailoverMode.TAKEOVER:
+    if not context.has_shard_data and mode is not FailoverMode.TAKEOVER:
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")
     is_reachable = primary.connected and context.primary_link_up and not primary.fail
     if mode is FailoverMode.NORMAL and not is_reachable:
         raise AdminError("Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if mode is FailoverMode.TAKEOVER:
-        context.note(Level.WARNING, "Taking over the master (user request).")
+        context.log(Level.WARNING, "Taking over the master (user request).")
         epochs.set_own(context, epochs.next_epoch(context))
         election.replace_primary(context, primary)
         return

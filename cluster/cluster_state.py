@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.cluster import links
 from shoal.cluster.context import Context
 from shoal.cluster.effects import ClusterStateChanged, Level
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -26,7 +25,7 @@ def update_state(context: Context) -> None:
     if ok and context.myself.is_primary and context.now_ms < writable_at_ms(context):
         return
     view.state_ok = ok
-    context.note(Level.NOTICE, f"Cluster state changed: {'ok' if ok else 'fail'}")
+    context.log(Level.NOTICE, f"Cluster state changed: {'ok' if ok else 'fail'}")
     context.emit(ClusterStateChanged(ok))
 
 

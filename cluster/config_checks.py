@@ -15,7 +15,7 @@ from shoal.cluster.view import SavedNode
 Warn = Callable[[str], None]
 
 
-class ConfigFileError(Exception):
+class NodesConfError(Exception):
     """nodes.conf is invalid. `line` counts from 1; 0 means the file as a whole."""
 
     def __init__(self, line: int, problem: str) -> None:
@@ -40,18 +40,18 @@ def check_nodes(lines: list[NodeLine]) -> NodeLine:
     for line in lines:
         node = line.node
         if numbers.setdefault(node.id, line.number) != line.number:
-            raise ConfigFileError(line.number, f"node {node.id} is already on line {numbers[node.id]}")
+            raise NodesConfError(line.number, f"node {node.id} is already on line {numbers[node.id]}")
         if node.primary == node.id:
-            raise ConfigFileError(line.number, "the node follows itself")
+            raise NodesConfError(line.number, "the node follows itself")
         if node.primary is not None and not node.flags & NodeFlag.REPLICA:
-            raise ConfigFileError(line.number, "follows a primary without being a slave")
+            raise NodesConfError(line.number, "follows a primary without being a slave")
         if node.slots and node.flags & NodeFlag.REPLICA:
-            raise ConfigFileError(line.number, "a slave owns slots")
+            raise NodesConfError(line.number, "a slave owns slots")
     mine = [line for line in lines if line.node.flags & NodeFlag.MYSELF]
     if not mine:
-        raise ConfigFileError(0, "no node is marked as myself")
+        raise NodesConfError(0, "no node is marked as myself")
     if len(mine) > 1:
-        raise ConfigFileError(mine[1].number, f"myself is already on line {mine[0].number}")
+        raise NodesConfError(mine[1].number, f"myself is already on line {mine[0].number}")
     return mine[0]
 
 
@@ -75,7 +75,7 @@ def missing_nodes(lines: list[NodeLine], warn: Warn) -> list[SavedNode]:
     return missing
 
 
-def settle_slots(lines: list[NodeLine], warn: Warn) -> None:
+def resolve_duplicate_slots(lines: list[NodeLine], warn: Warn) -> None:
     """Give a slot that is on several lines to the greatest config epoch. In a tie, the first line wins."""
     taken = 0
     for line in sorted(lines, key=lambda line: -line.node.config_epoch):

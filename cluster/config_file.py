@@ -21,20 +21,27 @@ from dataclasses import replace
 from functools import lru_cache
 
 from shoal.cluster.config_checks import (
-    ConfigFileError,
     NodeLine,
+    NodesConfError,
     Warn,
     check_nodes,
     missing_nodes,
-    settle_slots,
+    resolve_duplicate_slots,
 )
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
-from shoal.cluster.slot_sets import ALL_SLOTS, REMEMBERED_SETS, ranges_to_bits
+from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.view import SavedConfig, SavedNode
 
-__all__ = ["NodesConfError", "flag_names", "format_config", "format_node", "format_open_slots", "parse_config"]
+__all__ = [
+    "NodesConfError",
+    "flag_names",
+    "format_config",
+    "format_node",
+    "format_open_slots",
+    "parse_config",
+]
 
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
@@ -80,10 +87,10 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
     lines, epochs = _parse_lines(text, tls_cluster, warn)
     if epochs is None:
         if not lines:
-            raise ConfigFileError(0, "the file has only empty lines and comments")
+            raise NodesConfError(0, "the file has only empty lines and comments")
         epochs = _assume_epochs(lines, warn)
     mine = check_nodes(lines)
-    settle_slots(lines, warn)
+    resolve_duplicate_slots(lines, warn)
     nodes = (*(line.node for line in lines), *missing_nodes(lines, warn))
     return SavedConfig(nodes, *epochs, migrating=mine.migrating, importing=mine.importing)
 
@@ -97,9 +104,9 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
     lines = []
     by_id = {node.id: node for node in saved.nodes}
     for node in saved.nodes:
-        words = [line_of(_portable(node, by_id), tls_cluster=tls_cluster)]
+        words = [format_node(_portable(node, by_id), tls_cluster=tls_cluster)]
         if node.flags & NodeFlag.MYSELF:
-            words += open_slot_words(saved)
+            words += format_open_slots(saved)
         lines.append(" ".join(words))
     lines.append(f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}\n")
     return "\n".join(lines).encode("ascii")
@@ -122,7 +129,7 @@ def _portable(node: SavedNode, by_id: dict[str, SavedNode]) -> SavedNode:
     return node
 
 
-def line_of(node: SavedNode, *, tls_cluster: bool = False, auxiliary: bool = True) -> str:
+def format_node(node: SavedNode, *, tls_cluster: bool = False, auxiliary: bool = True) -> str:
     """One node's line without open slots. `CLUSTER NODES` shows it without the auxiliary fields."""
     port = node.tls_port if tls_cluster else node.tcp_port
     address = f"{node.ip}:{port}@{node.bus_port}"
@@ -144,19 +151,19 @@ def line_of(node: SavedNode, *, tls_cluster: bool = False, auxiliary: bool = Tru
     return " ".join(words)
 
 
-@lru_cache(REMEMBERED_SETS)
+@lru_cache(CACHED_SETS)
 def _format_slots(ranges: tuple[tuple[int, int], ...]) -> str:
     return " ".join([str(first) if first == last else f"{first}-{last}" for first, last in ranges])
 
 
-def open_slot_words(saved: SavedConfig) -> list[str]:
+def format_open_slots(saved: SavedConfig) -> list[str]:
     """Format open slots in ascending order: `[5->-id]` is migrating, `[5-<-id]` is importing."""
     opened = [(slot, ">", peer) for slot, peer in saved.migrating]
     opened += [(slot, "<", peer) for slot, peer in saved.importing]
     return [f"[{slot}-{arrow}-{peer}]" for slot, arrow, peer in sorted(opened)]
 
 
-@lru_cache(REMEMBERED_SETS)
+@lru_cache(CACHED_SETS)
 def flag_names(flags: NodeFlag) -> str:
     """Format flags for nodes.conf and CLUSTER NODES, leaving out internal ones."""
     return ",".join([name for name, flag in FLAG_NAMES.items() if flag & flags]) or "noflags"
@@ -199,7 +206,7 @@ def _parse_lines(text: str, tls_cluster: bool, warn: Warn) -> tuple[list[NodeLin
                 raise ValueError("a second vars line")
         except ValueError as problem:
             cause = "; the file ends within this line and may be truncated" if may_be_truncated else ""
-            raise ConfigFileError(number, f"{problem}{cause}") from None
+            raise NodesConfError(number, f"{problem}{cause}") from None
         if may_be_truncated:
             warn(f"line {number}: no newline at the end. If nobody edited the file, it is truncated.")
     return lines, epochs
@@ -218,13 +225,13 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
 
 
 def _assume_epochs(lines: list[NodeLine], warn: Warn) -> tuple[int, int]:
-    """The epochs for a file without a vars line. Raises ConfigFileError if there is a sign of truncation."""
+    """The epochs for a file without a vars line. Raises NodesConfError if there is a sign of truncation."""
     epoch = max(line.node.config_epoch for line in lines)
     assigned = ranges_to_bits([bounds for line in lines for bounds in line.node.slots])
     is_from_server = any(line.node.shard_id for line in lines)
     if is_from_server or assigned not in (0, ALL_SLOTS):
         sign = "servers that write shard ids always add one" if is_from_server else "some slots have no owner"
-        raise ConfigFileError(
+        raise NodesConfError(
             lines[-1].number + 1,
             f"the file looks truncated: it has no vars line, and {sign}. If it is complete, add the line "
             f"'vars currentEpoch {epoch} lastVoteEpoch {epoch}'",

@@ -98,7 +98,7 @@ class Context:
         self.effects: list[Effect] = []
 
         self.offset = 0
-        self.has_copy = True
+        self.has_shard_data = True
         """Whether the dataset is this shard's. False for a new replica until its first full sync."""
         self.promoted_epoch = 0
         """The config epoch with which this node took over from its primary; 0 if it did not."""
@@ -109,9 +109,9 @@ class Context:
 
         self.election = Election()
         self.manual = ManualFailover()
-        self.reason_noted = ""
-        self.reason_noted_ms = 0
-        self.forgotten_told: dict[str, set[str]] = {}
+        self.logged_obstacle = ""
+        self.logged_obstacle_ms = 0
+        self.forgotten_sent_to: dict[str, set[str]] = {}
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0
@@ -122,10 +122,10 @@ class Context:
         """The value of `cluster-announce-ip` that was applied last."""
         self.bus_ip = ""
         """The address in our headers. If it is empty, peers use the address of the connection."""
-        self.news_sent_ms = 0
+        self.announced_ms = 0
         self.last_link = 0
 
-        self.has_news = False
+        self.announcement_pending = False
         self.topology_changed = False
         self._save_needed = False
         self._barrier_at: int | None = None
@@ -155,7 +155,7 @@ class Context:
     def emit(self, effect: Effect) -> None:
         self.effects.append(effect)
 
-    def note(self, level: Level, text: str) -> None:
+    def log(self, level: Level, text: str) -> None:
         self.effects.append(Note(level, text))
 
     def persist(self, *, fsync: bool = False) -> None:
@@ -170,10 +170,10 @@ class Context:
         elif self._barrier_at is None:
             self._barrier_at = len(self.effects)
 
-    def changed(self, *, news: bool = False) -> None:
+    def changed(self, *, announce: bool = False) -> None:
         """Record a topology change. With `announce`, also broadcast it soon."""
         self.topology_changed = True
-        self.has_news = self.has_news or news
+        self.announcement_pending = self.announcement_pending or announce
 
     # Sending
 

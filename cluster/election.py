@@ -8,18 +8,16 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster import epochs, gossip, open_slots, ownership
-from shoal.cluster.context import Context, Election, name_of
+from shoal.cluster.context import Context, Election
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import (
     Fail,
-    FailoverAuthAck,
     FailoverAuthRequest,
     Header,
     MessageFlag,
     MessageType,
 )
-from shoal.cluster.slot_sets import bitmap_to_bits
-from shoal.cluster.view import Link, Node
+from shoal.cluster.view import Node
 
 MAXIMUM_BASE_DELAY_MS = 500
 BASE_DELAY_DIVISOR = 30
@@ -28,8 +26,6 @@ SHARD_RANK_DELAY_MS = 500
 MINIMUM_VOTE_WAIT_MS = 2000
 RETRY_FACTOR = 2
 REPEAT_REASON_MS = 10_000
-
-
 
 
 def advance(context: Context) -> None:
@@ -70,7 +66,7 @@ def _abandon_attempt(context: Context) -> None:
 def _reason_ineligible(context: Context) -> str | None:
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
-    if not context.has_copy:
+    if not context.has_shard_data:
         return "this replica does not have its primary's data yet"
     if _data_too_old(context):
         return "disconnected from the primary for longer than allowed"
@@ -136,7 +132,7 @@ def _schedule(context: Context, is_manual: bool) -> None:
         context.election.jitter_ms = base + context.rng.randrange(base + 1)
     context.election.rank = _rank(context)
     delay = start_at_ms(context) - context.now_ms
-    context.note(
+    context.log(
         Level.NOTICE,
         f"Start of election delayed for {delay} milliseconds "
         f"(rank #{context.election.rank}, offset {context.offset}).",
@@ -145,7 +141,7 @@ def _schedule(context: Context, is_manual: bool) -> None:
         gossip.send_ping(context, sibling, MessageType.PONG)
 
 
-def siblings_changed(context: Context) -> None:
+def update_rank(context: Context) -> None:
     """Recompute our rank after an offset changed. During the wait, the rank can only get worse."""
     election = context.election
     if election.started_ms and not election.requested and not context.manual.can_start:
@@ -196,10 +192,10 @@ def _data_too_old(context: Context) -> bool:
 
 
 def _log_obstacle(context: Context, reason: str) -> None:
-    if context.reason_noted == reason and context.now_ms - context.reason_noted_ms < REPEAT_REASON_MS:
+    if context.logged_obstacle == reason and context.now_ms - context.logged_obstacle_ms < REPEAT_REASON_MS:
         return
-    context.reason_noted, context.reason_noted_ms = reason, context.now_ms
-    context.note(Level.NOTICE, f"Currently unable to failover: {reason}.")
+    context.logged_obstacle, context.logged_obstacle_ms = reason, context.now_ms
+    context.log(Level.NOTICE, f"Currently unable to failover: {reason}.")
 
 
 def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
@@ -215,7 +211,7 @@ def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
     epoch = context.view.last_vote_epoch = epochs.next_epoch(context)
     context.election.epoch = epoch
     context.election.requested_ms = context.now_ms
-    context.note(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
+    context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     if primary.fail:
         context.broadcast(Fail(context.header(), primary.id))
     context.broadcast(
@@ -231,8 +227,8 @@ def receive_vote(context: Context, sender: Node, header: Header) -> None:
 
 def _win(context: Context, primary: Node) -> None:
     epoch = context.election.epoch
-    context.note(Level.NOTICE, "Failover election won: I'm the new master.")
-    context.note(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
+    context.log(Level.NOTICE, "Failover election won: I'm the new master.")
+    context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
     epochs.set_own(context, epoch)
     replace_primary(context, primary)
 
@@ -246,5 +242,3 @@ def replace_primary(context: Context, primary: Node) -> None:
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)
     gossip.broadcast_pong(context)
-
-

@@ -32,7 +32,7 @@ def start_silence_if_empty(context: Context) -> None:
     grace_ms = GRACE_TIMEOUTS * context.settings.node_timeout_ms + election.vote_wait_ms(context)
     context.view.awaiting_failover = True
     context.awaiting_failover_until_ms = context.now_ms + grace_ms
-    context.note(
+    context.log(
         Level.WARNING,
         "This primary owns slots and has replicas, but came back without data: "
         "staying silent so that a replica that has the data can take over.",
@@ -49,6 +49,6 @@ def end_silence_if_due(context: Context) -> None:
     )
     if nothing_to_save or not replicas or context.now_ms >= context.awaiting_failover_until_ms:
         links.end_silence(context)
-        context.note(Level.NOTICE, "No replica took over: serving again.")
-        context.changed(news=True)
+        context.log(Level.NOTICE, "No replica took over: serving again.")
+        context.changed(announce=True)
         links.connect_missing(context)

@@ -45,7 +45,7 @@ def set_own(context: Context, epoch: int) -> None:
     if epoch > context.myself.config_epoch:
         context.myself.config_epoch = epoch
         context.persist(fsync=True)
-        context.changed(news=True)
+        context.changed(announce=True)
 
 
 def bump_without_consensus(context: Context) -> bool:
@@ -60,7 +60,7 @@ def bump_without_consensus(context: Context) -> bool:
     if mine != 0 and mine == greatest:
         return False
     set_own(context, next_epoch(context))
-    context.note(Level.NOTICE, f"New configEpoch set to {context.myself.config_epoch}")
+    context.log(Level.NOTICE, f"New configEpoch set to {context.myself.config_epoch}")
     return True
 
 
@@ -83,7 +83,7 @@ def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None
     if sender.id <= me.id:
         return
     set_own(context, next_epoch(context))
-    context.note(
+    context.log(
         Level.VERBOSE,
         f"WARNING: configEpoch collision with node {sender.id}. configEpoch set to {me.config_epoch}",
     )

@@ -21,7 +21,7 @@ HUMAN_NAME = 1
 FORGOTTEN_NODE = 2
 SHARD_ID = 3
 
-REMEMBERED_TEXTS = 4096
+CACHED_TEXTS = 4096
 """How many decoded ids and addresses are cached. The same few appear in every packet."""
 
 MAX_CACHED_BYTES = 512
@@ -40,7 +40,7 @@ class MalformedPacket(Exception):  # noqa: N818 (the usual name in network code)
     """The bytes are not a packet of the cluster bus. The packet is dropped; the link may stay."""
 
 
-@lru_cache(maxsize=REMEMBERED_TEXTS)
+@lru_cache(maxsize=CACHED_TEXTS)
 def node_id(raw: bytes) -> str:
     """Decode a node or shard id: 40 characters of a-z0-9."""
     if not _is_node_id(raw):
@@ -91,7 +91,7 @@ def _decode(tail: bytes, count: int) -> Extensions:
     return Extensions(hostname, human_name, shard_id, tuple(forgotten))
 
 
-_decode_cached = lru_cache(maxsize=REMEMBERED_TEXTS)(_decode)
+_decode_cached = lru_cache(maxsize=CACHED_TEXTS)(_decode)
 
 
 def _split(tail: bytes, count: int) -> Iterator[tuple[int, bytes]]:

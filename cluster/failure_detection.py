@@ -43,7 +43,7 @@ def detect(context: Context) -> None:
         if (due_ms := suspect_at_ms(context, node)) is not None and context.now_ms >= due_ms
     ]
     for node in suspects:
-        context.note(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
+        context.log(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
         node.pfail = True
     for node in suspects:
         _fail_if_quorum(context, node)
@@ -105,7 +105,7 @@ def _fail_if_quorum(context: Context, node: Node) -> None:
         < context.view.quorum
     ):
         return
-    context.note(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
+    context.log(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
     _mark_failed(context, node)
     context.broadcast(Fail(context.header(), node.id))
 
@@ -115,7 +115,7 @@ def receive_fail(context: Context, sender: Node, node_id: str) -> None:
     node = context.view.nodes.get(node_id)
     if node is None or node.is_myself or node.fail:
         return
-    context.note(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
+    context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
     _mark_failed(context, node)
 
 
@@ -149,9 +149,9 @@ def _clear_failed(context: Context, node: Node) -> None:
     """
     if not node.votes:
         what = "replica" if node.is_replica else "master without slots"
-        context.note(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
+        context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
     elif context.now_ms - node.failed_at_ms > UNDO_FACTOR * context.settings.node_timeout_ms:
-        context.note(
+        context.log(
             Level.NOTICE,
             f"Clear FAIL state for node {name_of(node)}: "
             "is reachable again and nobody is serving its slots after some time.",

@@ -25,7 +25,7 @@ CLOCK_SKEW_MS = 500
 # Sending pings
 
 
-def greet(context: Context, link_id: int) -> None:
+def on_connected(context: Context, link_id: int) -> None:
     """Send the first packet on a new outbound link: MEET after CLUSTER MEET, otherwise PING."""
     link = context.view.links.get(link_id)
     if link is None or link.node is None:
@@ -46,30 +46,30 @@ def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING
         node.ping_sent_ms = context.now_ms
     elif kind is MessageType.MEET:
         node.meet_sent_ms = context.now_ms
-    context.send(node.link, ping_for(context, node, kind))
+    context.send(node.link, build_ping(context, node, kind))
 
 
 def broadcast_pong(context: Context) -> None:
     """Announce our current state to all nodes. A PONG needs no reply."""
-    context.has_news = False
-    context.news_sent_ms = context.now_ms
+    context.announcement_pending = False
+    context.announced_ms = context.now_ms
     for node in context.view.nodes.values():
         if node.link is not None and not node.handshake:
             send_ping(context, node, MessageType.PONG)
 
 
-def news_due_ms(context: Context) -> int:
+def announcement_due_ms(context: Context) -> int:
     """The earliest time for the next announcement. The interval grows with the size of the cluster."""
-    return context.news_sent_ms + max(ANNOUNCE_INTERVAL_MS, 2 * len(context.view.nodes))
+    return context.announced_ms + max(ANNOUNCE_INTERVAL_MS, 2 * len(context.view.nodes))
 
 
-def spread_news(context: Context) -> None:
+def announce_changes(context: Context) -> None:
     """Announce a change of ours or a new node without waiting for the next routine ping.
 
     Announcements are rate-limited. In a burst of changes, such as creating a cluster, the first is announced
     at once and the rest at the end of each interval.
     """
-    if context.has_news and context.now_ms >= news_due_ms(context):
+    if context.announcement_pending and context.now_ms >= announcement_due_ms(context):
         broadcast_pong(context)
 
 
@@ -99,19 +99,21 @@ def repeat_meet(context: Context) -> None:
     """
     if context.view.awaiting_failover:
         return
-    interval_ms = 2 * links.handshake_limit_ms(context)
+    interval_ms = 2 * links.handshake_timeout_ms(context)
     for node in context.view.others():
-        if node.heard_inbound or node.handshake or not node.connected:
+        if node.knows_us or node.handshake or not node.connected:
             continue
         if context.now_ms - max(node.created_ms, node.meet_sent_ms) >= interval_ms:
             send_ping(context, node, MessageType.MEET)
 
 
-def note_inbound(context: Context, node: Node, kind: MessageType) -> None:
+def record_inbound(context: Context, node: Node, kind: MessageType) -> None:
     """Handle a packet on `node`'s own link. A PONG, or a PING after the handshake, proves it knows us."""
-    is_past_handshake = context.now_ms - max(node.created_ms, node.meet_sent_ms) > links.handshake_limit_ms(context)
+    is_past_handshake = context.now_ms - max(node.created_ms, node.meet_sent_ms) > links.handshake_timeout_ms(
+        context
+    )
     if kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake):
-        node.heard_inbound = True
+        node.knows_us = True
 
 
 def _last_pong(node: Node) -> int:
@@ -129,7 +131,7 @@ def ping_quiet_nodes(context: Context) -> None:
 # Building packets
 
 
-def ping_for(context: Context, receiver: Node | None, kind: MessageType) -> Ping:
+def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Ping:
     """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
     return Ping(
         kind,
@@ -162,8 +164,8 @@ def _entry(context: Context, node: Node) -> GossipEntry:
     tls = context.settings.tls_cluster
     return GossipEntry(
         node=node.id,
-        ping_sent=context.view.calendar_ms(node.ping_sent_ms) // 1000,
-        pong_received=context.view.calendar_ms(node.pong_received_ms) // 1000,
+        ping_sent=context.view.unix_ms(node.ping_sent_ms) // 1000,
+        pong_received=context.view.unix_ms(node.pong_received_ms) // 1000,
         ip=node.ip,
         port=node.tls_port if tls else node.tcp_port,
         bus_port=node.bus_port,
@@ -193,7 +195,7 @@ def _unsent_forgotten(context: Context, receiver: Node) -> list[ForgottenNode]:
     """
     unsent = []
     for node_id, until_ms in context.view.forgotten_until_ms.items():
-        sent_to = context.forgotten_told.setdefault(node_id, set())
+        sent_to = context.forgotten_sent_to.setdefault(node_id, set())
         remaining_s = (until_ms - context.now_ms) // 1000
         if remaining_s > 0 and receiver.id not in sent_to:
             sent_to.add(receiver.id)
@@ -220,7 +222,7 @@ def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
     if entry.flags & (NodeFlag.NOADDR | NodeFlag.HANDSHAKE) or not (entry.ip and entry.bus_port):
         return
     if is_forgotten(context, entry.node):
-        context.forgotten_told.get(entry.node, set()).discard(sender.id)
+        context.forgotten_sent_to.get(entry.node, set()).discard(sender.id)
         return
     node = Node(entry.node, created_ms=context.now_ms, ip=entry.ip)
     node.is_replica = bool(entry.flags & NodeFlag.REPLICA)
@@ -229,7 +231,7 @@ def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
     links.learn_ports(context, node, entry.port, entry.bus_port, entry.secondary_port)
     context.view.add(node)
     links.connect(context, node)
-    context.changed(news=True)
+    context.changed(announce=True)
     context.persist()
 
 
@@ -246,7 +248,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
         if moved and entry.ip and entry.bus_port and not entry.flags & NodeFlag.NOADDR:
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
         return
-    pong_ms = entry.pong_received * 1000 - context.view.calendar_ahead_ms
+    pong_ms = entry.pong_received * 1000 - context.view.unix_offset_ms
     is_plausible = node.pong_received_ms < pong_ms <= context.now_ms + CLOCK_SKEW_MS
     if is_plausible and not node.ping_sent_ms and not node.fail_reports:
         node.pong_received_ms = pong_ms
@@ -268,7 +270,7 @@ def _receive_extensions(context: Context, sender: Node, extensions: Extensions) 
     for forgotten in extensions.forgotten:
         node = context.view.nodes.get(forgotten.node)
         if node is not None and not node.is_myself and context.myself.primary is not node:
-            context.note(Level.NOTICE, f"Node {node.id} was forgotten by {sender.id}, forgetting it as well")
+            context.log(Level.NOTICE, f"Node {node.id} was forgotten by {sender.id}, forgetting it as well")
             forget_node(context, node, forgotten.ttl_seconds)
 
 
@@ -281,7 +283,7 @@ def adopt_shard_id(context: Context) -> None:
     primary = context.myself.primary
     if primary is not None and primary.is_primary and primary.shard_id not in ("", context.myself.shard_id):
         context.myself.shard_id = primary.shard_id
-        context.changed(news=True)
+        context.changed(announce=True)
         context.persist()
 
 
@@ -296,7 +298,7 @@ def is_forgotten(context: Context, node_id: str) -> bool:
     if context.now_ms < until_ms:
         return True
     del context.view.forgotten_until_ms[node_id]
-    context.forgotten_told.pop(node_id, None)
+    context.forgotten_sent_to.pop(node_id, None)
     return False
 
 
@@ -307,5 +309,5 @@ def forget_node(context: Context, node: Node, ttl_s: int) -> None:
     """
     links.forget(context, node)
     context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000
-    context.changed(news=True)
+    context.changed(announce=True)
     context.persist(fsync=True)

@@ -123,7 +123,7 @@ def start_handshake(context: Context, ip: str, port: int, bus_port: int, *, meet
     return True
 
 
-def handshake_limit_ms(context: Context) -> int:
+def handshake_timeout_ms(context: Context) -> int:
     return max(context.settings.node_timeout_ms, MINIMUM_HANDSHAKE_MS)
 
 
@@ -131,7 +131,7 @@ def expire_handshakes(context: Context) -> None:
     """Drop handshakes that timed out. A silent node keeps them, since it has sent no MEET yet."""
     if context.view.awaiting_failover:
         return
-    limit = handshake_limit_ms(context)
+    limit = handshake_timeout_ms(context)
     for node in [node for node in context.view.others() if node.handshake]:
         if context.now_ms - node.created_ms > limit:
             advice = (
@@ -139,7 +139,7 @@ def expire_handshakes(context: Context) -> None:
                 if node.connected
                 else "Check that the node runs and that its cluster bus port can be reached from here."
             )
-            context.note(
+            context.log(
                 Level.WARNING,
                 f"Handshake with {node.ip}:{node.bus_port} timed out after {limit} ms. {advice}",
             )
@@ -150,7 +150,7 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     """Give `node` the id in its reply. Return False if we already know a node with that id."""
     known = context.view.nodes.get(header.sender)
     if known is not None:
-        context.note(
+        context.log(
             Level.VERBOSE, f"Handshake: we already know node {header.sender}, updating the address if needed."
         )
         ip, port, bus_port = (
@@ -167,15 +167,15 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     node.is_primary = header.replica_of is None
     node.is_replica = not node.is_primary
     node.data_received_ms = context.now_ms
-    context.note(Level.DEBUG, f"Handshake with node {node.id} completed.")
-    context.changed(news=True)
+    context.log(Level.DEBUG, f"Handshake with node {node.id} completed.")
+    context.changed(announce=True)
     context.persist()
     return True
 
 
-def lose_address(context: Context, node: Node) -> None:
+def clear_address(context: Context, node: Node) -> None:
     """Clear the address of `node`, because a different node answers there."""
-    context.note(Level.DEBUG, f"The address of node {node.id} is now used by another node")
+    context.log(Level.DEBUG, f"The address of node {node.id} is now used by another node")
     node.noaddr = True
     node.ip, node.tcp_port, node.tls_port, node.bus_port = "", 0, 0, 0
     close(context, node)
@@ -202,7 +202,7 @@ def set_address(
     _set_port(context, node, port)
     close(context, node)
     connect(context, node)
-    context.note(Level.NOTICE, f"Address updated for node {node.id}, now {ip}:{port}")
+    context.log(Level.NOTICE, f"Address updated for node {node.id}, now {ip}:{port}")
     if context.myself.primary is node:
         follow(context, node)
     context.changed()
@@ -221,13 +221,13 @@ def warn_of_announced_ip(context: Context) -> None:
     """Log it if other nodes will not see the value of `cluster-announce-ip`."""
     announced = context.settings.announce_ip
     if not is_address(announced):
-        context.note(
+        context.log(
             Level.WARNING,
             f"cluster-announce-ip {announced!a} is ignored: it is neither an IP address nor a host name. "
             "Correct it or remove it.",
         )
     elif len(announced) > MAX_ADDRESS_LENGTH:
-        context.note(
+        context.log(
             Level.WARNING,
             f"cluster-announce-ip is longer than the {MAX_ADDRESS_LENGTH} characters that the cluster bus "
             "carries, so other nodes use this node's IP address. To send clients to a long name, set "
@@ -241,7 +241,7 @@ def learn_own_ip(context: Context, local_ip: str) -> None:
     if (context.announced_ip and is_address(context.announced_ip)) or not local_ip or me.ip == local_ip:
         return
     me.ip = local_ip
-    context.note(Level.NOTICE, f"IP address for this node updated to {local_ip}")
+    context.log(Level.NOTICE, f"IP address for this node updated to {local_ip}")
     context.changed()
     context.persist()
 

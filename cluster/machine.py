@@ -117,16 +117,16 @@ class ClusterMachine:
                 due = min(due, suspect_ms)
         due = min(due, election.deadline_ms(context))
         due = min(due, context.manual.until_ms or inf)
-        if context.has_news:
-            due = min(due, gossip.news_due_ms(context))
+        if context.announcement_pending:
+            due = min(due, gossip.announcement_due_ms(context))
         return int(due)
 
     # Stepping
 
-    def step(self, event: Event, now_ms: int, calendar_ms: int | None = None) -> list[Effect]:
+    def step(self, event: Event, now_ms: int, unix_ms: int | None = None) -> list[Effect]:
         """Handle one event and return its effects in order. `unix_ms` defaults to `now_ms`."""
         context = self._context
-        context.view.calendar_ahead_ms = 0 if calendar_ms is None else calendar_ms - now_ms
+        context.view.unix_offset_ms = 0 if unix_ms is None else unix_ms - now_ms
         context.begin(now_ms)
         if not self._started:
             self._start()
@@ -136,11 +136,11 @@ class ClusterMachine:
             case MessageReceived():
                 packets.receive(context, event)
             case LinkConnected(link):
-                gossip.greet(context, link)
+                gossip.on_connected(context, link)
             case LinkClosed(link):
                 links.on_closed(context, link)
             case DataLoaded(slots):
-                ownership.answer_for_data(context, slots)
+                ownership.reconcile_with_dataset(context, slots)
             case ReplicationProgress():
                 _record_progress(context, event)
             case WritesPaused(offset):
@@ -149,14 +149,14 @@ class ClusterMachine:
             case SlotChangedByPrimary(request):
                 open_slots.receive_from_primary(context, request)
             case OpenSlotsCopied():
-                open_slots.receive_copy(context, event)
+                open_slots.receive_full_sync(context, event)
             case PublishToCluster():
                 _publish(context, event)
             case SettingsChanged():
                 if context.settings.announce_ip != context.announced_ip:
                     links.warn_of_announced_ip(context)
                 _apply_settings(context)
-                context.changed(news=True)
+                context.changed(announce=True)
                 context.persist()
             case _:
                 reply = admin.handle(context, event)
@@ -174,7 +174,7 @@ class ClusterMachine:
             election.advance(context)
         empty_restart.end_silence_if_due(context)
         cluster_state.update_state(context)
-        gossip.spread_news(context)
+        gossip.announce_changes(context)
         open_slots.replicate(context)
         if context.topology_changed:
             context.emit(TopologyChanged())
@@ -209,7 +209,7 @@ class ClusterMachine:
         if context.myself.primary is not None:
             # A replica that changed shards and stopped before its first full sync has the old shard's keys.
             slots = chain(context.myself.primary.slots(), context.view.importing)
-            context.has_copy = any(map(context.dataset.count_keys_in_slot, slots))
+            context.has_shard_data = any(map(context.dataset.count_keys_in_slot, slots))
             links.follow(context, context.myself.primary)
 
 
@@ -224,13 +224,15 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return
-    context.has_copy = context.has_copy or primary is None or event.primary_last_seen_ms is not None
-    context.offset = event.offset if context.has_copy else 0
+    context.has_shard_data = (
+        context.has_shard_data or primary is None or event.primary_last_seen_ms is not None
+    )
+    context.offset = event.offset if context.has_shard_data else 0
     context.primary_link_up = event.primary_link_up
     context.primary_last_seen_ms = event.primary_last_seen_ms
     context.myself.replication_offset = context.offset
-    election.siblings_changed(context)
-    manual_failover.progressed(context)
+    election.update_rank(context)
+    manual_failover.on_progress(context)
 
 
 def _publish(context: Context, event: PublishToCluster) -> None:
@@ -246,7 +248,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     members = (primary, *primary.replicas) if event.sharded else context.view.nodes.values()
     for node in members:
         if not node.is_myself and not node.handshake:
-            context.send(node.link, light if node.light_header_publish and node.heard_inbound else full)
+            context.send(node.link, light if node.light_header_publish and node.knows_us else full)
 
 
 def _apply_settings(context: Context) -> None:

@@ -25,9 +25,9 @@ def request(context: Context, *, force: bool) -> None:
     )
     primary = context.myself.primary
     if force or primary is None:
-        context.note(Level.WARNING, "Forced failover user request accepted.")
+        context.log(Level.WARNING, "Forced failover user request accepted.")
         return
-    context.note(Level.WARNING, "Manual failover user request accepted.")
+    context.log(Level.WARNING, "Manual failover user request accepted.")
     context.send(primary.link, ManualFailoverStart(context.header()))
 
 
@@ -42,7 +42,7 @@ def receive_start(context: Context, sender: Node) -> None:
     end(context)
     timeout = context.settings.manual_failover_timeout_ms
     context.manual = ManualFailover(until_ms=context.now_ms + timeout, replica=sender)
-    context.note(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")
+    context.log(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")
     context.emit(PauseWrites(context.now_ms + PAUSE_FACTOR * timeout))
 
 
@@ -53,7 +53,7 @@ def on_writes_paused(context: Context) -> None:
         announce(context)
 
 
-def progressed(context: Context) -> None:
+def on_progress(context: Context) -> None:
     """On the replica: start the election if our offset has caught up."""
     if context.manual.active:
         _start_when_caught_up(context)
@@ -72,7 +72,7 @@ def receive_offset(context: Context, sender: Node, header: Header) -> None:
         return
     if manual.primary_offset is None and header.message_flags & MessageFlag.PAUSED:
         manual.primary_offset = header.replication_offset
-        context.note(
+        context.log(
             Level.WARNING,
             f"Received replication offset for paused master manual failover: {manual.primary_offset}",
         )
@@ -85,12 +85,12 @@ def _start_when_caught_up(context: Context) -> None:
         return
     manual.can_start = True
     context.election = Election()
-    context.note(Level.WARNING, "All master replication stream processed, manual failover can start.")
+    context.log(Level.WARNING, "All master replication stream processed, manual failover can start.")
 
 
 def expire(context: Context) -> None:
     if context.manual.active and context.now_ms >= context.manual.until_ms:
-        context.note(Level.WARNING, "Manual failover timed out.")
+        context.log(Level.WARNING, "Manual failover timed out.")
         end(context)
 
 

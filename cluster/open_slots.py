@@ -33,7 +33,7 @@ from shoal.cluster.view import Node
 
 def replicate(context: Context) -> None:
     """Put the marks that this step changed into the replication stream."""
-    changed = context.view.reopened_slots
+    changed = context.view.changed_marks
     if changed:
         if context.myself.is_primary:
             context.emit(ReplicateOpenSlots(tuple(_request_for(context, slot) for slot in sorted(changed))))
@@ -81,7 +81,7 @@ def receive_from_primary(context: Context, request: SetSlot) -> None:
     context.persist()
 
 
-def receive_copy(context: Context, copied: OpenSlotsCopied) -> None:
+def receive_full_sync(context: Context, copied: OpenSlotsCopied) -> None:
     """Replace our marks with the primary's after a full sync."""
     if context.myself.is_primary:
         return
@@ -98,7 +98,7 @@ def receive_copy(context: Context, copied: OpenSlotsCopied) -> None:
 # Changes of ownership
 
 
-def settle_marks(context: Context, claimant: Node, won: int) -> None:
+def update_marks(context: Context, claimant: Node, won: int) -> None:
     """Update the marks of the slots that `claimant` has won.
 
     If the claimant replaced another node of its shard, the migration continues with it. If it belongs to a
@@ -134,7 +134,7 @@ def keep_lost_keys(context: Context, owner: Node, lost: int) -> None:
     for slot in left:
         context.view.mark_importing(slot, owner)
     if left:
-        context.note(
+        context.log(
             Level.WARNING,
             f"{len(left)} slots that belong to {owner.id} now still have keys here. They are kept, and the "
             "slots set to importing state, so that the cluster can be fixed.",
@@ -167,7 +167,7 @@ def follow_failover(context: Context, successor: Node, predecessor: Node | None 
         for slot in moved:
             mark(slot, successor)
         if moved:
-            context.note(
+            context.log(
                 Level.NOTICE,
                 f"Failover occurred at the other end of {len(moved)} open slots: it is {successor.id} now.",
             )
@@ -187,19 +187,19 @@ def drop_stale_marks(context: Context) -> None:
 # Competing claims at the end of a migration
 
 
-def note_import(context: Context, slot: int, source: Node | None) -> None:
+def protect_import(context: Context, slot: int, source: Node | None) -> None:
     """Record that we finished importing a slot, which `source` may still claim."""
     if source is not None:
         context.imported_bits[source] = context.imported_bits.get(source, 0) | 1 << slot
 
 
-def forget_import(context: Context, slot: int) -> None:
+def unprotect_import(context: Context, slot: int) -> None:
     """Stop protecting an imported slot from its source's claim, because an operator is moving it again."""
     for source in context.imported_bits:
         context.imported_bits[source] &= ~(1 << slot)
 
 
-def note_claims(context: Context, claimant: Node, claimed: int) -> None:
+def confirm_imports(context: Context, claimant: Node, claimed: int) -> None:
     """Stop protecting imported slots that their source has stopped claiming. A replica claims none."""
     if claimant.is_replica:
         context.imported_bits.pop(claimant, None)
@@ -210,7 +210,7 @@ def note_claims(context: Context, claimant: Node, claimed: int) -> None:
             del context.imported_bits[source]
 
 
-def weigh_by_migration(context: Context, claimant: Node, contested: int, won: int) -> int:
+def adjust_for_migration(context: Context, claimant: Node, contested: int, won: int) -> int:
     """Adjust the slots `won` by a claim when only one side knows that a migration has ended.
 
     How it arises: the target finishes a migration and claims the slot. Before that claim reaches the source,
@@ -233,5 +233,5 @@ def weigh_by_migration(context: Context, claimant: Node, contested: int, won: in
             kept |= bits & won & context.myself.slot_bits
     if kept:
         epochs.bump_without_consensus(context)
-        context.changed(news=True)
+        context.changed(announce=True)
     return won & ~kept

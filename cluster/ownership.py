@@ -20,7 +20,7 @@ def receive_claim(context: Context, sender: Node, header: Header, link: Link) ->
     """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
     claimant = sender.shard_primary
     if context.imported_bits:
-        open_slots.note_claims(context, sender, bitmap_to_bits(header.slots))
+        open_slots.confirm_imports(context, sender, bitmap_to_bits(header.slots))
     if header.slots == claimant.bitmap and not claimant.slot_bits & context.view.unclaimed_bits:
         return
     claimed = bitmap_to_bits(header.slots)
@@ -47,11 +47,13 @@ def _inherit_slots(context: Context, predecessor: Node) -> None:
     if me.is_primary and predecessor.is_in_shard_of(me):
         context.view.assign(predecessor.slot_bits, me)
         open_slots.drop_stale_marks(context)
-        context.changed(news=True)
+        context.changed(announce=True)
         context.persist(fsync=True)
 
 
-def _record_dropped_claims(context: Context, owner: Node, config_epoch: int, claimed: int, link: Link) -> None:
+def _record_dropped_claims(
+    context: Context, owner: Node, config_epoch: int, claimed: int, link: Link
+) -> None:
     """Mark the slots that their owner has stopped claiming. Any claim wins those, whatever its epoch.
 
     How it arises: there are two links to each node, one opened by each side, and packets are ordered only
@@ -101,7 +103,7 @@ def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed:
     for owner in view.nodes.values():
         if owner.slot_bits & contested and owner.config_epoch < config_epoch:
             won |= owner.slot_bits & contested
-    won = open_slots.weigh_by_migration(context, claimant, contested, won)
+    won = open_slots.adjust_for_migration(context, claimant, contested, won)
     if won:
         _reassign_slots(context, claimant, won)
 
@@ -121,7 +123,7 @@ def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
     shard_primary = me.shard_primary
     lost = shard_primary.slot_bits & won
     context.view.assign(won, claimant)
-    open_slots.settle_marks(context, claimant, won)
+    open_slots.update_marks(context, claimant, won)
     context.changed()
     context.persist(fsync=True)
     if not lost:
@@ -135,7 +137,7 @@ def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
         if shard_primary.slot_count or not may_change_shard:
             return
     primary = successor or claimant
-    context.note(
+    context.log(
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
     )
     become_replica(context, primary)
@@ -253,14 +255,14 @@ def become_replica(context: Context, primary: Node) -> None:
         me.migrate_to = False
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
-        context.has_copy = False
+        context.has_shard_data = False
         context.offset = 0
     view.make_replica(me, primary)
     links.end_silence(context)
     context.election = Election()
     gossip.adopt_shard_id(context)
     links.follow(context, primary)
-    context.changed(news=True)
+    context.changed(announce=True)
     context.persist(fsync=True)
     manual_failover.end(context)
 
@@ -271,7 +273,7 @@ def become_primary(context: Context) -> None:
     context.primary_link_up = False
     context.primary_last_seen_ms = None
     context.emit(BecomePrimary())
-    context.changed(news=True)
+    context.changed(announce=True)
     context.persist(fsync=True)
     manual_failover.end(context)
 
@@ -279,7 +281,7 @@ def become_primary(context: Context) -> None:
 # Startup
 
 
-def answer_for_data(context: Context, slots: Iterable[int]) -> None:
+def reconcile_with_dataset(context: Context, slots: Iterable[int]) -> None:
     """Reconcile slot ownership with the keys loaded at startup.
 
     How it arises: the data files and nodes.conf come from different directories or different backups.
@@ -299,17 +301,17 @@ def answer_for_data(context: Context, slots: Iterable[int]) -> None:
             continue
         changed = True
         if owner is None:
-            context.note(
+            context.log(
                 Level.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it."
             )
             view.assign(1 << slot, context.myself)
         else:
-            context.note(
+            context.log(
                 Level.WARNING,
                 f"I have keys for slot {slot}, but the slot is assigned to another node."
                 " Setting it to importing state.",
             )
             view.mark_importing(slot, owner)
     if changed:
-        context.changed(news=True)
+        context.changed(announce=True)
         context.persist(fsync=True)

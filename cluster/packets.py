@@ -60,7 +60,7 @@ def _receive_light(context: Context, event: MessageReceived, link: Link) -> None
 
     That packet may have arrived before we knew the sender, because a joining node starts with MEET.
     """
-    message, sender = event.message, link.node or context.view.nodes.get(link.said_id)
+    message, sender = event.message, link.node or context.view.nodes.get(link.sender_id)
     if isinstance(message, Publish) and sender is not None and not sender.handshake:
         context.emit(DeliverPublish(message.channel, message.payload, message.sharded))
 
@@ -91,16 +91,16 @@ def _on_ping(
     if message.kind is MessageType.MEET:
         _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
-        context.send(link, gossip.ping_for(context, sender, MessageType.PONG))
+        context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
         if context.view.awaiting_failover:
-            probes.receive_answer(context, link.node, sender, message)
+            probes.receive_reply(context, link.node, sender, message)
             return
         sender = _on_pong(context, link.node, header)
     if sender is None:
         return
     if not link.is_outbound:
-        gossip.note_inbound(context, sender, message.kind)
+        gossip.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
     ownership.receive_role(context, sender, header)
@@ -108,7 +108,7 @@ def _on_ping(
     epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
-    election.siblings_changed(context)
+    election.update_rank(context)
 
 
 def _on_meet(context: Context, header: Header, link: Link, sender: Node | None, peer_ip: str) -> None:
@@ -117,7 +117,7 @@ def _on_meet(context: Context, header: Header, link: Link, sender: Node | None, 
     if sender is not None:
         links.learn_address(context, sender, header, link, peer_ip)
     elif not links.start_handshake(context, header.ip or peer_ip, header.port, header.bus_port, meet=False):
-        context.note(
+        context.log(
             Level.WARNING,
             f"Handshake with {peer_ip} dropped: it announces port {header.port} and bus port "
             f"{header.bus_port}. Check port, cluster-announce-port and cluster-announce-bus-port there.",
@@ -131,7 +131,7 @@ def _on_pong(context: Context, node: Node, header: Header) -> Node | None:
             return None
         _record_sender(context, node, header)
     elif node.id != header.sender:
-        links.lose_address(context, node)
+        links.clear_address(context, node)
         return None
     node.meet = False
     failure_detection.receive_pong(context, node)
@@ -149,7 +149,7 @@ def _link_of(context: Context, link_id: int) -> Link:
 def _sender(context: Context, link: Link, header: Header) -> Node | None:
     """Return the sender if it is a known node, and associate an inbound link with it."""
     if not link.is_outbound:
-        link.said_id = header.sender
+        link.sender_id = header.sender
     node = context.view.nodes.get(header.sender)
     if node is None or node.handshake or node.is_myself:
         return None

@@ -35,7 +35,7 @@ def send(context: Context, node: Node) -> None:
         context.emit(Send(node.link.id, Ping(MessageType.PING, header, ())))
 
 
-def receive_answer(context: Context, probed: Node, sender: Node | None, answer: Ping) -> None:
+def receive_reply(context: Context, probed: Node, sender: Node | None, answer: Ping) -> None:
     """Learn addresses from the reply to a probe. The caller has recorded the offset of `sender`."""
     if sender is None:
         return
@@ -45,7 +45,7 @@ def receive_answer(context: Context, probed: Node, sender: Node | None, answer: 
         links.complete_handshake(context, probed, answer.header)
     else:
         ip = answer.header.ip or probed.ip
-        links.lose_address(context, probed)
+        links.clear_address(context, probed)
         links.set_address(context, sender, ip, answer.header.port, answer.header.bus_port)
     for entry in filter(_is_reached, answer.gossip):
         node = context.view.nodes.get(entry.node)

@@ -56,7 +56,7 @@ def migrate(context: Context) -> None:
     ]
     if me.id == min(candidates):
         target = min(orphans, key=_id)
-        context.note(Level.NOTICE, f"Migrating to orphaned master {target.id}")
+        context.log(Level.NOTICE, f"Migrating to orphaned master {target.id}")
         ownership.become_replica(context, target)
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import TypeAlias, Union
 
-from shoal.cluster.config_file import line_of, open_slot_words
+from shoal.cluster.config_file import format_node, format_open_slots
 from shoal.cluster.messages import MessageType
 from shoal.cluster.routing import endpoint_of, port_of
 from shoal.cluster.slots import SLOT_COUNT
@@ -60,9 +60,9 @@ def node_line(view: ClusterView, node: Node, *, tls: bool = False) -> str:
     shown = replace(
         view.saved_node(node), tcp_port=port_of(node, tls=tls), config_epoch=node.shard_primary.config_epoch
     )
-    line = line_of(shown, auxiliary=False)
+    line = format_node(shown, auxiliary=False)
     shows_open_slots = node.is_myself and node.is_primary  # only the primary reports a shard's open slots
-    return " ".join([line, *open_slot_words(view.saved())]) if shows_open_slots else line
+    return " ".join([line, *format_open_slots(view.saved())]) if shows_open_slots else line
 
 
 def cluster_slots(view: ClusterView, preferred_endpoint_type: str, *, tls: bool = False) -> list[Value]:
@@ -177,7 +177,7 @@ def cluster_links(view: ClusterView, buffer_of: Callable[[int], LinkBuffer]) -> 
     """CLUSTER LINKS: each known node's outbound link, then its inbound one. `buffer_of` takes a link id."""
     links = sorted(view.links.values(), key=lambda link: (link.node.id if link.node else "", -link.id))
     return [
-        _link_entry(link.id, link.node, view.calendar_ms(link.created_ms), buffer_of(link.id))
+        _link_entry(link.id, link.node, view.unix_ms(link.created_ms), buffer_of(link.id))
         for link in links
         if link.node is not None and (link.connected or not link.is_outbound)
     ]

@@ -38,7 +38,7 @@ def _set_migrating(context: Context, slot: int, node_id: str) -> None:
     if context.view.slot_owner[slot] is not context.myself:
         raise AdminError(f"I'm not the owner of hash slot {slot}")
     context.view.mark_migrating(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
-    open_slots.forget_import(context, slot)
+    open_slots.unprotect_import(context, slot)
 
 
 def _set_importing(context: Context, slot: int, node_id: str) -> None:
@@ -64,10 +64,10 @@ def _set_node(context: Context, slot: int, node_id: str) -> None:
         return
     view.assign(1 << slot, node)
     if node is me and slot in view.importing:
-        open_slots.note_import(context, slot, view.importing[slot])
+        open_slots.protect_import(context, slot, view.importing[slot])
         view.mark_importing(slot, None)
         epochs.bump_without_consensus(context)
-    context.changed(news=node is me)
+    context.changed(announce=node is me)
 
 
 def _give_away(context: Context, slot: int, node: Node) -> None:
@@ -76,7 +76,7 @@ def _give_away(context: Context, slot: int, node: Node) -> None:
             f"Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
         )
     context.view.mark_migrating(slot, node)
-    open_slots.forget_import(context, slot)
+    open_slots.unprotect_import(context, slot)
 
 
 def _primary(context: Context, node_id: str, unknown: str) -> Node:

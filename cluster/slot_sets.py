@@ -16,7 +16,7 @@ NO_SLOTS = bytes(SLOT_BITMAP_BYTES)
 """The bitmap of the empty set."""
 ALL_SLOTS = (1 << SLOT_COUNT) - 1
 
-REMEMBERED_SETS = 64
+CACHED_SETS = 64
 """Each save of nodes.conf formats all nodes' slots, but only one or two sets change between saves."""
 
 FEW_SLOTS = 16
@@ -44,7 +44,7 @@ def slots_of(bits: int) -> Iterator[int]:
         bits ^= lowest
 
 
-@lru_cache(REMEMBERED_SETS)
+@lru_cache(CACHED_SETS)
 def ranges_of(bits: int) -> tuple[tuple[int, int], ...]:
     """A slot set as ascending inclusive ranges."""
     digits = f"{bits:b}"[::-1]

@@ -48,7 +48,7 @@ _NEED_SAVE = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Update)
 
 
 @dataclass(frozen=True, slots=True)
-class SavedWord:
+class SavedIdentity:
     """This node's id, role, epochs and slots as saved in nodes.conf."""
 
     sender: str
@@ -60,7 +60,7 @@ class SavedWord:
     role: NodeFlag
 
     @classmethod
-    def of(cls, view: ClusterView) -> SavedWord:
+    def of(cls, view: ClusterView) -> SavedIdentity:
         """Capture the identity in a view that has just been saved."""
         me = view.myself
         return cls(
@@ -106,7 +106,7 @@ class SavedWord:
 class Unsaved:
     """Filters effects from the time a durable save fails until one succeeds."""
 
-    def __init__(self, saved: SavedWord | None) -> None:
+    def __init__(self, saved: SavedIdentity | None) -> None:
         self._saved = saved
         """None if this node has never been saved. It must then send nothing."""
         self.waiting: list[Effect] = []

@@ -28,7 +28,7 @@ class Link:
     node: Node | None
     created_ms: int
     connected: bool = False
-    said_id: str = ""
+    sender_id: str = ""
 
     @property
     def is_outbound(self) -> bool:
@@ -68,7 +68,7 @@ class Node:
     migrate_to: bool = False
     nofailover: bool = False
     extensions_supported: bool = False
-    heard_inbound: bool = False
+    knows_us: bool = False
     light_header_publish: bool = False
 
     primary: Node | None = None
@@ -196,13 +196,13 @@ class ClusterView:
     importing: dict[int, Node] = field(default_factory=dict)
     migrating_bits: int = 0
     importing_bits: int = 0
-    reopened_slots: set[int] = field(default_factory=set)
+    changed_marks: set[int] = field(default_factory=set)
     current_epoch: int = 0
     last_vote_epoch: int = 0
     state_ok: bool = False
     size: int = 0
     awaiting_failover: bool = False
-    calendar_ahead_ms: int = 0
+    unix_offset_ms: int = 0
     """Unix time minus the machine's monotonic `now_ms`."""
     forgotten_until_ms: dict[str, int] = field(default_factory=dict)
     links: dict[int, Link] = field(default_factory=dict)
@@ -270,7 +270,7 @@ class ClusterView:
 
     def _mark(self, marks: dict[int, Node], bits: int, slot: int, peer: Node | None) -> int:
         if marks.get(slot) is not peer:
-            self.reopened_slots.add(slot)
+            self.changed_marks.add(slot)
         if peer is None:
             marks.pop(slot, None)
             return bits & ~(1 << slot)
@@ -364,16 +364,16 @@ class ClusterView:
             shard_id=node.shard_id,
             flags=node.flags,
             primary=node.primary.id if node.primary is not None else None,
-            ping_sent_ms=self.calendar_ms(node.ping_sent_ms),
-            pong_received_ms=self.calendar_ms(node.pong_received_ms),
+            ping_sent_ms=self.unix_ms(node.ping_sent_ms),
+            pong_received_ms=self.unix_ms(node.pong_received_ms),
             config_epoch=node.config_epoch,
             connected=node.connected,
             slots=node.slot_ranges(),
         )
 
-    def calendar_ms(self, monotonic_ms: int) -> int:
+    def unix_ms(self, monotonic_ms: int) -> int:
         """Convert a monotonic time to Unix time. 0 still means never."""
-        return monotonic_ms + self.calendar_ahead_ms if monotonic_ms else 0
+        return monotonic_ms + self.unix_offset_ms if monotonic_ms else 0
 
 
 def _slot_of(entry: tuple[int, Node]) -> int:
@@ -401,7 +401,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
             if node_id not in loaded:
                 raise ValueError(f"slot {slot} is open towards {node_id}, which is not among the nodes")
             mark(slot, loaded[node_id])
-    view.reopened_slots.clear()
+    view.changed_marks.clear()
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(view.current_epoch, *(node.config_epoch for node in loaded.values()))
     view.count_voters()
@@ -431,7 +431,7 @@ def _restore_node(entry: SavedNode, now_ms: int) -> Node:
         config_epoch=entry.config_epoch,
         pong_received_ms=now_ms if entry.pong_received_ms else 0,  # the wall clock may have changed
     )
-    node.heard_inbound = True
+    node.knows_us = True
     if node.is_myself:
         node.pfail = node.fail = False
     if node.fail:

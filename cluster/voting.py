@@ -5,18 +5,12 @@ The candidate's side is in election.py.
 
 from __future__ import annotations
 
-from math import inf
-
-from shoal.cluster import epochs, gossip, open_slots, ownership
-from shoal.cluster.context import Context, Election, name_of
+from shoal.cluster.context import Context, name_of
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import (
-    Fail,
     FailoverAuthAck,
-    FailoverAuthRequest,
     Header,
     MessageFlag,
-    MessageType,
 )
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.view import Link, Node
@@ -45,7 +39,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
         return
     refusal = _reason_to_deny(context, sender, header)
     if refusal:
-        context.note(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
+        context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         return
     view.last_vote_epoch = view.current_epoch
     if sender.primary is not None:
@@ -53,7 +47,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     context.persist(fsync=True)
     link = sender.link if sender.link is not None and sender.link.connected else arrived_on
     context.send(link, FailoverAuthAck(context.header()))
-    context.note(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
+    context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
 
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:

@@ -17,7 +17,7 @@ from struct import Struct
 from typing import Final
 
 from shoal.cluster.extensions import (
-    REMEMBERED_TEXTS,
+    CACHED_TEXTS,
     MalformedPacket,
     decode_extensions,
     encode_extensions,
@@ -257,7 +257,7 @@ def _epoch(value: int) -> int:
     return value
 
 
-@lru_cache(maxsize=REMEMBERED_TEXTS)
+@lru_cache(maxsize=CACHED_TEXTS)
 def _address(raw: bytes) -> str:
     """An address, or the empty one for a text such as `${POD_IP}`.
 

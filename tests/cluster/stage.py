@@ -23,8 +23,8 @@ from shoal.cluster.messages import (
     Ping,
 )
 from shoal.cluster.settings import ClusterSettings
-from tests.cluster.bitmaps import slots_to_bitmap
 from shoal.cluster.view import SavedConfig, SavedNode
+from tests.cluster.bitmaps import slots_to_bitmap
 
 START_MS = 1_700_000_000_000
 TIMEOUT_MS = 1000

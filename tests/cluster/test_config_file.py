@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from shoal.cluster.config_file import ConfigFileError, format_config, parse_config
+from shoal.cluster.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.invariants import check
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.view import SavedConfig, SavedNode, restore_view
@@ -145,7 +145,7 @@ def test_the_file_of_redis_7_is_written_back_byte_for_byte() -> None:
 
 def test_a_file_that_lost_its_tail_is_always_detected() -> None:
     for end in range(len(TEXT) - 1):
-        with pytest.raises(ConfigFileError):
+        with pytest.raises(NodesConfError):
             parse_config(TEXT[:end])
 
 
@@ -204,7 +204,7 @@ VARS = "vars currentEpoch 9 lastVoteEpoch 8"
 def test_a_broken_file_is_refused_with_the_line_and_the_reason(
     lines: list[str], line: int, problem: str
 ) -> None:
-    with pytest.raises(ConfigFileError) as error:
+    with pytest.raises(NodesConfError) as error:
         parse_config("".join(f"{text}\n" for text in lines).encode())
     assert problem in str(error.value)
     assert error.value.line == line
@@ -216,7 +216,7 @@ def test_no_edit_of_one_byte_raises_anything_but_config_file_error(data: st.Data
     edited[data.draw(st.integers(0, len(TEXT) - 1))] = data.draw(st.integers(0, 255))
     try:
         parse_config(bytes(edited))
-    except ConfigFileError as error:
+    except NodesConfError as error:
         assert error.problem
 
 
@@ -235,7 +235,7 @@ def test_a_truncated_file_of_a_real_server_is_never_loaded_silently(name: str) -
     for end in range(1, len(text)):
         try:
             said = loaded(text[:end])[1]
-        except ConfigFileError as error:
+        except NodesConfError as error:
             said = str(error)
         assert "truncated" in said or "no node is marked as myself" in said
 

@@ -14,7 +14,7 @@ from shoal.cluster import events as ev
 from shoal.cluster.config_file import format_config, parse_config
 from shoal.cluster.messages import Extensions, MessageType, Ping
 from shoal.cluster.reports import cluster_nodes
-from shoal.cluster.unsaved import SavedWord
+from shoal.cluster.unsaved import SavedIdentity
 from shoal.cluster.wire import decode, encode
 from tests.cluster.stage import TIMEOUT_MS, A, B, C, F, Stage
 from tests.cluster.world import PORT, Host, World, knows_all, settled
@@ -92,7 +92,7 @@ def test_a_probe_stays_anonymous_while_nodes_conf_cannot_be_saved() -> None:
     stage.step(ev.LinkConnected(stage.did(fx.Connect)[0].link))
     (probe,) = stage.sent(Ping)
     assert probe.header.sender != A
-    assert SavedWord.of(stage.view).repeat(probe) == probe
+    assert SavedIdentity.of(stage.view).restrict(probe) == probe
 
 
 def test_a_node_is_found_by_gossip_while_the_connection_to_its_old_address_hangs() -> None:

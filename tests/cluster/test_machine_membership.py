@@ -249,7 +249,7 @@ def test_a_light_publish_goes_only_to_who_can_read_it_and_has_shown_to_know_us()
     reader = NodeFlag.PRIMARY | NodeFlag.LIGHT_HEADER_PUBLISH
     stage.hears(A, stage.ping(A, flags=reader), inbound=True)
     stage.hears(C, stage.ping(C, flags=reader), inbound=True)
-    stage.view.nodes[C].heard_inbound = False
+    stage.view.nodes[C].knows_us = False
     stage.step(ev.PublishToCluster(b"news", b"hello"))
     assert [message.header is None for message in stage.sent(Publish, to=A)] == [True]
     assert [message.header is None for message in stage.sent(Publish, to=C)] == [False]

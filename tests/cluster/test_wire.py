@@ -25,8 +25,8 @@ from shoal.cluster.messages import (
     Unknown,
     Update,
 )
-from tests.cluster.bitmaps import slots_to_bitmap
 from shoal.cluster.wire import FramingError, MalformedPacket, PacketReader, decode, encode
+from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.strategies import messages, modules, publishes
 
 SENDER = "a" * 40

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cluster import election, epochs, failure_detection, manual_failover
+from shoal.cluster import epochs, failure_detection, manual_failover, voting
 from shoal.cluster.context import Context
 from shoal.cluster.messages import Header
 from shoal.cluster.view import Node, SavedConfig
@@ -75,7 +75,7 @@ def first_violation(first_seed: int, seeds: int = MOST_SEEDS) -> str:
 
 def forget_votes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A voter that does not mind having voted in this epoch."""
-    genuine = election._reason_to_refuse
+    genuine = voting._reason_to_deny
 
     def lax(core: Context, sender: Node, header: Header) -> str | None:
         remembered, core.view.last_vote_epoch = core.view.last_vote_epoch, 0
@@ -86,7 +86,7 @@ def forget_votes(monkeypatch: pytest.MonkeyPatch) -> None:
         finally:
             core.view.last_vote_epoch = remembered
 
-    monkeypatch.setattr(election, "_reason_to_refuse", lax)
+    monkeypatch.setattr(voting, "_reason_to_deny", lax)
 
 
 def never_sync(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.cluster.config_file import ConfigFileError, format_config, parse_config
+from shoal.cluster.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.view import SavedConfig
 from shoal.node.runtime.disk.disk import Disk, write_all
 from shoal.node.runtime.disk.text_files import NotText, text_of
@@ -57,7 +57,7 @@ class NodesFile:
             saved = parse_config(text, warn=lambda what: warn(f"{self.path}: {what}")) if data else None
         except NotText as error:
             raise NodesFileError(f"{self.path}: {error.strerror}. {ADVICE}") from None
-        except ConfigFileError as error:
+        except NodesConfError as error:
             raise NodesFileError(f"{self.path}: {error}. {ADVICE}") from None
         self._keep_room(len(data))
         return saved

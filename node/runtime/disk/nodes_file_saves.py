@@ -15,7 +15,7 @@ from shoal.cluster.effects import (
     TopologyChanged,
 )
 from shoal.cluster.messages import Header
-from shoal.cluster.unsaved import SavedWord, Unsaved
+from shoal.cluster.unsaved import SavedIdentity, Unsaved
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.server.effects import AppendToAof, FsyncAof
 
@@ -66,7 +66,7 @@ class NodesFileSaves:
         """A save was asked for and has not succeeded yet."""
         self.must_be_durable = False
         """Something counts on it."""
-        self._word = SavedWord.of(cluster.view) if is_saved else None
+        self._word = SavedIdentity.of(cluster.view) if is_saved else None
         self._unsaved: Unsaved | None = None
         """While a durable save is overdue because the disk failed."""
         self._clock = clock
@@ -128,7 +128,7 @@ class NodesFileSaves:
             return
         self._not_before = self._clock() + APART_SECONDS
         if self.must_be_durable:
-            self._word = SavedWord.of(self.cluster.view)
+            self._word = SavedIdentity.of(self.cluster.view)
         self.is_due = self.must_be_durable = False
         if self.cluster.save_error:
             self.cluster.save_error = ""
