@@ -153,7 +153,6 @@ class Node:
         cluster.data_loaded()
         known = "No cluster configuration found" if saved is None else "Node configuration loaded"
         self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
-        cluster.refresh_served()
         for sock in listening:
             self.nursery.start_soon(accept_forever, sock, self.bus.accept)
         self.nursery.start_soon(self._run_cluster_clock)

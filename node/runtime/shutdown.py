@@ -73,7 +73,6 @@ class ShutdownSequence:
             self.log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
             self._pending = request
             server.pause.shutdown_until_ms = server.keyspace.steady_ms + seconds * 1000
-            server.refresh_gates()
 
     def note_signal(self, request: Shutdown) -> None:
         """Have the next `look` begin it; a second signal does not wait for replicas."""
@@ -142,7 +141,6 @@ class ShutdownSequence:
         self.log.notice("Saving the final RDB snapshot before exiting.")
         self._pending, self._saving = None, request
         server.pause.shutdown_until_ms = UNTIL_IT_ENDS
-        server.refresh_gates()
         self.snapshots.give_up()
         save = self.snapshots.begin(None, is_last=True)
 
@@ -170,7 +168,7 @@ class ShutdownSequence:
         for session in waiting:
             if session.blocked is not None:
                 self.server.blocked.end_wait(session, CommandError(FAILED))
-        self.server.resume_paused()
+        self.server.blocked.resume_paused()
 
     def _replicas_behind(self) -> list[Replica]:
         """The replicas that lack something, if this is where the stream begins."""

@@ -19,7 +19,7 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Pushes, Reply
 from shoal.node.resp.writer import encode
-from shoal.node.server import gates
+from shoal.node.server import gate_checks
 from shoal.node.server.command_entry import RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.effects import CloseSession
@@ -79,9 +79,9 @@ class Dispatcher:
 
     def _run_all(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> list[Session]:
         entries, server, keyspace, watch = self.entries, self.server, self.keyspace, self.timer
-        propagation, is_open, stopped = server.propagation, server.open_for, []
+        propagation, is_open, stopped = server.propagation, server.gates.open_for, []
         served, ready_keys, credit = (
-            server.served,
+            server.gates.served,
             server.blocked_on_keys.ready,
             server.client_limits.credit_bytes,
         )
@@ -164,10 +164,10 @@ class Dispatcher:
         """Queue a command of a transaction the short way; False if it needs a closer look."""
         server, entry = self.server, self.entries.get(argv[0], UNKNOWN)
         if (
-            not server.open_for[WRITES]
+            not server.gates.open_for[WRITES]
             or not entry.may_be_queued
             or not entry.min_args <= len(argv) <= entry.max_args
-            or (server.served is not None and server.served[entry.slot(argv)] != SERVED)
+            or (server.gates.served is not None and server.gates.served[entry.slot(argv)] != SERVED)
         ):
             return False
         if self.timer.calls:
@@ -181,7 +181,7 @@ class Dispatcher:
         assert transaction is not None
         transaction.queue(entry, argv, flags)
         if transaction.queued_bytes > self.server.config.client_query_buffer_limit:
-            self.server.hang_up(session, "its transaction exceeds client-query-buffer-limit")
+            self.server.context.drop(session, "its transaction exceeds client-query-buffer-limit")
             return NO_REPLY
         return QUEUED
 
@@ -277,7 +277,7 @@ class Dispatcher:
             reply = self._pass_gates(session, entry, argv)
         except CommandError as error:
             if entry is None and argv[0].lower() in WORDS_OF_HTTP:
-                self.server.hang_up(session, SPOKE_HTTP)
+                self.server.context.drop(session, SPOKE_HTTP)
                 return
             if entry is not None:
                 entry.rejected_calls += 1
@@ -311,9 +311,9 @@ class Dispatcher:
         return reply
 
     def _pass_gates(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
-        flags = gates.check(session, entry, argv)
+        flags = gate_checks.check(session, entry, argv)
         is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
-        if gates.hold(session, entry, argv, flags, is_queued=is_queued):
+        if gate_checks.hold(session, entry, argv, flags, is_queued=is_queued):
             return NO_REPLY
         if is_queued:
             return self._queue(session, entry, argv, flags)
@@ -335,7 +335,7 @@ class Dispatcher:
     def _run_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Run a command that reads, and let its keys look as long unread as before: CLIENT NO-TOUCH."""
         db = session.db
-        before = [(key, db.access_table(key).get(key)) for key in gates.keys_of(session, entry, argv)]
+        before = [(key, db.access_table(key).get(key)) for key in gate_checks.keys_of(session, entry, argv)]
         reply = self.run(session, entry, argv)
         for key, last_access in before:
             if last_access is not None:
@@ -352,7 +352,6 @@ class Dispatcher:
             return  # its command is not over
         if session.asking and (entry is None or entry.spec.name != "ASKING") and session.transaction is None:
             session.asking = False
-            session.refresh_plain()
         tracker = session.tracker
         if tracker is not None and tracker.caching and _ends_caching(session, entry):
             tracker.caching = False
@@ -370,7 +369,6 @@ class Dispatcher:
             session.reply_mode = ReplyMode.SKIP
         elif mode is ReplyMode.SKIP:
             session.reply_mode = ReplyMode.ON
-            session.refresh_plain()
         if tracker is not None and tracker.pending:
             session.server.tracking.tell_pending(tracker)
 

@@ -100,8 +100,6 @@ class Eviction:
         self.server = server
         self.limit = 0
         """`maxmemory`; 0: none."""
-        self.is_near = False
-        """Whether commands have to pass `before_command`."""
         self.is_evicting = False
         """There is more to evict than one go could: it goes on next turn."""
         self.peak_bytes = 0
@@ -198,7 +196,9 @@ class Eviction:
         """With a limit set: make room if there is none, and measure now and then."""
         arrived = self.server.statistics.input_bytes - self._input_seen
         self._input_seen += arrived
-        self._headroom -= self.kept_bytes if self.is_near else 2 * arrived + self.kept_bytes
+        self._headroom -= (
+            self.kept_bytes if self.server.gates.is_near_maxmemory else 2 * arrived + self.kept_bytes
+        )
         self.kept_bytes = 0
         if self._headroom < 0 or steady_ms >= self._measure_at_ms:
             self.make_room()
@@ -225,7 +225,7 @@ class Eviction:
             self._headroom = 0
             self._settle(is_near=False, is_out=False)
             return
-        is_hopeless = server.is_out_of_memory and self._changes_seen == server.keyspace.changes
+        is_hopeless = server.gates.is_out_of_memory and self._changes_seen == server.keyspace.changes
         if is_hopeless and server.keyspace.steady_ms < self._retry_at_ms:
             return  # nothing has been freed since it was last tried
         if not self.is_evicting:
@@ -244,9 +244,11 @@ class Eviction:
         return server.is_primary or not server.config.replica_ignore_maxmemory
 
     def _settle(self, *, is_near: bool, is_out: bool) -> None:
-        if is_near is not self.is_near or is_out is not self.server.is_out_of_memory:
-            self.is_near, self.server.is_out_of_memory = is_near, is_out
-            self.server.refresh_gates()
+        if (
+            is_near is not self.server.gates.is_near_maxmemory
+            or is_out is not self.server.gates.is_out_of_memory
+        ):
+            self.server.gates.is_near_maxmemory, self.server.gates.is_out_of_memory = is_near, is_out
 
     # --- eviction ----------------------------------------------------------------------------------
 

@@ -1,25 +1,29 @@
-"""Every gate a command passes before it runs, in the order in which Redis's clients expect to be refused.
+"""The server-wide conditions that restrict commands, and the flags that summarize them for the fast path.
 
-Commands in no special state, which are nearly all, pass one of the two of `Server.open_for` instead, see
-`dispatch.py`. Whoever comes here is a restricted client, inside MULTI or in another state of its own, or the
-server is: it loads, is paused, short of memory, a replica, or does not serve the slot.
+A part of the server reports a condition by assigning it, as in `gates.loading = True`. The flags follow at
+once. While a gate is closed, commands take the slow path, where `gate_checks.py` decides about each one.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from shoal.cluster.routing import Request, Serve, route
-from shoal.node.commands.spec import Flag
+from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
-from shoal.node.server.clients.pubsub import check_runs_while_subscribed
+from shoal.node.server.clients.client_pause import Pause
+from shoal.node.server.command_entry import nothing_served
+from shoal.node.server.config.config import Config
+from shoal.node.server.flag_input import FlagInput
 
-if TYPE_CHECKING:
-    from shoal.node.resp.parser import Arguments
-    from shoal.node.server.command_entry import CommandEntry
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+_DIRECTIVES = (
+    "min-replicas-to-write",
+    "min-replicas-max-lag",
+    "replica-serve-stale-data",
+    "save",
+    "stop-writes-on-bgsave-error",
+)
+"""The directives that the flags depend on."""
 
 _MISCONF = (
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
@@ -28,175 +32,105 @@ _MISCONF = (
     "Redis logs for details about the RDB error."
 )
 
-_ENDS_TRANSACTION = frozenset({"EXEC", "DISCARD", "QUIT", "RESET"})
 
-_MAY_WRITE = Flag.WRITE | Flag.MAY_REPLICATE
-_NO_AUTH, _NO_MULTI, _WRITE, _ANY_WRITE = map(int, (Flag.NO_AUTH, Flag.NO_MULTI, Flag.WRITE, _MAY_WRITE))
-"""As plain numbers, which are quicker to test than an enumeration."""
+class Gates:
+    """The conditions of one server. They also decide the keyspace's `expiry_mode` and `is_propagating`."""
 
+    # Conditions that affect every command
+    loading = FlagInput[bool]()
+    cluster_ok = FlagInput[bool]()
+    is_primary_link_down = FlagInput[bool]()
+    is_script_suspended = FlagInput[bool]()
+    has_monitors = FlagInput[bool]()
+    measures_every_reply = FlagInput[bool]()
 
-def check(session: Session, entry: CommandEntry, argv: Arguments) -> int:
-    """Refuse a command at the first gate that is closed; returns its flags, of a script those declared."""
-    server, flags = session.server, entry.flag_bits
-    if session.must_authenticate and not flags & _NO_AUTH:
-        raise CommandError("NOAUTH Authentication required.")
-    if session.transaction is not None and flags & _NO_MULTI:
-        raise CommandError("ERR Command not allowed inside a transaction")
-    if session.restricted:
-        server.acl.check(session, entry.spec, argv)
-    if entry.script_at:
-        flags = int(server.scripts.flags_of_call(entry, argv))
-    is_exec = entry.spec.name == "EXEC"
-    if is_exec and len(argv) > 1:
-        flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
-    is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
-    if server.cluster is not None and entry.names_keys:
-        _check_slot(session, entry, argv, is_write)
-    if server.eviction.is_near and server.scripts.busy is None:
-        server.eviction.before_command(entry, argv)
-        if session.tracker is not None and session.tracker.pending:
-            server.tracking.tell_pending(session.tracker)  # it is about the past, not about this command
-    if server.is_out_of_memory and _needs_memory(session, entry, flags):
-        raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
-    if is_write:
-        check_writable(server)
-    if session.subscriptions is not None and session.resp == 2:
-        check_runs_while_subscribed(entry.spec)
-    if server.is_stale_replica and not _allowed(session, entry, flags, Flag.STALE):
-        raise CommandError("MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.")
-    if server.loading or server.replication.async_loading:
-        _check_runs_while_loading(session, entry, flags)
-    if session.is_replica_link and flags & (_MAY_WRITE | Flag.READONLY):
-        raise CommandError("ERR Replica can't interact with the keyspace")
-    if server.scripts.busy is not None and not flags & Flag.ALLOW_BUSY:
-        raise CommandError(server.scripts.busy.busy_text)
-    return flags
+    # Conditions that affect writes
+    is_primary = FlagInput[bool]()
+    last_save_ok = FlagInput[bool]()
+    aof_error = FlagInput[str | None]()
+    is_near_maxmemory = FlagInput[bool]()
+    is_out_of_memory = FlagInput[bool]()
+    migrating_keys = FlagInput[frozenset[bytes]]()
+    """The keys that MIGRATE has in flight."""
 
+    # Conditions under which writes are propagated
+    has_backlog = FlagInput[bool]()
+    is_aof_recording = FlagInput[bool]()
 
-def hold(session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool) -> bool:
-    """Let a command wait that may run, but not during a pause or while its keys move; whether it has to.
+    def __init__(self, config: Config, keyspace: Keyspace) -> None:
+        self._config, self._keyspace = config, keyspace
+        self._is_primary = self._cluster_ok = self._last_save_ok = True
+        self._loading = self._is_primary_link_down = self._is_script_suspended = False
+        self._has_monitors = self._measures_every_reply = False
+        self._is_near_maxmemory = self._is_out_of_memory = False
+        self._has_backlog = self._is_aof_recording = False
+        self._aof_error: str | None = None
+        self._migrating_keys: frozenset[bytes] = frozenset()
+        self.pause = Pause(self._update_flags)
+        self.async_loading = False
+        """Whether a replica is loading a snapshot while it still serves its old dataset."""
+        self.count_good_replicas: Callable[[], int] = lambda: 0
+        """Counts for `min-replicas-to-write`. The result depends on the time, so it cannot be cached."""
+        self.served = nothing_served() if config.cluster_enabled else None
+        """In cluster mode, a level from NOT_SERVED to SERVED for each slot. `ClusterMode` maintains it."""
 
-    A pause also holds a command that is only to be queued in a transaction. Unlike in Redis, it never
-    holds CLIENT UNPAUSE, so an operator can end a pause that is too long.
-    """
-    server = session.server
-    may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
-    if server.pause.holds(session, is_write=may_write) and entry.spec.full_name != "client|unpause":
-        server.blocked.block(session, Blocked(BlockReason.PAUSE, server.pause.until_ms, argv))
-        return True
-    if may_write and server.migrating_keys and not is_queued and _touches_migrating_key(session, entry, argv):
-        server.blocked.block(session, Blocked(BlockReason.MIGRATE, None, argv))
-        return True
-    return False
+        self.open_for = [True, True]
+        """Whether READS and WRITES may take the fast path. The list is updated in place."""
+        self.is_open_for_busy_script = True
+        """Whether a suspended script is the only reason for a closed gate."""
+        self.is_stale_replica = False
+        """Whether the primary link is down and `replica-serve-stale-data` is off."""
+        self._update_flags()
+        config.on_change(_DIRECTIVES, self._update_flags)
 
-
-def check_writable(server: Server) -> None:
-    """Raise what a write gets because of the node's role, or of a primary's missing replicas."""
-    config = server.config
-    if not server.is_primary:
-        if config.replica_read_only:
-            raise CommandError("READONLY You can't write against a read only replica.")
-    elif cannot_save(server):
-        raise CommandError(_MISCONF)
-    elif server.aof.error is not None:
-        raise CommandError(f"MISCONF Errors writing to the AOF file: {server.aof.error}")
-    elif wants_replicas(server) and server.replication.count_good_replicas() < config.min_replicas_to_write:
-        raise CommandError("NOREPLICAS Not enough good replicas to write.")
-
-
-def wants_replicas(server: Server) -> bool:
-    """Whether writes are to be refused without enough replicas."""
-    return bool(server.config.min_replicas_to_write and server.config.min_replicas_max_lag)
-
-
-def cannot_save(server: Server) -> bool:
-    """Whether writes are to be refused because the last snapshot failed: they might never be saved."""
-    config = server.config
-    return bool(config.stop_writes_on_bgsave_error and config.save and not server.rdb.last_save_ok)
-
-
-def keys_of(session: Session, entry: CommandEntry, argv: Arguments) -> list[bytes]:
-    """The keys (or shard channels) a command names; for EXEC also those of everything it is about to run."""
-    keys = [argv[position] for position in entry.spec.routed_positions(argv)]
-    if entry.spec.name == "EXEC" and session.transaction is not None:
-        return [
-            queued[position]
-            for queued_entry, queued in session.transaction.queued
-            for position in queued_entry.spec.routed_positions(queued)
-        ] + keys
-    return keys
-
-
-def _check_slot(session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
-    """Cluster mode: refuse a command whose keys this node does not serve, saying where to go."""
-    cluster = session.server.cluster
-    assert cluster is not None
-    keys = keys_of(session, entry, argv)
-    if not keys:
-        return
-    request = Request(
-        keys,
-        is_write=is_write,
-        is_shard_pubsub=_names_only_shard_channels(session, entry, argv),
-        is_migrate=entry.spec.name == "MIGRATE",
-        asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
-        readonly=session.readonly,
-    )
-    database = session.server.keyspace.databases[0]
-    decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
-    if not isinstance(decision, Serve):
-        if entry.spec.name == "EXEC":
-            session.end_transaction()
-        raise CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
-
-
-def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-    """Whether a command is routed by shard channels, which replicas serve too; for EXEC, all queued ones."""
-    if entry.spec.name == "EXEC" and session.transaction is not None:
-        has_conditions = len(argv) > 1
-        return not has_conditions and all(
-            queued.spec.names_shard_channels or not queued.spec.routed_positions(words)
-            for queued, words in session.transaction.queued
+    def _update_flags(self) -> None:
+        self.is_stale_replica = self._is_primary_link_down and not self._config.replica_serve_stale_data
+        reads = self._cluster_ok and not (
+            self._loading
+            or self.is_stale_replica
+            or self.pause.until_ms
+            or self._has_monitors
+            or self._measures_every_reply
         )
-    return entry.spec.names_shard_channels
-
-
-def _touches_migrating_key(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-    """Whether a write has to wait for MIGRATE: it names a key on its way, or (FLUSHALL) every key."""
-    if entry.spec.flags & (Flag.PUBSUB | Flag.ADMIN):
-        return False
-    keys = keys_of(session, entry, argv)
-    return not keys or any(key in session.server.migrating_keys for key in keys)
-
-
-def _queued(session: Session, flags: Flag) -> bool:
-    return session.transaction is not None and bool(session.transaction.flags_of_any & flags)
-
-
-def _allowed(session: Session, entry: CommandEntry, flags: int, flag: Flag) -> bool:
-    """Whether a command with these flags may run in a state such as LOADING; for EXEC, all queued ones."""
-    if entry.spec.name == "EXEC" and session.transaction is not None:
-        return bool(session.transaction.flags_of_all & flags & flag)
-    return bool(flags & flag)
-
-
-def _check_runs_while_loading(session: Session, entry: CommandEntry, flags: int) -> None:
-    """Raise for a command that must wait for data on their way in, be it for itself or in a transaction."""
-    if session.server.loading:
-        is_refused = not _allowed(session, entry, flags, Flag.LOADING)
-    else:
-        is_exec = entry.spec.name == "EXEC"
-        is_refused = bool(flags & Flag.NO_ASYNC_LOADING) or (
-            is_exec and _queued(session, Flag.NO_ASYNC_LOADING)
+        writes = reads and not (
+            not self._is_primary
+            or self._migrating_keys
+            or self.needs_replicas
+            or self.cannot_save
+            or self._aof_error is not None
+            or self._is_out_of_memory
+            or self._is_near_maxmemory
         )
-    if is_refused:
-        raise CommandError("LOADING Redis is loading the dataset in memory")
+        self.is_open_for_busy_script = writes
+        self.open_for[:] = (False, False) if self._is_script_suspended else (reads, writes)
+        self._keyspace.expiry_mode = self._expiry_mode()
+        self._keyspace.is_propagating = self._has_backlog or self._is_aof_recording
 
+    def _expiry_mode(self) -> ExpiryMode:
+        """Only a primary deletes expired keys, and not during a pause, when its offset must not advance."""
+        if self._loading:
+            return ExpiryMode.IGNORE
+        return ExpiryMode.DELETE if self._is_primary and not self.pause.until_ms else ExpiryMode.HIDE
 
-def _needs_memory(session: Session, entry: CommandEntry, flags: int) -> bool:
-    """Whether a command is refused while memory has run out: what is queued takes memory, whatever it is."""
-    name = entry.spec.name
-    if name == "EXEC" and session.transaction is not None:
-        return bool(session.transaction.flags_of_any & Flag.DENYOOM)
-    is_queued = session.transaction is not None and name not in _ENDS_TRANSACTION
-    return is_queued or bool(flags & Flag.DENYOOM)
+    @property
+    def needs_replicas(self) -> bool:
+        """Whether `min-replicas-to-write` is in force."""
+        return bool(self._config.min_replicas_to_write and self._config.min_replicas_max_lag)
+
+    @property
+    def cannot_save(self) -> bool:
+        """Whether writes are refused because the last snapshot failed, so that they might never be saved."""
+        config = self._config
+        return bool(not self._last_save_ok and config.stop_writes_on_bgsave_error and config.save)
+
+    def check_writable(self) -> None:
+        """Raise CommandError if the node's role, its disk or a lack of replicas forbids writes."""
+        if not self._is_primary:
+            if self._config.replica_read_only:
+                raise CommandError("READONLY You can't write against a read only replica.")
+        elif self.cannot_save:
+            raise CommandError(_MISCONF)
+        elif self._aof_error is not None:
+            raise CommandError(f"MISCONF Errors writing to the AOF file: {self._aof_error}")
+        elif self.needs_replicas and self.count_good_replicas() < self._config.min_replicas_to_write:
+            raise CommandError("NOREPLICAS Not enough good replicas to write.")

@@ -5,19 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import Reply
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
-
-
-def errors_in(reply: Reply) -> list[CommandError]:
-    """The error that a reply is, or those of the commands of a transaction."""
-    if type(reply) is list:
-        return [part for part in reply if isinstance(part, CommandError)]
-    return [reply] if isinstance(reply, CommandError) else []
 
 
 class ReplaySession(Session):
@@ -32,7 +25,6 @@ class ReplaySession(Session):
         self._on_end = on_end
         self.is_primary_link = True
         self.parser.restrict(False)
-        self.refresh_plain()
 
     def limit_input(self) -> None:
         """None of the limits for clients holds here: what comes is part of the data already."""

@@ -10,47 +10,43 @@ attribute that `Server` has for it: `propagation.py`, `active_expiry.py`, `clien
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from shoal.cluster.effects import Level, Note
 from shoal.cluster.events import ReplicationProgress
 from shoal.cluster.reports import LinkBuffer
-from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.parser import Arguments, QueryBufferExceeded, parse_short
 from shoal.node.resp.replies import CommandError, Status
-from shoal.node.server import gates
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
-from shoal.node.server.clients.blocked_clients import BlockedClients, BlockReason
+from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.clients.client_pause import Pause
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.imported_keys import ImportedKeys
-from shoal.node.server.command_entry import nothing_served
 from shoal.node.server.config.apply_config import follow_config
 from shoal.node.server.config.config import Config
+from shoal.node.server.context import ServerContext
 from shoal.node.server.dispatch import Dispatcher
-from shoal.node.server.effects import CloseSession, ReplaceSnapshot, ServerEffect
+from shoal.node.server.effects import ReplaceSnapshot, ServerEffect
 from shoal.node.server.eviction import Eviction
-from shoal.node.server.host import Host, NoHost
+from shoal.node.server.host import Host
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.monitor import monitor_line
-from shoal.node.server.monitoring.statistics import Statistics
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import Loading, RdbState
 from shoal.node.server.propagation import Propagation
+from shoal.node.server.replay import Replay
 from shoal.node.server.replication import roles
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.scripting.scripts import Scripts
+from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
@@ -81,24 +77,17 @@ class Server:
         self, config: Config, rng: Random, clock_ns: Callable[[], int], *, now_ms: int, run_id: str
     ) -> None:
         self.config, self.rng, self.run_id, self.started_ms = config, rng, run_id, now_ms
-        self.host: Host = NoHost()
-        """The process around this server; the runtime puts the real one here."""
-
-        # What one turn leaves for the runtime
-        self.effects: list[ServerEffect] = []
-        self.outgoing: list[Session] = []
-        """Sessions with something to send, in the order in which it arose."""
-        self.closing: list[Session] = []
-        self.runnable: OrderedDict[Session, None] = OrderedDict()
-        """Sessions with commands left over for the next turn, each once, in the order of their turns."""
+        self.context = context = ServerContext(config, rng, clock_ns, now_ms)
+        self.keyspace, self.encoding_limits = context.keyspace, context.encoding_limits
+        self.gates, self.pause, self.statistics = context.gates, context.gates.pause, context.statistics
+        self.sessions, self.runnable = context.sessions, context.runnable
+        self.effects, self.outgoing, self.closing = context.effects, context.outgoing, context.closing
         self.busy: set[Session] = set()  # were runnable when this turn began, so they are not read in it
 
         # The dataset, and who is told how it changes
         self.propagation = Propagation(self)
+        self.blocked = BlockedClients(self)
         self.aof = AofState(self)
-        self.encoding_limits = EncodingLimits()
-        self.keyspace = Keyspace(1 if config.cluster_enabled else config.databases)
-        self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
         self.keyspace.on_expired = self.propagation.record_deletion
         self.keyspace.on_fields_expired = self.propagation.record_field_deletion
         self.keyspace.on_flushed = self._replace_snapshot
@@ -107,10 +96,7 @@ class Server:
         self.rdb = RdbState()
 
         # Clients: who they are, what they wait for, listen to and are owed
-        self.sessions: dict[int, Session] = {}
-        self.next_session_id = 1
         self.acl = AccessControl(self)
-        self.blocked = BlockedClients(self)
         self.blocked_on_keys = BlockedOnKeys(self)
         self.client_limits = ClientLimits(self)
         self.client_eviction = ClientEviction(self)
@@ -121,31 +107,24 @@ class Server:
 
         # The cluster; without one, None
         self.cluster: ClusterMode | None = None
-        self.served: bytearray | None = nothing_served() if config.cluster_enabled else None
-        """For each slot one of the levels of `entries`, from NOT_SERVED to SERVED."""
-        self.migrating_keys: set[bytes] = set()
         self.imported_keys = ImportedKeys(self)
         self.link_buffer: Callable[[int], LinkBuffer] = lambda link: LinkBuffer()
         """The send buffer of a bus link, as the runtime sees it."""
 
-        # Gates: what may run now
-        self.is_primary, self.pause = True, Pause()
-        self.loading = self.is_stale_replica = self.is_out_of_memory = False
-        self.open_for = [True, True]  # the short way: for commands by their `CommandEntry.gate`
-        self.is_open_for_busy_script = True  # for all commands of the one that keeps others from it
         self.cron_is_paused = False  # on while a test looks at what the cron would do: DEBUG PAUSE-CRON
 
         # What is counted and measured
-        self.statistics = Statistics()
         self.error_counts: Counter[str] = Counter()
         self.timer = CommandTimer(self, clock_ns)
         self.latency, self.command_logs = LatencyMonitor(), CommandLogs(self)
 
         # What runs commands, and where they come from besides clients
         self.dispatcher = Dispatcher(self)
+        self.suspension = Suspension(self)
+        self.replay = Replay(self)
         self.replication = Replication(self)
+        self.gates.count_good_replicas = self.replication.count_good_replicas
         self.scripts = Scripts(self)
-        self.propagation.listeners_changed()
         follow_config(self)
 
     # --- turns -------------------------------------------------------------------------------------
@@ -164,14 +143,14 @@ class Server:
         if steady_ms >= self.statistics.next_sample_ms:
             self._look_at_itself()
         if self.scripts.suspension.wants_turn:
-            self.scripts.suspension.go_on()
+            self.scripts.suspension.resume()
         elif not self.scripts.suspension.is_suspended:
             if steady_ms >= self.active_expiry.next_ms:
                 self.active_expiry.run(steady_ms)
             if self.eviction.limit:
                 self.eviction.begin_turn(steady_ms)
         if self.pause.until_ms and self.pause.expire(steady_ms):
-            self.resume_paused()
+            self.blocked.resume_paused()
         self.replication.begin_turn(steady_ms)
         self.blocked.wake_due(steady_ms)
         if self.blocked_on_keys.retries:
@@ -285,7 +264,7 @@ class Server:
             return True
         if session.out_bytes > self.client_limits.credit_bytes and not self.client_limits.may_go_on(session):
             session.read_ahead += data
-            self.go_on_later(session)
+            self.context.run_later(session)
             return True
         return False
 
@@ -312,14 +291,9 @@ class Server:
         if session.closing:
             session.forget_input()
         elif session.has_input:
-            self.go_on_later(session)
+            self.context.run_later(session)
         elif session.parser.error is not None:
             self._refuse_protocol(session)
-
-    def go_on_later(self, session: Session) -> None:
-        """The client has commands left: next turn, unless it waits for something else."""
-        if session.blocked is None:
-            self.runnable[session] = None
 
     def _refuse_protocol(self, session: Session) -> None:
         """The client broke the protocol: say so and close, once everything before the break is done."""
@@ -328,21 +302,10 @@ class Server:
             return
         if isinstance(error, QueryBufferExceeded):
             self.statistics.clients_that_sent_too_much += 1
-            self.hang_up(session, "its unfinished command exceeds client-query-buffer-limit")
+            self.context.drop(session, "its unfinished command exceeds client-query-buffer-limit")
             return
         session.send(CommandError(f"ERR Protocol error: {error}".encode("latin-1")))
         session.close_after_reply()
-
-    def hang_up(self, session: Session, why: str) -> None:
-        """Close a client without another word to it, and tell the log."""
-        self.effects.append(Note(Level.WARNING, f"Closing client {session.address}: {why}"))
-        self.drop(session)
-
-    def drop(self, session: Session) -> None:
-        """Close a client without another word to it."""
-        session.closing = True
-        session.forget_input()
-        self.effects.append(CloseSession(session))
 
     def _look_at_itself(self) -> None:
         """A few times a second: how fast counters rise, how much memory is used."""
@@ -360,7 +323,8 @@ class Server:
 
     def take_effects(self) -> list[ServerEffect]:
         """What is to be done next, in order: what must be on disk first comes first."""
-        effects, self.effects = self.effects, []
+        effects = self.effects[:]
+        self.effects.clear()
         return self.aof.effects() + effects if self.aof.pending else effects
 
     # --- clients -----------------------------------------------------------------------------------
@@ -368,8 +332,7 @@ class Server:
     def connect(self, address: str, local_address: str) -> Session:
         """A client has connected."""
         self.statistics.connections_received += 1
-        session = Session(self, self.next_session_id, address, local_address)
-        self.next_session_id += 1
+        session = Session(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
         return session
 
@@ -391,37 +354,27 @@ class Server:
 
     # --- gates -------------------------------------------------------------------------------------
 
-    def refresh_gates(self) -> None:
-        """Decide anew whether commands may take the short way. Whoever closes or opens a gate calls this."""
-        cluster_ok = self.cluster is None or self.cluster.view.state_ok
-        self.is_stale_replica = roles.is_stale(self)
-        self.keyspace.expiry_mode = roles.expiry_mode(self)
-        reads = (
-            cluster_ok
-            and not self.loading
-            and not self.is_stale_replica
-            and not self.pause.until_ms
-            and not self.monitors
-            and not self.command_logs.measures_every_reply
-        )
-        self.is_open_for_busy_script = (
-            reads
-            and not self.migrating_keys
-            and self.is_primary
-            and not gates.wants_replicas(self)
-            and not gates.cannot_save(self)
-            and self.aof.error is None
-            and not self.is_out_of_memory
-            and not self.eviction.is_near
-        )
-        is_free = self.scripts.busy is None
-        self.open_for[:] = reads and is_free, self.is_open_for_busy_script and is_free
+    @property
+    def is_primary(self) -> bool:
+        return self.gates.is_primary
+
+    @property
+    def loading(self) -> bool:
+        return self.gates.loading
+
+    @property
+    def host(self) -> Host:
+        """The process around this server. The runtime sets it."""
+        return self.context.host
+
+    @host.setter
+    def host(self, host: Host) -> None:
+        self.context.host = host
 
     def begin_loading(self, total_bytes: int = 0) -> None:
         """All data are about to come from files: until `end_loading` few commands may run."""
-        self.loading = True
+        self.gates.loading = True
         self.rdb.loading = Loading(self.keyspace.now_ms // 1000, total_bytes)
-        self.refresh_gates()
 
     def note_loaded(self, size: int) -> None:
         """So many bytes more of the files are loaded."""
@@ -430,19 +383,12 @@ class Server:
 
     def end_loading(self) -> None:
         """The data are there, or will not be."""
-        self.loading = False
+        self.gates.loading = False
         self.rdb.loading = None
         self.suspension_ended()
 
-    def resume_paused(self) -> None:
-        """A pause ended: whoever was held is judged anew, and perhaps held by another."""
-        self.refresh_gates()
-        for session in self.blocked.waiting_for(BlockReason.PAUSE):
-            self.blocked.unblock(session)
-
     def suspension_ended(self) -> None:
         """What held everybody up is over: a command, or loading."""
-        self.refresh_gates()
         if self.replication.primary_link is not None:
             self.replication.primary_link.catch_up()
 
@@ -478,7 +424,7 @@ class Server:
         """Nothing more is shown to this client."""
         if session in self.monitors:
             self.monitors.remove(session)
-            self.refresh_gates()
+            self.gates.has_monitors = bool(self.monitors)
 
     # --- role and cluster ----------------------------------------------------------------------------
 

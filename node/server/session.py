@@ -17,6 +17,7 @@ from shoal.node.resp.parser import Arguments, CommandParser
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.flag_input import FlagInput
 
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database
@@ -78,19 +79,26 @@ class Session(Call):
     """One client."""
 
     __slots__ = (
+        "_asking",
+        "_authenticated",
+        "_hears_for_others",
+        "_is_primary_link",
+        "_is_replica_link",
+        "_no_touch",
+        "_readonly",
+        "_reply_mode",
+        "_subscriptions",
+        "_tracker",
+        "_transaction",
+        "_user",
         "address",
-        "asking",
-        "authenticated",
         "blocked",
         "closing",
         "created_ms",
         "debugs_scripts",
         "fd",
-        "hears_for_others",
         "id",
         "in_exec",
-        "is_primary_link",
-        "is_replica_link",
         "last_entry",
         "last_seen_ms",
         "lib_name",
@@ -99,7 +107,6 @@ class Session(Call):
         "local_address",
         "name",
         "no_evict",
-        "no_touch",
         "only_queues",
         "out",
         "out_bytes",
@@ -107,20 +114,27 @@ class Session(Call):
         "pending",
         "plain",
         "read_ahead",
-        "readonly",
-        "reply_mode",
         "resp",
         "restricted",
         "server",
-        "subscriptions",
         "time_us",
-        "tracker",
-        "transaction",
-        "user",
         "watched",
         "watched_changed",
         "write_offset",
     )
+
+    user: FlagInput[User] = FlagInput()
+    authenticated: FlagInput[bool] = FlagInput()
+    transaction: FlagInput[Transaction | None] = FlagInput()
+    subscriptions: FlagInput[Subscriptions | None] = FlagInput()
+    tracker: FlagInput[Tracker | None] = FlagInput()
+    hears_for_others: FlagInput[bool] = FlagInput()
+    reply_mode: FlagInput[ReplyMode] = FlagInput()
+    readonly: FlagInput[bool] = FlagInput()
+    asking: FlagInput[bool] = FlagInput()
+    no_touch: FlagInput[bool] = FlagInput()
+    is_primary_link: FlagInput[bool] = FlagInput()
+    is_replica_link: FlagInput[bool] = FlagInput()
 
     def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
         super().__init__(server.keyspace, server.rng, server.encoding_limits)
@@ -142,9 +156,9 @@ class Session(Call):
         self.closing = False
         """Close once `out` is sent; nothing more is read or run."""
         self.blocked: Blocked | None = None
-        self.is_primary_link = False
+        self._is_primary_link = False
         """The stream of the primary this node replicates: no gate applies, no reply is sent."""
-        self.is_replica_link = False
+        self._is_replica_link = False
         self.write_offset = 0
         """The replication offset after this client's last write: what its WAIT waits for."""
         self.in_exec = False
@@ -157,17 +171,19 @@ class Session(Call):
         self.lib_name = b""
         self.lib_version = b""
         self.no_evict = False
-        self.no_touch = False
+        self._no_touch = False
         self.watched: dict[tuple[Database, bytes], None] = {}
         """A set in the order of WATCH."""
-        self.subscriptions: Subscriptions | None = None
+        self._subscriptions: Subscriptions | None = None
         """What the client listens to; None if to nothing."""
         self.listed: dict[int, list[bytes]] | None = None
         """The keys of open slots it was told last, see `emptying`."""
-        self.tracker: Tracker | None = None
+        self._tracker: Tracker | None = None
         """How the keys it reads are tracked; None if they are not."""
-        self.hears_for_others = False
+        self._hears_for_others = False
         """Others have redirected to it what they are to be told about keys."""
+        self._user, self._transaction, self._reply_mode = server.acl.default, None, ReplyMode.ON
+        self._authenticated = self._readonly = self._asking = False
         self.reset()
 
     def limit_input(self) -> None:
@@ -179,10 +195,10 @@ class Session(Call):
         """The state of a fresh connection, as RESET leaves it; also what `__init__` starts from."""
         self.resp = 2
         self.db = self.keyspace.databases[0]
-        self.user: User = self.server.acl.default
+        self.user = self.server.acl.default
         self.authenticated = self.user.is_open
         self.parser.restrict(self.must_authenticate)
-        self.transaction: Transaction | None = None
+        self.transaction = None
         self.server.stop_monitoring(self)
         self.server.pubsub.forget(self)
         self.server.tracking.end(self)
@@ -194,9 +210,13 @@ class Session(Call):
         self.no_evict = self.no_touch = False
         self.debugs_scripts = False
         """Its next script runs in the debugger: SCRIPT DEBUG."""
-        self.refresh_plain()
 
-    def refresh_plain(self) -> None:
+    def user_changed(self) -> None:
+        """Called when the rules of this client's user, or of the default user, have changed."""
+        self.parser.restrict(self.must_authenticate)
+        self._update_flags()
+
+    def _update_flags(self) -> None:
         """`plain` is true when nothing about this client needs a second look before a command runs.
 
         To be called by whoever changes one of the states it is made of.
@@ -214,6 +234,8 @@ class Session(Call):
         self.plain = is_plain and self.transaction is None
         self.only_queues = is_plain and self.transaction is not None
         """Whether it would be plain, were it not inside MULTI."""
+
+    refresh_plain = _update_flags
 
     def send(self, reply: Reply) -> None:
         """Queue a reply or a push. Goes out at the end of the turn."""
@@ -251,7 +273,6 @@ class Session(Call):
         self.user = user
         self.authenticated = True
         self.parser.restrict(False)
-        self.refresh_plain()
 
     @property
     def must_authenticate(self) -> bool:
@@ -295,7 +316,6 @@ class Session(Call):
         """Leave the transaction, run or not; watched keys are forgotten with it."""
         self.transaction = None
         self.unwatch()
-        self.refresh_plain()
 
     def watched_key_changed(self) -> None:
         self.watched_changed = True

@@ -44,7 +44,7 @@ class OurClients:
 
     def __init__(self, names: str) -> None:
         self.world = World(enable_debug_command="yes")
-        self.world.server.next_session_id = 1000  # higher than any other integer reply
+        self.world.server.context.last_session_id = 999  # higher than any other integer reply
         self.clients = {name: self.world.client() for name in names}
         self.ids = {name: client.session.id for name, client in self.clients.items()}
 

@@ -124,7 +124,6 @@ class AppendOnlyFile:
         aof.record(AofMode.OFF, recording=False)
         aof.rewrite_scheduled = False
         aof.write_error = aof.sync_error = None
-        self.server.refresh_gates()
 
     def restart(self) -> None:
         """All data were replaced by a primary's (`suspend`): write them into a new base."""

@@ -266,11 +266,9 @@ class AppendOnlyLog:
         if now - self._error_told_at >= ERRORS_APART_SECONDS:
             self._error_told_at = now
             self.log.warning(told)
-        self.server.refresh_gates()
 
     def _recovered(self) -> None:
         self.log.warning("AOF write error looks solved, Shoal can write again.")
-        self.server.refresh_gates()
 
     # --- another file ------------------------------------------------------------------------------
 

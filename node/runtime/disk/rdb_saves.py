@@ -195,20 +195,18 @@ class Snapshots:
         now = steady_ms() // 1000
         started = now if state.in_progress_since is None else state.in_progress_since
         state.in_progress_since = None
-        state.last_save_time, state.saved_at, state.last_save_ok = unix_ms() // 1000, now, True
+        state.last_save_time, state.saved_at, self.server.gates.last_save_ok = unix_ms() // 1000, now, True
         state.last_save_seconds = now - started
         state.changes_saved = changes
         state.last_save_copied = copied
         state.saves += 1
-        self.server.refresh_gates()
         self.log.notice("DB saved on disk")
 
     def _failed(self, error: OSError) -> None:
         state = self.server.rdb
         state.in_progress_since = None
-        state.last_save_ok = False
+        self.server.gates.last_save_ok = False
         self._failed_at = steady_ms() // 1000
-        self.server.refresh_gates()
         self.log.warning(f"Error saving the DB to {self.path}: {error}")
 
     def is_due(self) -> bool:

@@ -185,7 +185,8 @@ class Reactor:
             server.tracking.broadcast()
         by_session, written = self.by_session, 0
         while server.outgoing:
-            outgoing, server.outgoing = server.outgoing, []
+            outgoing = server.outgoing.copy()
+            server.outgoing.clear()
             server.statistics.writes += len(outgoing)
             if server.client_eviction.limit:
                 server.client_eviction.touched.update(outgoing)
@@ -203,7 +204,8 @@ class Reactor:
                     self._wait_for_room(connection)
         server.statistics.output_bytes += written
         if server.closing:
-            closing, server.closing = server.closing, []
+            closing = server.closing.copy()
+            server.closing.clear()
             for session in closing:
                 connection = by_session.get(session.id)
                 if connection is not None and not connection.unsent:
@@ -246,7 +248,7 @@ class Reactor:
         if session.closing:
             server.closing.append(session)  # closed once that is sent as well
         elif session.has_input:
-            server.go_on_later(session)
+            server.context.run_later(session)
 
     # --- sockets that are no clients' ----------------------------------------------------------------
 

@@ -230,14 +230,12 @@ class AccessControl:
     def refresh_sessions(self) -> None:
         """A user has changed: let every session know whether it has to be looked at more closely."""
         for session in self.server.sessions.values():
-            session.parser.restrict(session.must_authenticate)
-            session.refresh_plain()
+            session.user_changed()
 
     def _end_sessions(self, users: Sequence[User], by: Session | None) -> None:
         for session in [one for one in self.server.sessions.values() if one.user in users]:
             session.user = self.default
             session.authenticated = False
-            session.refresh_plain()
             self._end(session, by)
 
     def _drop_listeners(self, changes: dict[User, User], by: Session | None) -> None:
@@ -252,7 +250,7 @@ class AccessControl:
         if session is by:
             session.close_after_reply()
         else:
-            self.server.drop(session)
+            self.server.context.drop(session)
 
     def _tell(self, level: Level, text: str) -> None:
         self.server.effects.append(Note(level, text))

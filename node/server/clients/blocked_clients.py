@@ -88,7 +88,7 @@ class BlockedClients:
         """`end_wait` in the middle of another client's command: what comes behind runs in the next turn."""
         self._answer(session, reply)
         if session.has_input:
-            self._server.go_on_later(session)
+            self._server.context.run_later(session)
 
     def _answer(self, session: Session, reply: Reply) -> None:
         blocked = self.forget(session)
@@ -99,6 +99,11 @@ class BlockedClients:
         """End a client's wait by an error that is not its command's own."""
         self._server.count_error(error)
         self.end_wait_soon(session, error)
+
+    def resume_paused(self) -> None:
+        """Retry the commands that a pause held. Another pause may hold them again."""
+        for session in self.waiting_for(BlockReason.PAUSE):
+            self.unblock(session)
 
     def wake_due(self, steady_ms: int) -> None:
         """End the waits whose time is up."""

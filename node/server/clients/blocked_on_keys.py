@@ -234,7 +234,7 @@ class BlockedOnKeys:
 
     def _is_held(self, session: Session, wait: KeyWait) -> bool:
         """Whether to serve the client would change a key that MIGRATE has sent off and may delete."""
-        moving = self.server.migrating_keys
+        moving = self.server.gates.migrating_keys
         if not moving or not (session.last_entry and session.last_entry.is_write):
             return False
         return any(key in moving for key in (*wait.keys, wait.destination))

@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.clients.blocked_clients import Blocked, BlockedClients, BlockReason
 from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
-    from shoal.node.server.server import Server
+    pass
 
 NO_LOCAL_AOF = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."
 
@@ -89,18 +89,18 @@ def _wait(
     return None
 
 
-def end_waits(server: Server) -> None:
+def end_waits(clients: BlockedClients) -> None:
     """There are more copies of what was written: answer those who waited for them."""
-    for session in server.blocked.waiting_for(BlockReason.WAIT):
+    for session in clients.waiting_for(BlockReason.WAIT):
         blocked = session.blocked
         assert isinstance(blocked, WaitingForCopies)
         reply = blocked.answer()
         if reply is not None:
-            server.blocked.end_wait(session, reply)
+            clients.end_wait(session, reply)
 
 
-def fail_waits_for_local_aof(server: Server) -> None:
+def fail_waits_for_local_aof(clients: BlockedClients) -> None:
     """The append-only file was switched off, so a wait for it could never end."""
-    for session in server.blocked.waiting_for(BlockReason.WAIT):
+    for session in clients.waiting_for(BlockReason.WAIT):
         if isinstance(session.blocked, WaitingForCopies) and session.blocked.needs_local_aof:
-            server.blocked.end_wait_in_vain(session, CommandError(NO_LOCAL_AOF))
+            clients.end_wait_in_vain(session, CommandError(NO_LOCAL_AOF))

@@ -135,7 +135,7 @@ class ClientEviction:
                 return
             if not session.no_evict and not session.closing:
                 self.server.statistics.clients_evicted += 1
-                self.server.hang_up(session, EVICTED)
+                self.server.context.drop(session, EVICTED)
                 self._measure(session)
 
     def _measure(self, session: Session, more: int = 0) -> None:

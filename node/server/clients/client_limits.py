@@ -148,7 +148,7 @@ class ClientLimits:
 
     def _hang_up_on_slow(self, session: Session, why: str) -> None:
         self.server.statistics.clients_that_took_too_little += 1
-        self.server.hang_up(session, f"{why} (client-output-buffer-limit)")
+        self.server.context.drop(session, f"{why} (client-output-buffer-limit)")
 
     def _hang_up_on_idle(self, session: Session) -> None:
         self.server.effects.append(Note(Level.VERBOSE, f"Closing idle client: {session.address}"))

@@ -109,7 +109,6 @@ class PubSub:
         subscriptions = session.subscriptions
         if subscriptions is None:
             subscriptions = session.subscriptions = Subscriptions()
-            session.refresh_plain()
         told: list[list[Reply]] = []
         for name in names:
             subscriptions.names[kind][name] = None
@@ -181,7 +180,6 @@ class PubSub:
     def _end_if_empty(self, session: Session) -> None:
         if session.subscriptions is not None and session.subscriptions.is_empty:
             session.subscriptions = None
-            session.refresh_plain()
 
     # --- publishing --------------------------------------------------------------------------------
 

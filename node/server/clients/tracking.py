@@ -139,7 +139,6 @@ class Tracking:
         """The client's tracking, which begins now unless it has begun."""
         if session.tracker is None:
             session.tracker = self.trackers[session.id] = Tracker(session)
-            session.refresh_plain()
             self.server.keyspace.set_change_listener(self._key_changed)
         return session.tracker
 
@@ -149,7 +148,6 @@ class Tracking:
         tracker.is_broken = False
         if target is not None:
             target.hears_for_others = True
-            target.refresh_plain()
 
     def broadcast_to(self, tracker: Tracker, prefixes: Iterable[bytes]) -> None:
         """Have a client hear of these prefixes beside those it hears of already."""
@@ -165,7 +163,6 @@ class Tracking:
         if tracker is None:
             return
         session.tracker = None
-        session.refresh_plain()
         for prefix in tracker.prefixes or ():
             audience = self._audiences[prefix]
             del audience.trackers[tracker]

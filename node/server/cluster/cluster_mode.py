@@ -99,6 +99,8 @@ class ClusterMode:
         """The id of the node that is replicated from."""
         self._served_bits = (0, 0)
         """The slots that are SERVED, and those SERVED_IF_ASKED."""
+        server.context.cluster = self.machine
+        self._update_gates()
 
     def data_loaded(self) -> None:
         """At the start, after loading: the machine learns which slots have keys.
@@ -112,6 +114,7 @@ class ClusterMode:
         slots = tuple(slot for slot, table in enumerate(tables) if table)
         if slots:
             self.step(DataLoaded(slots))
+        self._update_gates()
 
     @property
     def view(self) -> ClusterView:
@@ -186,17 +189,15 @@ class ClusterMode:
                 self._replicate(requests)
             case PauseWrites(until_ms):
                 server.pause.failover_until_ms = until_ms
-                server.refresh_gates()
                 self.step(WritesPaused(server.replication_progress().offset))
             case ResumeWrites():
                 server.pause.failover_until_ms = 0
-                server.resume_paused()
+                server.blocked.resume_paused()
             case TopologyChanged() | ClusterStateChanged():
                 if not self._is_topology_stale:
                     return  # one look is enough for all steps of a turn: a tool may move thousands of slots
                 self._is_topology_stale = False
-                self.refresh_served()
-                server.refresh_gates()
+                self._update_gates()
                 server.blocked_on_keys.send_away()
                 server.pubsub.leave_slots(self._is_ours)
             case DeliverPublish(channel, message, sharded):
@@ -207,13 +208,14 @@ class ClusterMode:
             case _:
                 raise AssertionError(f"nobody carries out {effect!r}")
 
-    def refresh_served(self) -> None:
+    def _update_gates(self) -> None:
         """Bring up to date the table of slots the hot path may serve without asking `route`.
 
         Moving a slot changes the topology four times: only the slots that differ are looked at.
         """
-        view, served = self.view, self.server.served
+        view, served = self.view, self.server.gates.served
         assert served is not None
+        self.server.gates.cluster_ok = view.state_ok
         is_primary = view.myself.is_primary
         arriving = view.importing_bits if is_primary else 0
         stable = view.myself.slot_bits & ~view.migrating_bits & ~arriving if is_primary else 0

@@ -24,7 +24,6 @@ from shoal.cluster.slots import key_slot
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockReason
-from shoal.node.server.command_entry import WRITES
 from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
@@ -67,20 +66,19 @@ class MigrateKeys:
 
 def begin(server: Server, request: MigrateKeys) -> None:
     """Hold writes to the keys, and the client, until the move is over."""
-    server.migrating_keys.update(request.names)
-    server.open_for[WRITES] = False  # all that changes at the gates
+    server.gates.migrating_keys |= frozenset(request.names)
     server.effects.append(request)
 
 
 def give_up(server: Server) -> None:
     """The data are another's from now on: what is on its way is not ours to delete when it arrives."""
-    server.migrating_keys.clear()
+    server.gates.migrating_keys = frozenset()
     server.blocked_on_keys.release()
 
 
 def is_held(server: Server, request: MigrateKeys) -> bool:
     """Whether the keys are still as they were when the move began: until it ends or is given up."""
-    return server.migrating_keys.issuperset(request.names)
+    return server.gates.migrating_keys.issuperset(request.names)
 
 
 def _was_replaced(server: Server, request: MigrateKeys) -> bool:
@@ -93,8 +91,8 @@ def _was_replaced(server: Server, request: MigrateKeys) -> bool:
 def finish(server: Server, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
     """The move is over: delete the keys the target confirmed, answer, and let held writes go on."""
     database = request.session.db
-    held = server.migrating_keys.intersection(restored)
-    server.migrating_keys.difference_update(request.names)
+    held = server.gates.migrating_keys.intersection(restored)
+    server.gates.migrating_keys -= frozenset(request.names)
     if not request.copy and restored and _was_replaced(server, request):
         error = error or REPLACED_ERROR
     elif not request.copy and restored and (server.pause.failover_until_ms or not held):
@@ -110,7 +108,6 @@ def finish(server: Server, request: MigrateKeys, restored: Sequence[bytes], erro
         if gone:
             server.propagation.record_deletion(database.index, *gone)
             server.propagation.propagate_recorded()
-    server.refresh_gates()
     server.blocked_on_keys.release()
     server.blocked.end_wait(request.session, OK if error is None else CommandError(error))
     for session in server.blocked.waiting_for(BlockReason.MIGRATE):

@@ -59,7 +59,7 @@ def keys_along(session: Session, slot: int, named: list[bytes]) -> tuple[MovingK
     database = session.db
     # Taken from where the next question would begin, so that going along leaves no holes in the table.
     _cursor, candidates = database.tables[slot].scan(0, MOST_KEYS + len(named))
-    left = set(named) | session.server.migrating_keys
+    left = set(named) | session.server.gates.migrating_keys
     along: list[MovingKey] = []
     size = 0
     for key, value in database.peek_all(slot, [key for key in candidates if key not in left][:MOST_KEYS]):

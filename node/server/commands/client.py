@@ -184,7 +184,7 @@ def client_kill(session: Session, *words: bytes) -> Reply:
         elif primary_link is not None and victim is primary_link.session:
             primary_link.reconnect()
         else:
-            session.server.drop(victim)
+            session.server.context.drop(victim)
     if not is_old_style:
         return len(victims)
     if not victims:
@@ -260,7 +260,6 @@ def client_reply(session: Session, mode: bytes) -> Reply:
     word = mode.lower()
     if word == b"on":
         session.reply_mode = ReplyMode.ON
-        session.refresh_plain()
         return OK
     if word == b"off":
         session.reply_mode = ReplyMode.OFF
@@ -269,7 +268,6 @@ def client_reply(session: Session, mode: bytes) -> Reply:
             session.reply_mode = ReplyMode.SKIP_NEXT
     else:
         raise CommandError(SYNTAX_ERROR)
-    session.refresh_plain()
     return NO_REPLY
 
 
@@ -294,7 +292,6 @@ def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
     milliseconds = parse_timeout_ms(timeout, session.now_ms)
     pause = session.server.pause
     pause.extend(session.steady_ms + milliseconds, only_writes=word == b"write", steady_ms=session.steady_ms)
-    session.server.refresh_gates()
     return OK
 
 
@@ -309,7 +306,7 @@ def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
 )
 def client_unpause(session: Session) -> Reply:
     session.server.pause.operator_until_ms = 0
-    session.server.resume_paused()
+    session.server.blocked.resume_paused()
     return OK
 
 
@@ -340,7 +337,6 @@ def client_no_evict(session: Session, switch: bytes) -> Reply:
 )
 def client_no_touch(session: Session, switch: bytes) -> Reply:
     session.no_touch = _is_on(switch)
-    session.refresh_plain()
     return OK
 
 

@@ -276,7 +276,6 @@ def cluster_getkeysinslot(session: Session, slot: bytes, count: bytes) -> Reply:
 def readonly(session: Session) -> Reply:
     cluster_of(session)
     session.readonly = True
-    session.refresh_plain()
     return OK
 
 
@@ -293,7 +292,6 @@ def readonly(session: Session) -> Reply:
 def readwrite(session: Session) -> Reply:
     cluster_of(session)
     session.readonly = False
-    session.refresh_plain()
     return OK
 
 
@@ -310,5 +308,4 @@ def readwrite(session: Session) -> Reply:
 def asking(session: Session) -> Reply:
     cluster_of(session)
     session.asking = True
-    session.refresh_plain()
     return OK

@@ -217,7 +217,7 @@ def _persistence(server: Server) -> Fields:
         ("rdb_changes_since_last_save", server.keyspace.changes - state.changes_saved),
         ("rdb_bgsave_in_progress", int(since is not None or bool(server.replication.full_syncs.under_way))),
         ("rdb_last_save_time", state.last_save_time),
-        ("rdb_last_bgsave_status", "ok" if state.last_save_ok else "err"),
+        ("rdb_last_bgsave_status", "ok" if server.gates.last_save_ok else "err"),
         ("rdb_last_bgsave_time_sec", state.last_save_seconds),
         ("rdb_current_bgsave_time_sec", -1 if since is None else now - since),
         ("rdb_saves", state.saves),

@@ -103,7 +103,7 @@ def memory_doctor(session: Session) -> Reply:
 
 def _findings(server: Server) -> Iterator[str]:
     facts, config = server.host.facts(), server.config
-    if server.is_out_of_memory:
+    if server.gates.is_out_of_memory:
         yield "More memory is used than maxmemory allows: commands that need more are refused."
     if not config.maxmemory and facts.resident_bytes * MUCH_OVERHEAD > facts.system_memory_bytes > 0:
         yield "Half of this machine's memory is used, and no maxmemory is set."

@@ -70,7 +70,7 @@ def monitor(session: Session) -> Reply:
     server = session.server
     if session not in server.monitors:
         server.monitors.append(session)
-        server.refresh_gates()
+        server.gates.has_monitors = True
     return OK
 
 

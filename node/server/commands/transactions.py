@@ -28,7 +28,6 @@ def multi(session: Session) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR MULTI calls can not be nested")
     session.transaction = Transaction()
-    session.refresh_plain()
     return OK
 
 

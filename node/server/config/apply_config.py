@@ -52,7 +52,6 @@ def _apply_command_logs(server: Server) -> None:
     )
     are_shared = server.timer.slow_after_ns >= NOTABLE_FOR_FAST_NS
     server.timer.share(server.dispatcher.table.all_entries, shared=are_shared)
-    server.refresh_gates()
 
 
 def _apply_encodings(server: Server) -> None:
@@ -83,10 +82,6 @@ def _apply_fsync_policy(server: Server) -> None:
     """What was appended under a laxer policy is durable before the first reply under `always`."""
     if server.aof.is_recording and server.aof.syncs_always:
         server.effects.append(FsyncAof())
-
-
-def _apply_save_points(server: Server) -> None:
-    server.refresh_gates()
 
 
 def _apply_output_limits(server: Server) -> None:
@@ -126,7 +121,6 @@ _RULES: tuple[tuple[tuple[str, ...], Rule], ...] = (
     (("proto-max-bulk-len", "client-query-buffer-limit"), _apply_query_limits),
     (("rdb-field-expiry-format",), _apply_form_of_files),
     (("appendfsync",), _apply_fsync_policy),
-    (("save", "stop-writes-on-bgsave-error"), _apply_save_points),
     (("client-output-buffer-limit",), _apply_output_limits),
     (("notify-keyspace-events",), notify_as_configured),
     (("maxmemory-clients", "maxmemory"), _apply_clients_limit),

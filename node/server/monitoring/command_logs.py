@@ -38,17 +38,13 @@ class CommandLogs:
         self.short_read_bytes = SHORT_READ_BYTES
         """A read of at most so many bytes may be a single command that nobody has to measure."""
 
-    @property
-    def measures_every_reply(self) -> bool:
-        """Whether replies are noted that use up nobody's credit."""
-        return self.reply_bytes <= CREDIT_BYTES
-
     def follow_config(self) -> None:
         """The thresholds or lengths may have changed."""
         config = self._server.config
         self.request_bytes = _threshold(config.commandlog_request_larger_than)
         self.reply_bytes = _threshold(config.commandlog_reply_larger_than)
         self.short_read_bytes = min(SHORT_READ_BYTES, self.request_bytes - 1)
+        self._server.gates.measures_every_reply = self.reply_bytes <= CREDIT_BYTES
         self.slow.resize(config.slowlog_max_len)
         self.large_requests.resize(config.commandlog_large_request_max_len)
         self.large_replies.resize(config.commandlog_large_reply_max_len)

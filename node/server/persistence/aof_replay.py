@@ -8,7 +8,7 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.persistence.errors import AofError
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Reply
-from shoal.node.server.replay_session import ReplaySession, errors_in
+from shoal.node.server.replay import errors_in
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -25,7 +25,7 @@ class AofReplay:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._session = ReplaySession(server, 0, "", self._ended)
+        self._session = server.replay.new_session(0, "", self._ended)
         self._before_transaction = 0
         self._end = 0
         self._next_end = 0
@@ -55,25 +55,22 @@ class AofReplay:
         server, keyspace = self._server, self._server.keyspace
         if not self.in_transaction:
             self._before_transaction = self._end
-        if not server.dispatcher.table.can_replay(argv):
+        if not server.replay.knows(argv):
             name = argv[0][:_SHOWN_NAME].decode("utf-8", "replace")
             raise AofError(f"Unknown command '{name}' reading the append only file", self._end)
         keyspace.expiry_mode = ExpiryMode.IGNORE
         self._next_end = end
-        reply = server.dispatcher.apply(self._session, argv)
-        if self.is_suspended:
-            server.scripts.suspension.spell(self._session, argv)
-        else:
+        reply = server.replay.apply(self._session, argv)
+        if not self.is_suspended:
             self._ended(reply)
 
     @property
     def is_suspended(self) -> bool:
         """Whether the last command is not over: it goes on in turns of the node."""
-        return self._server.scripts.suspension.is_suspended
+        return self._server.gates.is_script_suspended
 
     def _ended(self, reply: Reply) -> None:
         for error in errors_in(reply):
             self.failed += 1
             self.first_failure = self.first_failure or f"at offset {self._end}: {error}"
-        self._server.propagation.operations.clear()
         self._end = self._next_end

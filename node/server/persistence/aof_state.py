@@ -21,6 +21,7 @@ from shoal.node.replication.stream import NO_DATABASE, Operations, Reader
 from shoal.node.resp.replies import Status
 from shoal.node.server.clients.blocked_on_replicas import end_waits, fail_waits_for_local_aof
 from shoal.node.server.effects import AppendToAof, FsyncAof, ServerEffect
+from shoal.node.server.flag_input import FlagInput
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -41,19 +42,24 @@ class AofMode(Enum):
 class AofState:
     """What gathers for the append-only file, and what INFO tells about it."""
 
+    is_recording = FlagInput[bool]()
+    """Whether writes are being appended."""
+    write_error = FlagInput[str | None]()
+    """Why the last write to the file failed, if it did."""
+    sync_error = FlagInput[str | None]()
+    """Why the last fsync failed, if it did."""
+
     def __init__(self, server: Server) -> None:
         self._server = server
         self._reader = Reader()
         self._annotated_second = 0
         self.state = AofMode.OFF
-        self.is_recording = False
-        """Whether what commands change is to be appended now."""
+        self._is_recording = False
         self.pending: list[bytes] = []
         """What this turn's commands changed, in order."""
         self.reset()
-        self.write_error: str | None = None
-        """Why the last write to the file failed, if it did; so for `sync_error` and the last fsync."""
-        self.sync_error: str | None = None
+        self._write_error: str | None = None
+        self._sync_error: str | None = None
         self.current_size = 0
         self.base_size = 0
         """How large all files together were after the last rewrite."""
@@ -70,6 +76,10 @@ class AofState:
         self.flush_sleep_seconds = 0.0
         """How long every write is held up: DEBUG AOF-FLUSH-SLEEP."""
 
+    def _update_flags(self) -> None:
+        gates = self._server.gates
+        gates.is_aof_recording, gates.aof_error = self.is_recording, self.error
+
     def reset(self) -> None:
         """Start counting anew: CONFIG RESETSTAT."""
         self.delayed_fsyncs = 0
@@ -81,10 +91,9 @@ class AofState:
         """Append what commands change from now on, or do not. The next command names its database."""
         self.state = state
         self.is_recording = recording
-        self._server.propagation.listeners_changed()
         self._reader.database = NO_DATABASE
         if state is AofMode.OFF:
-            fail_waits_for_local_aof(self._server)
+            fail_waits_for_local_aof(self._server.blocked)
 
     def suspend(self) -> None:
         """All data were replaced: what the file holds is a past that is over, and nothing may follow it.
@@ -100,7 +109,7 @@ class AofState:
         """So much is durable; who waited for it is told."""
         if self.is_whole and (appended, offset) != (self.synced, self.synced_offset):
             self.synced, self.synced_offset = appended, offset
-            end_waits(self._server)
+            end_waits(self._server.blocked)
 
     @property
     def is_whole(self) -> bool:

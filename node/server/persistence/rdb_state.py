@@ -15,7 +15,7 @@ def can_be_pictured(server: Server) -> bool:
 
     In a replica's snapshot the half would be followed, in the stream, by the whole.
     """
-    return not server.loading and not server.scripts.suspension.is_suspended
+    return not server.loading and not server.gates.is_script_suspended
 
 
 @dataclass(slots=True)
@@ -35,7 +35,6 @@ class RdbState:
     """Unix seconds; without a snapshot, the start."""
     saved_at: int = 0
     """The same moment by the steady clock, in seconds. Save points go by it."""
-    last_save_ok: bool = True
     last_save_seconds: int = -1
     last_save_copied: int = 0
     """What writes copied into the last good snapshot before they changed it, in bytes."""

@@ -52,7 +52,6 @@ class Failover:
         self.state, self._target, self._force = FailoverState.WAITING, target, force
         self._deadline_ms = None if timeout_ms is None else server.keyspace.steady_ms + timeout_ms
         server.pause.failover_until_ms = UNTIL_IT_ENDS
-        server.refresh_gates()
         self._note(f"FAILOVER requested to {_shown(target)}." if target else "FAILOVER requested.")
         self.look()
 
@@ -114,7 +113,7 @@ class Failover:
     def _end(self) -> None:
         self.state, self._target = FailoverState.NONE, None
         self._server.pause.failover_until_ms = 0
-        self._server.resume_paused()
+        self._server.blocked.resume_paused()
 
     def _note(self, text: str) -> None:
         self._server.effects.append(Note(Level.NOTICE, text))

@@ -79,7 +79,7 @@ class FullSyncReceiver:
         if server.config.repl_diskless_load != "swapdb" or server.loading:
             return
         if incoming.replid == server.replication.history.replid:
-            server.replication.async_loading = True
+            server.gates.async_loading = True
         else:
             self.keeps_others_out = True
             server.begin_loading()
@@ -87,7 +87,7 @@ class FullSyncReceiver:
     def forget(self) -> None:
         """It will not become whole, or it is."""
         self.incoming = None
-        self._server.replication.async_loading = False
+        self._server.gates.async_loading = False
         if self.keeps_others_out:
             self.keeps_others_out = False
             self._server.end_loading()

@@ -30,8 +30,8 @@ from shoal.node.server.replication.primary_stream import PrimaryStream
 from shoal.node.server.versions import VALKEY_VERSION
 
 if TYPE_CHECKING:
-    from shoal.node.server.replay_session import ReplaySession
     from shoal.node.server.replication.replication import Replication
+    from shoal.node.server.session import Session
 
 FIRST_RETRY_MS = 50
 LAST_RETRY_MS = 1000
@@ -81,7 +81,7 @@ class PrimaryLink:
         return self.state is LinkState.CONNECTED
 
     @property
-    def session(self) -> ReplaySession:
+    def session(self) -> Session:
         """Who runs the stream's commands."""
         return self._stream.session
 
@@ -173,7 +173,7 @@ class PrimaryLink:
     def _must_hold(self) -> bool:
         """Nothing may change under a script, before the data are there, or while an operator says so."""
         server = self.server
-        if server.scripts.busy is not None or (server.loading and not self._snapshots.keeps_others_out):
+        if server.gates.is_script_suspended or (server.loading and not self._snapshots.keeps_others_out):
             return True
         return self.is_connected and bool(server.pause.operator_until_ms)
 
@@ -245,7 +245,7 @@ class PrimaryLink:
 
     def _set_state(self, state: LinkState) -> None:
         self.state = state
-        self.server.refresh_gates()
+        self.server.gates.is_primary_link_down = not self.is_connected
 
     def _send(self, data: bytes) -> None:
         self.server.effects.append(SendToPrimary(self.link_id, data))

@@ -12,7 +12,8 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.replication.stream import command_size
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
-from shoal.node.server.replay_session import ReplaySession, errors_in
+from shoal.node.server.replay import errors_in
+from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.replication.primary_link import PrimaryLink
@@ -31,12 +32,11 @@ class PrimaryStream:
         self.session = self._new_session(database_index)
         self.forget_unapplied()
 
-    def _new_session(self, database_index: int) -> ReplaySession:
+    def _new_session(self, database_index: int) -> Session:
         """Who runs the stream's commands. CLIENT LIST shows it, but nothing is sent to it."""
         server, primary_link = self._server, self._following
         address = f"{primary_link.host}:{primary_link.port}"
-        session = ReplaySession(server, server.next_session_id, address, self._script_ended)
-        server.next_session_id += 1
+        session = server.replay.new_session(server.context.new_session_id(), address, self._script_ended)
         session.db = server.keyspace.databases[database_index]
         return session
 
@@ -71,7 +71,7 @@ class PrimaryStream:
             if self._raw[self._parsed] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":
                 failure = "the primary's stream is not made of plain commands"
                 break
-            if not self._server.dispatcher.table.can_replay(argv):
+            if not self._server.replay.knows(argv):
                 self._refuse_unknown(f"'{_name(argv)}', a command")
                 return
             if not self._run(argv):
@@ -116,13 +116,10 @@ class PrimaryStream:
 
     def _run(self, argv: Arguments) -> bool:
         """Run or queue a command; False if its syntax, which the primary accepted, is unknown here."""
-        reply = self._server.dispatcher.apply(self.session, argv)
-        if reply is NO_REPLY and self._server.scripts.suspension.is_suspended:
+        reply = self._server.replay.apply(self.session, argv)
+        if reply is NO_REPLY and self._server.gates.is_script_suspended:
             self.is_in_script = True
-            self._server.scripts.suspension.spell(self.session, argv)
             return True
-        if self._server.propagation.operations:
-            self._server.propagation.propagate_recorded()
         errors = errors_in(reply)
         if not errors:
             return True
@@ -140,7 +137,7 @@ class PrimaryStream:
     def _script_ended(self, reply: Reply) -> None:
         """The script that was suspended is over: on with what is behind it, as far as that is here."""
         self.is_in_script = False
-        self._look_at(reply, self._server.scripts.suspension.command)
+        self._look_at(reply, self._server.replay.suspension.command)
         self.applied = self._parsed
         self._run_waiting()
         self._following.script_ended()
@@ -153,7 +150,7 @@ class PrimaryStream:
         """
         self._waiting.clear()
         while self.is_in_script:
-            self._server.scripts.suspension.go_on()
+            self._server.replay.suspension.resume()
 
 
 def _name(argv: Sequence[bytes]) -> str:

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 HOUSEKEEPING_MS = 100
-_GATE_DIRECTIVES = ("min-replicas-to-write", "min-replicas-max-lag", "replica-serve-stale-data")
 
 
 class Replication:
@@ -38,7 +37,7 @@ class Replication:
 
     def __init__(self, server: Server) -> None:
         self.server = server
-        self.history = History(self._new_replid(), server.propagation.listeners_changed)
+        self.history = History(self._new_replid(), self._backlog_changed)
         self.reader = Reader()
         """Whoever reads the stream: the backlog and every replica, all in one place."""
         self.introduced: dict[int, Replica] = {}
@@ -48,8 +47,6 @@ class Replication:
         self.catching_up: list[Replica] = []
         """Those of them that are given what waited for them in the backlog."""
         self.primary_link: PrimaryLink | None = None
-        self.async_loading = False
-        """On while a snapshot comes in beside the data that are served, and the role is not to change."""
         self.failover = Failover(server)
         self.full_syncs = FullSyncs(server)
         self.reset_statistics()
@@ -63,7 +60,6 @@ class Replication:
         self._last_ping_ms = server.keyspace.steady_ms
         self._alone_since_ms = server.keyspace.steady_ms
         server.config.on_change(("repl-backlog-size",), self._resize_backlog)
-        server.config.on_change(_GATE_DIRECTIVES, server.refresh_gates)
 
     @property
     def _least_offset(self) -> int:
@@ -73,6 +69,9 @@ class Replication:
         first write.
         """
         return int(self.server.config.cluster_enabled)
+
+    def _backlog_changed(self) -> None:
+        self.server.gates.has_backlog = self.history.backlog is not None
 
     def _resize_backlog(self) -> None:
         if self.history.backlog is not None:
@@ -315,12 +314,10 @@ class Replication:
 
     def _attach(self, replica: Replica) -> None:
         replica.session.is_replica_link = True
-        replica.session.refresh_plain()
         replica.last_seen_ms = self.server.keyspace.steady_ms
         if not replica.reads_redis_8:
             self.server.keyspace.restores_as_commands = True
         self.attached.append(replica)
-        self.server.refresh_gates()
 
     def forget(self, session: Session) -> None:
         """A client is gone; if it was a replica, feed it no more."""
@@ -364,7 +361,7 @@ class Replication:
         if replica.is_online and not was_online:
             self._note(Level.NOTICE, f"Synchronization with replica {replica.name} succeeded")
         self.failover.look()
-        blocked_on_replicas.end_waits(self.server)
+        blocked_on_replicas.end_waits(self.server.blocked)
 
     def ask_for_acks(self) -> None:
         """Have replicas acknowledge now instead of within a second, but not twice with nothing in between."""
@@ -411,6 +408,7 @@ class Replication:
             return
         self.primary_link.stop()
         self.primary_link = None
+        self.server.gates.is_primary_link_down = False
         self._loaded_database = 0
         self.reader.database = NO_DATABASE
         self._alone_since_ms = self.server.keyspace.steady_ms

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level, Note
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockReason
 from shoal.node.server.cluster import migrate
@@ -21,13 +20,12 @@ def become_primary(server: Server) -> None:
     """Go on as a primary with the data there is. Harmless for a node that is one."""
     if server.is_primary:
         return
-    server.is_primary = True
+    server.gates.is_primary = True
     server.keyspace.local_expiries.clear()
     server.replication.stop_following()
     if server.cluster is None:
         server.config.replicaof = None
     server.effects += [Note(Level.NOTICE, "MASTER MODE enabled"), RoleChanged()]
-    server.refresh_gates()
 
 
 def follow_primary(server: Server, host: str, port: int) -> None:
@@ -36,7 +34,7 @@ def follow_primary(server: Server, host: str, port: int) -> None:
     if primary_link is not None and (primary_link.host, primary_link.port) == (host, port):
         return
     if server.is_primary:
-        server.is_primary = False
+        server.gates.is_primary = False
         server.effects.append(RoleChanged())
         _end_waits(server)
         migrate.give_up(server)
@@ -44,7 +42,6 @@ def follow_primary(server: Server, host: str, port: int) -> None:
     if server.cluster is None:
         server.config.replicaof = (host, port)
     server.effects.append(Note(Level.NOTICE, f"Connecting to MASTER {host}:{port}"))
-    server.refresh_gates()
 
 
 def _end_waits(server: Server) -> None:
@@ -53,20 +50,3 @@ def _end_waits(server: Server) -> None:
         for session in server.blocked.waiting_for(reason):
             server.blocked.end_wait_in_vain(session, CommandError(_UNBLOCKED))
             session.close_after_reply()
-
-
-def expiry_mode(server: Server) -> ExpiryMode:
-    """Only a primary deletes what has expired, and not while its offset must stand still for a failover."""
-    if server.loading:
-        return ExpiryMode.IGNORE
-    return ExpiryMode.DELETE if server.is_primary and not server.pause.until_ms else ExpiryMode.HIDE
-
-
-def is_stale(server: Server) -> bool:
-    """Whether this is a replica out of touch with its primary that is not to answer from old data."""
-    primary_link = server.replication.primary_link
-    return (
-        primary_link is not None
-        and not primary_link.is_connected
-        and not server.config.replica_serve_stale_data
-    )

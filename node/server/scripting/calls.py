@@ -10,7 +10,6 @@ from shoal.cluster.routing import Refusal, Request, Serve, route
 from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server import gates
 from shoal.node.server.command_entry import ANY_SLOT, SERVED
 from shoal.node.server.scripting.runs import EVERYWHERE, TO_LOG, TO_REPLICAS, ScriptRun
 from shoal.node.server.scripting.script_session import ScriptSession
@@ -50,7 +49,7 @@ class ScriptCalls:
             or not run.is_plain
             or not entry.min_args <= count <= entry.max_args
             or not entry.runs_in_scripts
-            or (server.served is not None and not _is_served(server.served, run, entry, words))
+            or (server.gates.served is not None and not _is_served(server.gates.served, run, entry, words))
         ):
             return _call_carefully(server, session, run, list(words))
         if entry.changes_data:
@@ -149,7 +148,7 @@ def _check(server: Server, run: ScriptRun, entry: CommandEntry, words: Sequence[
         raise CommandError(_WRONG_ARITY)
     if not entry.runs_in_scripts and not server.scripts.may_run_any_command:
         raise CommandError("ERR This Redis command is not allowed from script")
-    if server.is_stale_replica and not flags & _STALE:
+    if server.gates.is_stale_replica and not flags & _STALE:
         raise CommandError("ERR Can not execute the command on a stale replica")
     if run.caller.restricted:
         server.acl.check_in_script(run.caller, entry.spec, words)
@@ -157,7 +156,7 @@ def _check(server: Server, run: ScriptRun, entry: CommandEntry, words: Sequence[
         raise CommandError("ERR Write commands are not allowed from read-only scripts.")
     obeys = run.caller.is_primary_link
     if entry.changes_data and not run.wrote and not obeys:
-        gates.check_writable(server)
+        server.gates.check_writable()
     if flags & _DENYOOM and run.was_out_of_memory and not (run.allows_out_of_memory or run.wrote or obeys):
         raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
     if entry.changes_data:

@@ -11,7 +11,6 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import Interpreter, Script
 from shoal.node.scripting.shebang import ScriptFlag
-from shoal.node.server import gates
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
@@ -78,7 +77,7 @@ class ScriptRun:
         if not caller.in_exec:
             caller.time_us = None
         self.started_ns = server.timer.started_ns
-        self.was_out_of_memory = server.is_out_of_memory
+        self.was_out_of_memory = server.gates.is_out_of_memory
         self.slot = key_slot(words[0]) if key_count and server.cluster is not None else None
         """Cluster mode: the one slot it may touch; None until that is known."""
 
@@ -115,14 +114,14 @@ def check_may_run(server: Server, run: ScriptRun) -> None:
     """Raise what a script gets that may not begin here and now."""
     flags = run.script.flags
     if flags & _COMPATIBLE:
-        if server.is_stale_replica:
+        if server.gates.is_stale_replica:
             raise CommandError(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
             )
         return
     if flags & _NO_CLUSTER and server.cluster is not None:
         raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
-    if server.is_stale_replica and not flags & _ALLOW_STALE:
+    if server.gates.is_stale_replica and not flags & _ALLOW_STALE:
         raise CommandError(
             "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no'"
             " and 'allow-stale' flag is not set on the script."
@@ -134,7 +133,7 @@ def check_may_run(server: Server, run: ScriptRun) -> None:
         _check_may_write(server)
     if run.read_only:
         raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
-    if server.is_out_of_memory and not flags & _ALLOW_OOM:
+    if server.gates.is_out_of_memory and not flags & _ALLOW_OOM:
         raise CommandError(
             "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
         )
@@ -144,10 +143,10 @@ def _check_may_write(server: Server) -> None:
     if not server.is_primary:
         if server.config.replica_read_only:
             raise CommandError("READONLY Can not run script with write flag on readonly replica")
-    elif gates.cannot_save(server):
+    elif server.gates.cannot_save:
         raise CommandError(
             "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk."
             " Writable scripts are blocked. Use 'no-writes' flag for read only scripts."
         )
     else:
-        gates.check_writable(server)
+        server.gates.check_writable()

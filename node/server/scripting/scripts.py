@@ -18,7 +18,6 @@ from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.functions import Functions
 from shoal.node.server.scripting.runs import Runnable, ScriptRun, check_may_run, effective_flags
 from shoal.node.server.scripting.script_cache import CachedScript, ScriptCache
-from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.session import Session
 from shoal.node.server.versions import REDIS_VERSION
 
@@ -49,7 +48,7 @@ class Scripts:
         self.running: ScriptRun | None = None
         self.calls = ScriptCalls(self)
         self.call = self.calls.call
-        self.suspension = Suspension(server)
+        self.suspension = server.suspension
         self.cache = ScriptCache()
         self._interpreter: Interpreter | None = None
         self._random = Lrand48(server.rng.getrandbits(32))
@@ -141,10 +140,10 @@ class Scripts:
 
     def _execute(self, run: ScriptRun) -> Reply:
         script, caller, server = run.script, run.caller, self.server
-        if script.flags != _NO_FLAGS or not server.open_for[WRITES]:
+        if script.flags != _NO_FLAGS or not server.gates.open_for[WRITES]:
             check_may_run(server, run)
         run.is_plain = (
-            server.open_for[WRITES] and caller.plain and not run.read_only and self.debugger is None
+            server.gates.open_for[WRITES] and caller.plain and not run.read_only and self.debugger is None
         )
         session = self.calls.session
         session.db = caller.db
@@ -217,7 +216,7 @@ class Scripts:
             run.is_busy = True
             self._tell_slow(run, elapsed_ms)
         self.suspension.pause()
-        run.is_plain = run.is_plain and self.server.is_open_for_busy_script
+        run.is_plain = run.is_plain and self.server.gates.is_open_for_busy_script
         if not run.killed:
             return None
         self.server.effects.append(Note(Level.WARNING, "Lua script killed by user with SCRIPT KILL."))

@@ -102,7 +102,7 @@ class Suspension:
         self._keep()
         session.propagated = []
         session.begin_suspension()
-        self.server.refresh_gates()
+        self.server.gates.is_script_suspended = True
 
     def spell(self, session: Session, argv: Sequence[bytes]) -> None:
         """A client waits, for its suspended command perhaps, which it typed like this."""
@@ -123,7 +123,7 @@ class Suspension:
         """What the suspended command waits for is there."""
         self._is_waiting = False
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Run the suspended command until it pauses or ends; then its client has its reply."""
         server, worker, session = self.server, self._worker, self._session
         propagation = server.propagation
@@ -152,7 +152,7 @@ class Suspension:
         if propagation.operations:
             propagation.propagate_recorded(session)
         server.timer.add_to_call(session, entry, self.command, self._began_ns)
-        server.refresh_gates()
+        server.gates.is_script_suspended = False
         session.end_suspension(reply)
         server.suspension_ended()
 

@@ -66,10 +66,9 @@ def close_gates(world: World, *names: str) -> None:
     for name in names:
         match name:
             case "memory":
-                server.is_out_of_memory = True
+                server.gates.is_out_of_memory = True
             case "loading":
-                server.loading = True
-    server.refresh_gates()
+                server.gates.loading = True
 
 
 def test_an_unknown_command_and_a_wrong_arity_are_found_before_the_missing_password():
@@ -128,8 +127,7 @@ def test_a_command_refused_at_a_gate_spoils_the_transaction(world, client):
     client("MULTI")
     close_gates(world, "memory")
     assert client("SET", "k", 2).startswith("OOM ")
-    world.server.is_out_of_memory = False
-    world.server.refresh_gates()
+    world.server.gates.is_out_of_memory = False
     assert client("EXEC").startswith("EXECABORT ")
 
 

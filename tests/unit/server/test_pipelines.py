@@ -112,7 +112,7 @@ def test_a_client_has_one_share_of_a_turn_however_often_it_is_given_room() -> No
     client.send(encode_command([b"INCR", b"n"]) * 5000)
     client.received()
     for _ in range(5):
-        world.server.go_on_later(client.session)
+        world.server.context.run_later(client.session)
     world.pass_time(0)
     assert len(client.received()) == COMMANDS_PER_CLIENT_PER_TURN
 

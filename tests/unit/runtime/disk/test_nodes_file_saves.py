@@ -128,7 +128,7 @@ def test_who_wins_an_election_and_cannot_save_that_takes_over_once_it_can(tmp_pa
     stage = Stage(D, members=tuple(node for node in Stage(D).members.values() if node.id in (A, B, C, D)))
     node = NodeOnStage(tmp_path, stage)
     server = node.server
-    server.is_primary = False
+    server.gates.is_primary = False
     stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
     assert [m for m in node.carry_out(stage.fails(A, by=B)) if isinstance(m, FailoverAuthRequest)]
     stage.votes(B, epoch=6)

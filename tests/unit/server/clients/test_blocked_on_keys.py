@@ -272,12 +272,10 @@ def test_a_call_counts_once_and_its_time_without_the_wait(world, writer):
 
 def test_who_waits_for_a_key_that_is_being_moved_is_served_when_that_is_over(world, writer):
     client = waiting(world, "BLMOVE", "k", "l", "LEFT", "LEFT", 0)
-    world.server.migrating_keys.add(b"l")
-    world.server.refresh_gates()
+    world.server.gates.migrating_keys |= {b"l"}
     writer("RPUSH", "k", 1)
     assert client.received() == []
-    world.server.migrating_keys.clear()
-    world.server.refresh_gates()
+    world.server.gates.migrating_keys = frozenset()
     world.server.blocked_on_keys.release()
     assert world.server.wants_turn
     world.pass_time(0)

@@ -78,7 +78,7 @@ def test_a_refusal_by_another_gate_comes_first_as_in_redis() -> None:
     client("SUBSCRIBE", "a")
     assert client("NOSUCH").startswith("ERR unknown command")
     assert client("GET").startswith("ERR wrong number of arguments")
-    world.server.loading = True
+    world.server.gates.loading = True
     assert client("GET", "k").startswith("ERR Can't execute 'get'")
 
 

@@ -8,7 +8,7 @@ from tests.unit.server.cluster.test_pubsub import KEY, Member
 
 def test_move_and_swapdb_name_cluster_mode_as_the_reason() -> None:
     member = Member(A)
-    member.bridge.view.state_ok = True
+    member.set_cluster_ok(True)
     client = member.client()
     assert client("MOVE", KEY, 1) == "ERR MOVE is not allowed in cluster mode"
     assert client("SWAPDB", 0, 1) == client("SWAPDB", 0, 0) == "ERR SWAPDB is not allowed in cluster mode"

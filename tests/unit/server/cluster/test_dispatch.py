@@ -29,9 +29,7 @@ class Counted(Member):
             carefully(session, argv)
 
         dispatcher.execute_carefully = counted
-        self.bridge.view.state_ok = True
-        self.bridge.refresh_served()
-        self.server.refresh_gates()
+        self.set_cluster_ok(True)
         self.ours = channel_of(self, A, "ours")
         self.also_ours = channel_of(self, A, "more")
         self.theirs = channel_of(self, B, "theirs")

@@ -48,7 +48,7 @@ def test_nothing_is_deleted_while_the_stream_must_stand_still(world: World) -> N
     world.server.pause.failover_until_ms = world.server.keyspace.now_ms + 1000
     finish(world.server, request, [b"k"], None)
     assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
-    assert not world.server.migrating_keys
+    assert not world.server.gates.migrating_keys
 
 
 @pytest.mark.parametrize(("successor", "reply", "left"), [(B, "OK", []), (E, REPLACED_ERROR, [KEY])])
@@ -57,8 +57,7 @@ def test_a_key_stays_whose_target_was_failed_over_before_it_answered(
 ) -> None:
     member, slot = Member(A), key_slot(KEY)
     view, client = member.bridge.view, member.client()
-    view.state_ok = True
-    member.server.refresh_gates()
+    member.set_cluster_ok(True)
     assert client("CLUSTER", "SETSLOT", slot, "MIGRATING", B) == "OK"
     client.send(encode_command((b"MIGRATE", b"10.0.0.2", b"7000", KEY, b"0", b"1000")))
     request = next(effect for effect in member.server.effects if isinstance(effect, MigrateKeys))

@@ -41,9 +41,15 @@ class Member(World):
             self.bridge.step(LinkConnected(node.link.id))
         self.server.effects.clear()
 
+    def set_cluster_ok(self, is_ok: bool) -> None:
+        """Force the cluster state, as if the state machine had just changed it."""
+        self.bridge.view.state_ok = is_ok
+        self.bridge.apply(TopologyChanged())
+
     def topology_changes(self) -> None:
         """Carry out what the effects so far say about clients."""
-        effects, self.server.effects = self.server.effects, []
+        effects = self.server.effects.copy()
+        self.server.effects.clear()
         for effect in effects:
             if isinstance(effect, TopologyChanged):
                 self.bridge.apply(effect)
@@ -99,9 +105,8 @@ def test_channels_of_one_call_are_of_one_slot(primary: Member) -> None:
 def test_channels_need_no_healthy_cluster_unless_configured_so() -> None:
     for allowed, answer in ((True, 0), (False, "CLUSTERDOWN The cluster is down")):
         member = Member(A)
-        member.bridge.view.state_ok = False
+        member.set_cluster_ok(False)
         member.bridge.settings.allow_pubsubshard_when_down = allowed
-        member.server.refresh_gates()
         assert member.client()("SPUBLISH", channel_of(member, A), "m") == answer
 
 
@@ -146,8 +151,7 @@ def test_keyspace_notifications_stay_on_their_node() -> None:
     listener, client = member.client(), member.client()
     listener("PSUBSCRIBE", "__keyspace*")
     key = channel_of(member, A)
-    member.bridge.view.state_ok = True
-    member.server.refresh_gates()
+    member.set_cluster_ok(True)
     assert client("SET", key, "v") == "OK"
     assert listener.received() == [["pmessage", "__keyspace*", f"__keyspace@0__:{key}", "set"]]
     assert not member.publications()

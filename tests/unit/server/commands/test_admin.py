@@ -201,7 +201,7 @@ def test_monitors_see_what_others_run_even_inside_a_transaction_but_no_secrets()
         prefix + line for line in ('"MULTI"', '"SET" "k" "a \\"b\\"\\n"', '"EXEC"', '"AUTH" "(redacted)"')
     ]
     world.server.disconnect(watcher.session)
-    assert world.server.open_for[READS]
+    assert world.server.gates.open_for[READS]
 
 
 def test_reset_ends_monitoring() -> None:

@@ -102,7 +102,7 @@ def test_in_a_cluster_conditions_belong_to_the_slot_of_the_transaction():
 
 def test_a_condition_reads_no_data_that_are_still_loading(world, client):
     client("MULTI")
-    world.server.loading = True
+    world.server.gates.loading = True
     assert client("EXEC", "NX", "none").startswith(DISCARDED + "LOADING")
 
 

@@ -70,8 +70,7 @@ def test_a_protected_directive_may_be_opened_to_local_clients() -> None:
 def test_while_loading_the_data_directory_may_not_move() -> None:
     world = World(enable_protected_configs="yes")
     client = world.client()
-    world.server.loading = True
-    world.server.refresh_gates()
+    world.server.gates.loading = True
     assert client("CONFIG", "SET", "dir", "/").startswith("LOADING ")
     assert client("CONFIG", "SET", "loglevel", "debug") == "OK"
 
@@ -99,8 +98,7 @@ def test_beyond_maxmemory_only_what_needs_memory_is_refused() -> None:
     world = World()
     client = world.client()
     client("SET", "k", "v")
-    world.server.is_out_of_memory = True
-    world.server.refresh_gates()
+    world.server.gates.is_out_of_memory = True
     refusal = "OOM command not allowed when used memory > 'maxmemory'."
     assert client("SET", "k", "w") == refusal
     assert (client("GET", "k"), client("DEL", "k")) == ("v", 1)

@@ -72,8 +72,7 @@ def test_an_exec_that_is_refused_ends_the_transaction_and_says_why(world, client
     client("WATCH", "k")
     client("MULTI")
     client("SET", "k", 1)
-    world.server.is_out_of_memory = True
-    world.server.refresh_gates()
+    world.server.gates.is_out_of_memory = True
     assert client("EXEC") == f"EXECABORT Transaction discarded because of: {reason}"
     assert client("EXEC") == "ERR EXEC without MULTI"
     assert not world.server.keyspace.databases[0].watchers
@@ -249,9 +248,7 @@ def test_exec_is_refused_where_a_queued_command_would_be(world, client):
 
 def test_a_member_of_a_cluster_queues_what_it_serves_and_sends_away_the_rest():
     member = Member(A)
-    member.bridge.view.state_ok = True  # a primary that starts serves nobody at first
-    member.bridge.refresh_served()
-    member.server.refresh_gates()
+    member.set_cluster_ok(True)  # a primary that starts serves nobody at first
     client = member.client()
     client("MULTI")
     assert client("SET", KEY, 1) == "QUEUED"

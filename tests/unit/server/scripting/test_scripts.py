@@ -110,8 +110,7 @@ def test_a_script_cannot_catch_that_it_is_killed(world: World, client: Client) -
 
 def test_a_busy_script_is_told_what_has_changed_meanwhile(world: World, client: Client) -> None:
     spin(world, client, "for i = 1, 3000000 do end return redis.pcall('set', 'k', 'v')")
-    world.server.is_primary = False
-    world.server.refresh_gates()
+    world.server.gates.is_primary = False
     while world.server.wants_turn:
         world.pass_time(1)
     assert client.received() == ["READONLY You can't write against a read only replica."]

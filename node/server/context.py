@@ -1,0 +1,74 @@
+"""The state that all parts of a server share.
+
+A part takes the `ServerContext` and the few other parts that it calls. The context refers to none of them.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from random import Random
+from typing import TYPE_CHECKING
+
+from shoal.cluster.effects import Level, Note
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.encodings import EncodingLimits
+from shoal.node.server.config.config import Config
+from shoal.node.server.effects import CloseSession, ServerEffect
+from shoal.node.server.gates import Gates
+from shoal.node.server.host import Host, NoHost
+from shoal.node.server.monitoring.statistics import Statistics
+from shoal.node.server.session import Session
+
+if TYPE_CHECKING:
+    from shoal.cluster.machine import ClusterMachine
+
+
+class ServerContext:
+    """Configuration, dataset, clients and pending effects. Only `host` and `cluster` are ever replaced."""
+
+    def __init__(self, config: Config, rng: Random, clock_ns: Callable[[], int], now_ms: int) -> None:
+        self.config = config
+        self.rng = rng
+        self.clock_ns = clock_ns
+        """Measures durations. The time of the current turn is in the keyspace."""
+        self.host: Host = NoHost()
+        self.keyspace = Keyspace(1 if config.cluster_enabled else config.databases)
+        self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
+        self.encoding_limits = EncodingLimits()
+        self.gates = Gates(config, self.keyspace)
+        self.statistics = Statistics()
+        self.cluster: ClusterMachine | None = None
+        """Set once the node has joined its cluster. Parts only read it; `ClusterMode` drives it."""
+
+        self.sessions: dict[int, Session] = {}
+        """The connected clients, by ID."""
+        self.last_session_id = 0
+        self.runnable: OrderedDict[Session, None] = OrderedDict()
+        """The queue of clients with commands left over for the next turn."""
+
+        self.effects: list[ServerEffect] = []
+        self.outgoing: list[Session] = []
+        """The clients with new output, in the order in which it was queued."""
+        self.closing: list[Session] = []
+        """The clients to close once their output is sent."""
+
+    def log(self, level: Level, text: str) -> None:
+        self.effects.append(Note(level, text))
+
+    def new_session_id(self) -> int:
+        self.last_session_id += 1
+        return self.last_session_id
+
+    def run_later(self, session: Session) -> None:
+        """Run a client's remaining commands in the next turn, unless it is blocked."""
+        if session.blocked is None:
+            self.runnable[session] = None
+
+    def drop(self, session: Session, reason: str = "") -> None:
+        """Close a client at once, discarding its input and output. A reason is logged as a warning."""
+        if reason:
+            self.log(Level.WARNING, f"Closing client {session.address}: {reason}")
+        session.closing = True
+        session.forget_input()
+        self.effects.append(CloseSession(session))
