@@ -1,4 +1,4 @@
-"""The process and its machine, as the server may ask about them, and the file it was configured by."""
+"""The real `Host`: the server's access to the process, the machine and its configuration files."""
 
 from __future__ import annotations
 
@@ -23,8 +23,6 @@ from shoal.node.server.host import ProcessFacts
 
 
 class RealHost:
-    """The operating system this process runs on."""
-
     def __init__(self, crash_report: CrashReport) -> None:
         self.is_asleep = False
         self._crash_report = crash_report
@@ -34,15 +32,13 @@ class RealHost:
         self._disk = Disk()
 
     def heap_bytes(self) -> int:
-        """Memory in use, or where that cannot be known, memory held."""
+        """Return the memory in use, or the resident size where that cannot be measured."""
         return self._heap_meter()
 
     def cpu_seconds(self) -> float:
-        """The processor time that this process has used."""
         return time.process_time()
 
     def facts(self) -> ProcessFacts:
-        """The process as it is now."""
         own = resource.getrusage(resource.RUSAGE_SELF)
         children = resource.getrusage(resource.RUSAGE_CHILDREN)
         return ProcessFacts(
@@ -61,28 +57,25 @@ class RealHost:
         )
 
     def release_memory(self) -> None:
-        """Collect what is garbage, and let the C library return its free pages where it can."""
+        """Collect garbage and ask the C library to return its free pages."""
         gc.collect()
         trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
         if trim is not None:
             trim(0)
 
     def sleep(self, seconds: float) -> None:
-        """Stop this thread, and with it every client, timer and link. No sign of life is sent meanwhile."""
+        """Block the event loop. The heartbeat stays silent meanwhile."""
         self.is_asleep = True
         time.sleep(seconds)
         self.is_asleep = False
 
     def fault(self) -> None:
-        """Read where nothing is."""
         self._crash_report.fault()
 
     def read_file(self, path: str) -> str:
-        """The file as it is now."""
         return read_text(path)
 
     def random_bytes(self, size: int) -> bytes:
-        """The system's randomness."""
         return secrets.token_bytes(size)
 
     def rewrite_file(self, path: str, change: Callable[[str], str]) -> str:

@@ -17,7 +17,7 @@ import trio
 from shoal import __version__
 from shoal.node import builtin_commands
 from shoal.node.persistence.errors import RdbError
-from shoal.node.runtime.apply_config import refuse_tls
+from shoal.node.runtime.apply_config import refuse_tls, register_process_hooks
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loading import LoadingFailed
@@ -33,7 +33,7 @@ from shoal.node.runtime.process.clock import unix_ms, unix_us
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
 from shoal.node.runtime.process.file_limit import allow_clients
-from shoal.node.runtime.process.garbage_collector import settle_collector
+from shoal.node.runtime.process.garbage_collector import tune_collector
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.acl.lines import AclError
 from shoal.node.server.command_table import CommandTable, RenamingError
@@ -56,8 +56,8 @@ def main() -> None:
 
 
 def serve(config: Config) -> int:
-    """Run a node until it is told to stop; returns the exit status."""
-    # A closed terminal sends it, and logrotate rules do by habit. Child processes ignore it as well.
+    """Run a node until it shuts down. Return the exit status."""
+    # Closing a terminal sends SIGHUP, and so do many logrotate rules. Child processes ignore it too.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     builtin_commands.load()
     try:
@@ -75,14 +75,14 @@ def serve(config: Config) -> int:
     config.dir = os.getcwd()
     try:
         log.check()
-        CommandTable(config.renamed_commands)  # which commands there are is only known now
+        CommandTable(config.renamed_commands)  # checked here because plug-ins add commands
     except OSError as error:
         print(f"Can't open the log file '{config.logfile}': {error.strerror}", file=sys.stderr)
         return 1
     except RenamingError as error:
         print(ConfigFileError(error.renaming.place, str(error)), file=sys.stderr)
         return 1
-    # systemd watches the process that it started, so that one must stay.
+    # systemd watches the process that it started, so a supervised node must not fork.
     in_background = config.daemonize and not systemd.is_supervised(config.supervised)
     if in_background:
         detach()
@@ -107,8 +107,8 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
         return 1
     if pidfile_path:
         cleanup.enter_context(pidfile(pidfile_path, log))
-    title.follow_config(config)
-    settle_collector()
+    title.set_title(config)
+    tune_collector()
     append_only = AppendOnlyFile(server, log, disk)
     node = Node(server, log, nodes_file, append_only)
     loading = StartupLoading(server, log, append_only, saved)
@@ -116,7 +116,7 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     try:
         status = trio.run(partial(node.run, sockets, loading, saved), strict_exception_groups=True)
     except* CannotPersist:
-        pass  # the log has it; nobody was told of what could not be kept
+        pass  # already logged; the writes that failed were never acknowledged
     except* (LoadingFailed, RdbError) as failures:
         refuse_to_start(log, failures.exceptions[0])
     return status
@@ -136,14 +136,14 @@ def _log_start(config: Config, log: Log) -> None:
 
 
 def refuse_to_start(log: Log, error: BaseException) -> None:
-    """Say why, last of all."""
+    """Make the reason the last line of the log, and print it."""
     log.warning("Refusing to start.")
     log.warning(str(error))
     print(error, file=sys.stderr)
 
 
 def limit_clients(config: Config, log: Log) -> None:
-    """Let the process have the files that `maxclients` takes, or lower it to what the system allows."""
+    """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit the limit."""
     wanted = config.maxclients
     config.maxclients = max(1, allow_clients(wanted))
     if config.maxclients < wanted:
@@ -163,7 +163,8 @@ def build_server(config: Config, log: Log) -> Server:
         run_id=secrets.token_hex(20),
     )
     crash_report = CrashReport(server, log)
-    crash_report.follow_config()
+    crash_report.apply_config()
+    register_process_hooks(config, crash_report)
     server.host = RealHost(crash_report)
     server.keyspace.unix_us = unix_us
     server.eviction.startup_bytes = server.host.heap_bytes()

@@ -1,12 +1,16 @@
-"""How a node ends: replicas get what they lack, the dataset is saved, the cluster's state is on disk."""
+"""Shutdown by command or signal: let the replicas catch up, save a final snapshot, then stop the node."""
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+import trio
+
 from shoal.node.resp.replies import OK, CommandError
+from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.effects import Shutdown
 from shoal.node.server.persistence.aof_state import AofMode
@@ -23,16 +27,16 @@ FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 
 
 class ShutdownSequence:
-    """At most one shutdown: it waits for replicas, then for the last snapshot.
+    """Runs at most one shutdown at a time.
 
-    How it arises: a primary acknowledges a write before its replicas have it. If it then ends in good
-    order, a replica that was behind takes over, and the write is lost although nothing failed.
-    The rule: from the request on nothing is written any more, and the process ends as soon as every
-    replica has acknowledged everything.
-    Why it ends: `shutdown-timeout` seconds later it ends in any case; until then ABORT calls it off.
+    How it arises: a primary acknowledges a write before its replicas have it. If it then exits, a lagging
+    replica takes over, and the write is lost although nothing failed.
+    The rule: the request pauses writes, and the process exits once every replica has acknowledged the whole
+    replication stream.
+    Why it ends: the wait lasts at most `shutdown-timeout` seconds. SHUTDOWN ABORT cancels it.
 
-    The last snapshot is written in slices like any other, so that the node goes on answering reads, replicas
-    and its cluster meanwhile, and a second SIGINT is heard.
+    The final snapshot is written in slices like any other. Meanwhile the node still serves reads, replicas
+    and the cluster bus, and reacts to a second SIGINT.
     """
 
     def __init__(
@@ -40,24 +44,24 @@ class ShutdownSequence:
         server: Server,
         log: Log,
         snapshots: Snapshots,
-        leave: Callable[[], None],
+        stop: Callable[[], None],
         start: Callable[[Callable[[], Awaitable[None]]], None],
     ) -> None:
         self.server = server
         self.log = log
         self.snapshots = snapshots
-        self.leave = leave
-        """Ends the process's tasks, once nothing more is to be saved."""
+        self.stop = stop
+        """Stops the node once everything is saved."""
         self._start = start
-        """Begins a task at whose end the turn is finished."""
+        """Runs a function in a new task, then finishes a turn."""
         self._signalled: Shutdown | None = None
-        """What a signal asked for, until the cron takes it up."""
+        """A signal's request, until the next tick."""
         self._pending: Shutdown | None = None
         self._saving: Shutdown | None = None
         self._waiting: list[Session] = []
 
     def begin(self, request: Shutdown) -> None:
-        """End, at once or when replicas have everything; a request `now` does not wait for an earlier one."""
+        """Shut down once the replicas have caught up. NOW skips the wait, even one already in progress."""
         server = self.server
         if request.waiting is not None:
             self._waiting.append(request.waiting)
@@ -68,33 +72,51 @@ class ShutdownSequence:
             request = replace(request, save=False, now=True)
         seconds = server.config.shutdown_timeout
         if request.now or not seconds or not self._replicas_behind():
-            self._end(request)
+            self._save_and_stop(request)
         elif self._pending is None:
             self.log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
             self._pending = request
             server.pause.shutdown_until_ms = server.keyspace.steady_ms + seconds * 1000
 
-    def note_signal(self, request: Shutdown) -> None:
-        """Have the next `look` begin it; a second signal does not wait for replicas."""
+    async def handle_signals(self, request_tick: Callable[[], None]) -> None:
+        """Shut down on SIGTERM and SIGINT, as `shutdown-on-sigterm` and `shutdown-on-sigint` specify."""
+        config = self.server.config
+        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+            async for number in signals:
+                is_sigterm = number == signal.SIGTERM
+                options = config.shutdown_on_sigterm if is_sigterm else config.shutdown_on_sigint
+                self.log.warning(f"Received {signal.Signals(number).name} scheduling shutdown...")
+                save = True if "save" in options else False if "nosave" in options else None
+                update_clocks(self.server.keyspace)
+                if is_sigterm or not self._exit_during_save():
+                    self.schedule(Shutdown(None, save, now="now" in options, force="force" in options))
+                    request_tick()
+
+    def schedule(self, request: Shutdown) -> None:
+        """Start the shutdown at the next tick. A second signal skips the wait for replicas."""
         now = request.now or self._pending is not None
         self._signalled = replace(request, now=now)
 
-    def insist(self) -> bool:
-        """A second SIGINT: leave at once, without the snapshot that is being written. False if none is."""
+    def _exit_during_save(self) -> bool:
+        """Abandon the final snapshot and exit, on a second SIGINT. Return False if none is in progress."""
         if self._saving is None:
             return False
         self.log.warning("You insist... exiting now.")
         self.snapshots.give_up()
-        self.leave()
+        self.stop()
         return True
 
-    def look(self) -> None:
-        """Begin what a signal asked for, and end if there is nothing left to wait for.
+    def tick(self) -> None:
+        """Start a scheduled shutdown, and proceed once the wait for replicas is over.
 
-        A snapshot is not begun within a script, of which it would hold the half. One that does not end by
-        itself is ended by SCRIPT KILL or SHUTDOWN NOSAVE.
+        A snapshot cannot start during a script, because it would hold half of the script's writes. An endless
+        script needs SCRIPT KILL or SHUTDOWN NOSAVE.
         """
-        if self._signalled is not None and self._saves(self._signalled) and not can_be_pictured(self.server):
+        if (
+            self._signalled is not None
+            and self._should_save(self._signalled)
+            and not can_be_pictured(self.server)
+        ):
             return
         if self._signalled is not None:
             request, self._signalled = self._signalled, None
@@ -104,7 +126,7 @@ class ShutdownSequence:
         behind = self._replicas_behind()
         if behind and self.server.keyspace.steady_ms < self.server.pause.shutdown_until_ms:
             return
-        self._end(self._pending)
+        self._save_and_stop(self._pending)
 
     def abort(self, session: Session) -> None:
         """SHUTDOWN ABORT."""
@@ -114,29 +136,29 @@ class ShutdownSequence:
         if self._saving is not None:
             self.snapshots.give_up()
         self.log.notice("Shutdown manually aborted.")
-        self._go_on()
+        self._cancel()
         self.server.blocked.end_wait(session, OK)
 
-    def _end(self, request: Shutdown) -> None:
+    def _save_and_stop(self, request: Shutdown) -> None:
         aof = self.server.aof
-        self._tell_of_replicas()
+        self._log_replica_lag()
         if aof.state is AofMode.WAITING and aof.rewriting_since is not None:
             if not request.force:
                 self._fail("Writing initial AOF, can't exit.")
                 return
             self.log.warning("Writing initial AOF. Exit anyway.")
-        if self._saves(request):
-            self._save_last(request)
+        if self._should_save(request):
+            self._save_final(request)
         else:
-            self.leave()
+            self.stop()
 
-    def _saves(self, request: Shutdown) -> bool:
-        """Whether it ends with a snapshot; half of the data must not take the place of the whole."""
+    def _should_save(self, request: Shutdown) -> bool:
+        """Whether to save a final snapshot. A partly loaded dataset must not replace the complete file."""
         is_wanted = bool(self.server.config.save) if request.save is None else request.save
         return is_wanted and not self.server.loading
 
-    def _save_last(self, request: Shutdown) -> None:
-        """Write a snapshot of now. Nothing may be written after it, so nothing is until it is there."""
+    def _save_final(self, request: Shutdown) -> None:
+        """Write the final snapshot. Writes stay paused, because the snapshot would miss them."""
         server = self.server
         self.log.notice("Saving the final RDB snapshot before exiting.")
         self._pending, self._saving = None, request
@@ -147,9 +169,9 @@ class ShutdownSequence:
         async def run() -> None:
             saved = save is not None and await self.snapshots.run(save, None)
             if self._saving is not request:
-                return  # called off
+                return  # aborted
             if saved or request.force:
-                self.leave()
+                self.stop()
             else:
                 self._fail("Error trying to save the DB, can't exit.")
 
@@ -158,10 +180,10 @@ class ShutdownSequence:
     def _fail(self, reason: str) -> None:
         self.log.warning(reason)
         self.log.warning("Errors trying to shut down the server. Check the logs for more information.")
-        self._go_on()
+        self._cancel()
 
-    def _go_on(self) -> None:
-        """The node does not end: whoever asked for it is told, and who wrote meanwhile goes on."""
+    def _cancel(self) -> None:
+        """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
         self._signalled = self._pending = self._saving = None
         self.server.pause.shutdown_until_ms = 0
         waiting, self._waiting = self._waiting, []
@@ -171,7 +193,7 @@ class ShutdownSequence:
         self.server.blocked.resume_paused()
 
     def _replicas_behind(self) -> list[Replica]:
-        """The replicas that lack something, if this is where the stream begins."""
+        """Return the online replicas that lag. Only a primary waits for its replicas."""
         replication = self.server.replication
         if not self.server.is_primary:
             return []
@@ -180,16 +202,15 @@ class ShutdownSequence:
             replica for replica in replication.attached if replica.is_online and replica.acked_offset < offset
         ]
 
-    def _tell_of_replicas(self) -> None:
-        """For the log: who has everything now, and who is left behind."""
+    def _log_replica_lag(self) -> None:
         online = sum(replica.is_online for replica in self.server.replication.attached)
         if not online or not self.server.is_primary:
             return
         behind, steady_ms = self._replicas_behind(), self.server.keyspace.steady_ms
         for replica in behind:
-            lacks = self.server.replication.history.offset - replica.acked_offset
+            missing = self.server.replication.history.offset - replica.acked_offset
             self.log.warning(
-                f"Lagging replica {replica.host}:{replica.port} reported offset {lacks} behind master,"
+                f"Lagging replica {replica.host}:{replica.port} reported offset {missing} behind master,"
                 f" lag={replica.lag_seconds(steady_ms)}, state={replica.state.value}."
             )
         self.log.notice(f"{online - len(behind)} of {online} replicas are in sync when shutting down.")

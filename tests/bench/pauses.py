@@ -22,7 +22,7 @@ from tests.processes.nodes import HOST, SHOAL, Node, running_node
 DEFAULT_COLLECTOR = (
     sys.executable,
     "-c",
-    "from shoal.node.runtime import main; main.settle_collector = lambda: None; main.main()",
+    "from shoal.node.runtime import main; main.tune_collector = lambda: None; main.main()",
 )
 BATCH = 1000
 

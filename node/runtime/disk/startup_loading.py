@@ -17,7 +17,7 @@ from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_loading import AppendOnlyLoading, LoadingFailed
 from shoal.node.runtime.disk.rdb_file import load_rdb
 from shoal.node.runtime.disk.slices import Slices, load_in_slices
-from shoal.node.runtime.process.garbage_collector import leave_alone_what_is_there
+from shoal.node.runtime.process.garbage_collector import freeze_existing_objects
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
@@ -47,7 +47,7 @@ class StartupLoading:
                 raise LoadingFailed(f"Can't open the append-only file: {error}") from None
         else:
             await load_in_slices(self._load_snapshot(), server)
-        leave_alone_what_is_there()
+        freeze_existing_objects()
 
     def _load_snapshot(self) -> Slices[None]:
         """Load the snapshot of the last run, if there is one.

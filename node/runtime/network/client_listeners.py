@@ -1,4 +1,4 @@
-"""The sockets that clients connect to, and moving them while the node runs."""
+"""Accepts clients, and rebinds the listening sockets when `port` or `bind` changes."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ from shoal.node.server.config.config import Config
 
 
 class ClientListeners:
-    """Listening sockets with a task each. CONFIG SET moves those of TCP; a Unix socket stays."""
+    """Runs one accept task per listening socket. Only TCP sockets can be rebound."""
 
     def __init__(
         self,
         config: Config,
         nursery: trio.Nursery,
         sockets: list[socket.socket],
-        take: Callable[[socket.socket], None],
+        on_accept: Callable[[socket.socket], None],
     ) -> None:
         self.config = config
         self.nursery = nursery
-        self.take = take
+        self.on_accept = on_accept
         self._sockets = [sock for sock in sockets if sock.family != socket.AF_UNIX]
         self._port, self._bind = config.port, config.bind
         for sock in sockets:
             nursery.start_soon(self._accept, sock)
 
-    def move(self) -> None:
-        """Listen where the configuration says now, or, if that is impossible, go on as before.
+    def rebind(self) -> None:
+        """Listen on the configured addresses, or raise ListeningFailed and keep the old ones.
 
-        Raises ListeningFailed. At another port the new sockets open before the old ones close; at the same
-        port the old ones may stand in the way of the new, so they close first and return if need be.
+        On a new port, the new sockets open before the old ones close. On the same port they may conflict, so
+        the old ones close first and are reopened on failure.
         """
         port, bind = self.config.port, self.config.bind
         if (port, bind) == (self._port, self._bind):
@@ -66,7 +66,7 @@ class ClientListeners:
     async def _accept(self, listening: socket.socket) -> None:
         """Accept until the socket is closed."""
         try:
-            await accept_forever(listening, self.take)
+            await accept_forever(listening, self.on_accept)
         except (trio.ClosedResourceError, OSError, ValueError):
             if listening.fileno() != -1:
                 raise

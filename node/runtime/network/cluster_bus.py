@@ -1,8 +1,7 @@
-"""The cluster bus on real sockets: one outbound link per node, any number of inbound ones.
+"""The sockets of the cluster bus: one outbound link per node and any number of inbound links.
 
-A link here is a socket, a reader that cuts its bytes into packets, and a queue of bytes to send. What a
-packet means is the machine's business; a link that breaks the framing is closed, a packet that makes no
-sense is dropped.
+A link is a socket, a packet reader and a send buffer. The cluster state machine interprets the packets. A
+framing error closes the link; a malformed packet is dropped.
 """
 
 from __future__ import annotations
@@ -24,24 +23,24 @@ from shoal.cluster.wire import MAX_PACKET_BYTES, FramingError, PacketReader, dec
 
 READ_SIZE = 256 * 1024
 FIRST_PACKET_SECONDS = 5
-"""A node that connects says at once who it is. Whoever has said nothing that makes sense by then is none."""
-STRANGER_PACKET_BYTES = 64 * 1024
-"""The longest packet taken from whoever is not known as a member: what a node of a cluster of thousands says
-to introduce itself is shorter."""
-MAX_STRANGERS = 1000
-"""Links on which no member has spoken yet. One more takes the place of the oldest: members speak at once."""
+"""A node introduces itself right after connecting. A link without a valid packet by then is closed."""
+UNKNOWN_PEER_PACKET_BYTES = 64 * 1024
+"""The packet size limit for unknown peers. A MEET in a cluster of thousands of nodes fits."""
+MAX_UNKNOWN_PEERS = 1000
+"""The limit on links from unknown peers. Members identify themselves at once, so the oldest link is closed.
+"""
 
 
-class ClusterShell(Protocol):
-    """Who carries out the cluster machine's effects."""
+class BusHandler(Protocol):
+    """Receives the events of the bus."""
 
     def cluster_event(self, event: Event) -> None:
-        """Step the machine and carry out everything that follows."""
+        """Step the cluster state machine and perform its effects."""
 
     def is_member(self, node_id: str) -> bool:
-        """Whether this node knows a node of that id."""
+        """Whether the node with this id is known."""
 
-    def note_link_over_limit(self) -> None:
+    def count_link_over_limit(self) -> None:
         """Count a link that is dropped because its send buffer is full."""
 
 
@@ -55,8 +54,6 @@ async def let_links_read() -> None:
 
 
 class BusLink:
-    """One connection of the bus."""
-
     def __init__(self, link_id: int, sock: socket.socket | None = None) -> None:
         self.id = link_id
         self.socket = sock
@@ -71,21 +68,21 @@ class BusLink:
 class Bus:
     """All links of a node."""
 
-    def __init__(self, shell: ClusterShell, nursery: trio.Nursery) -> None:
-        self.shell = shell
+    def __init__(self, handler: BusHandler, nursery: trio.Nursery) -> None:
+        self.handler = handler
         self.nursery = nursery
         self.source_ip = ""
-        """The address that links to others come from; empty for whichever the system takes."""
+        """The local address of outbound links. If empty, the system chooses."""
         self.links: dict[int, BusLink] = {}
         self.send_buffer_limit = 0
-        """In bytes; 0 for none."""
+        """In bytes; 0 means no limit."""
         self._last_message: Message | None = None
         self._last_packet = b""
-        self._strangers: dict[int, BusLink] = {}
-        """Inbound links on which no member has spoken yet, the oldest first."""
+        self._unknown_peers: dict[int, BusLink] = {}
+        """Inbound links that have not carried a packet from a member yet, oldest first."""
         self._next_inbound = -1
-        self._one_sender = Lock()
-        """Held to send the first part of a packet, and to close a socket: see `show_life`."""
+        self._send_lock = Lock()
+        """Held while starting a packet or closing a socket, because `send_heartbeat` runs in a thread."""
 
     # --- effects -----------------------------------------------------------------------------------
 
@@ -96,27 +93,27 @@ class Bus:
         self.nursery.start_soon(self._run_outbound, link, effect.ip, effect.bus_port)
 
     def close(self, effect: CloseLink) -> None:
-        """Close a link; nothing is reported about it any more."""
+        """Close a link. No further events are reported for it."""
         link = self.links.pop(effect.link, None)
         if link is not None:
             link.close()
 
     def send(self, effect: Send) -> None:
-        """Queue a message; what the socket takes goes out at once, before the next effect."""
+        """Send what the socket accepts now, before the next effect, and buffer the rest."""
         link = self.links.get(effect.link)
         if link is None or link.socket is None:
             return
         if effect.message is not self._last_message:  # a publish goes to every node
             self._last_message, self._last_packet = effect.message, encode(effect.message)
-        with self._one_sender:
-            is_sent = self._begin_to_send(link, self._last_packet)
+        with self._send_lock:
+            is_sent = self._send_or_buffer(link, self._last_packet)
         if not is_sent:
             link.writable.set()
             if self.send_buffer_limit and len(link.unsent) > self.send_buffer_limit:
                 self._over_limit(link)
 
-    def _begin_to_send(self, link: BusLink, packet: bytes) -> bool:
-        """Send what the socket takes, and keep the rest for later. Returns whether that was all."""
+    def _send_or_buffer(self, link: BusLink, packet: bytes) -> bool:
+        """Send what the socket accepts and buffer the rest. Return whether everything was sent."""
         assert link.socket is not None
         sent = 0
         if not link.unsent:
@@ -130,20 +127,20 @@ class Bus:
             link.unsent += packet[sent:]
         return not link.unsent
 
-    def show_life(self, packet: bytes) -> None:
-        """Send a packet to every node, from another thread: this one may be busy for long.
+    def send_heartbeat(self, packet: bytes) -> None:
+        """Send a packet on every outbound link. Called from the heartbeat thread.
 
-        None follows a packet that is not sent to its end: nobody reads on that link. What the socket does not
-        take is sent with the next packet.
+        Links with buffered output are skipped, because their peer is not reading. Bytes that the socket does
+        not accept go out with the next packet.
         """
         for link in list(self.links.values()):
-            with self._one_sender:
+            with self._send_lock:
                 if link.id > 0 and link.socket is not None and not link.unsent:
-                    self._begin_to_send(link, packet)
+                    self._send_or_buffer(link, packet)
 
     def _over_limit(self, link: BusLink) -> None:
-        """A peer that does not read: drop the link rather than grow without bound."""
-        self.shell.note_link_over_limit()
+        """Close the link of a peer that does not read, so that its buffer stays bounded."""
+        self.handler.count_link_over_limit()
         link.close()
 
     def link_buffer(self, link_id: int) -> LinkBuffer:
@@ -154,23 +151,23 @@ class Bus:
     # --- links -------------------------------------------------------------------------------------
 
     def accept(self, sock: socket.socket) -> None:
-        """Take over a connected, non-blocking socket of another node."""
+        """Adopt a connected, non-blocking socket as an inbound link."""
         link = BusLink(self._next_inbound, sock)
         link.cancel_scope.deadline = trio.current_time() + FIRST_PACKET_SECONDS
         self._next_inbound -= 1
-        while len(self._strangers) >= MAX_STRANGERS:
-            self._strangers.pop(next(iter(self._strangers))).close()
-        self.links[link.id] = self._strangers[link.id] = link
+        while len(self._unknown_peers) >= MAX_UNKNOWN_PEERS:
+            self._unknown_peers.pop(next(iter(self._unknown_peers))).close()
+        self.links[link.id] = self._unknown_peers[link.id] = link
         self.nursery.start_soon(self._run_inbound, link, sock)
 
     async def _run_outbound(self, link: BusLink, ip: str, port: int) -> None:
         with link.cancel_scope:
             try:
                 link.socket = await self._open(ip, port)
-            except (OSError, UnicodeError):  # UnicodeError: a name that cannot even be looked up
+            except (OSError, UnicodeError):  # UnicodeError: an invalid host name
                 self._report_closed(link)
                 return
-            self.shell.cluster_event(LinkConnected(link.id))
+            self.handler.cluster_event(LinkConnected(link.id))
             await self._run(link, link.socket)
         self._finish(link)
 
@@ -180,7 +177,7 @@ class Bus:
         self._finish(link)
 
     async def _run(self, link: BusLink, sock: socket.socket) -> None:
-        """Read and write until the peer hangs up or the link's scope is cancelled."""
+        """Read and write until the peer disconnects or the link is cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write, link, sock)
             await self._read(link, sock)
@@ -188,13 +185,13 @@ class Bus:
 
     def _finish(self, link: BusLink) -> None:
         if link.socket is not None:
-            with self._one_sender:
+            with self._send_lock:
                 link.socket.close()
-        self._strangers.pop(link.id, None)
+        self._unknown_peers.pop(link.id, None)
         self._report_closed(link)
 
     async def _open(self, host: str, port: int) -> socket.socket:
-        """Try each address of the host, IPv4 first: the peer sends clients to the address we come from."""
+        """Try each address of the host, IPv4 first: the peer redirects clients to our source address."""
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         for family, *_, address in sorted(found, key=lambda entry: entry[0] != socket.AF_INET):
             with suppress(OSError):
@@ -216,16 +213,16 @@ class Bus:
         return sock
 
     def _report_closed(self, link: BusLink) -> None:
-        """Tell the machine, unless it closed the link itself."""
+        """Report LinkClosed, unless the state machine closed the link itself."""
         if self.links.get(link.id) is link:
             del self.links[link.id]
-            self.shell.cluster_event(LinkClosed(link.id))
+            self.handler.cluster_event(LinkClosed(link.id))
 
     async def _read(self, link: BusLink, sock: socket.socket) -> None:
-        """Read packets until the link ends. What goes wrong in handling one is not the link's error."""
+        """Read packets until the link closes. Exceptions from the handler are not treated as link errors."""
         reader = PacketReader()
-        if link.id in self._strangers:
-            reader.max_packet_bytes = STRANGER_PACKET_BYTES
+        if link.id in self._unknown_peers:
+            reader.max_packet_bytes = UNKNOWN_PEER_PACKET_BYTES
         try:
             peer_ip, local_ip = sock.getpeername()[0], sock.getsockname()[0]
         except OSError:
@@ -252,18 +249,18 @@ class Bus:
                 if message is None:
                     break
                 link.cancel_scope.deadline = math.inf
-                self.shell.cluster_event(MessageReceived(link.id, message, peer_ip, local_ip))
-                if link.id in self._strangers and self._is_from_member(message):
-                    del self._strangers[link.id]
+                self.handler.cluster_event(MessageReceived(link.id, message, peer_ip, local_ip))
+                if link.id in self._unknown_peers and self._is_from_member(message):
+                    del self._unknown_peers[link.id]
                     reader.max_packet_bytes = MAX_PACKET_BYTES
                 if link.cancel_scope.cancel_called:
                     return
 
     def _is_from_member(self, message: Message) -> bool:
-        return message.header is not None and self.shell.is_member(message.header.sender)
+        return message.header is not None and self.handler.is_member(message.header.sender)
 
     async def _write(self, link: BusLink, sock: socket.socket) -> None:
-        """Send what did not fit at once, whenever there is room again."""
+        """Drain the send buffer whenever the socket is writable."""
         while True:
             await link.writable.wait()
             link.writable = trio.Event()

@@ -1,4 +1,4 @@
-"""A client's socket: read what is there, send what fits, keep the rest."""
+"""A client's socket and its unsent output."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from shoal.node.server.session import Session
 READ_SIZE = 64 * 1024
 
 PIECE_BYTES = 64 * 1024
-"""Shorter answers are put together before they are sent or kept; longer ones are never copied again."""
+"""Shorter replies are joined before they are sent or buffered. Longer ones are not copied."""
 
-SENT_AT_ONCE_BYTES = 1024 * 1024
-"""With so much taken by the socket, the rest waits for the next turn."""
+MAX_SEND_BYTES = 1024 * 1024
+"""After this many bytes, the rest of a client's output waits for the next turn."""
 
 
 class Connection:
     """One accepted socket and its session. Never blocks; knows nothing about commands."""
 
-    __slots__ = ("ended", "fd", "receive", "session", "socket", "transmit", "unsent", "waits_for_room")
+    __slots__ = ("at_eof", "awaits_writable", "fd", "receive", "session", "socket", "transmit", "unsent")
 
     def __init__(self, sock: socket.socket, session: Session) -> None:
         self.socket = sock
@@ -29,22 +29,21 @@ class Connection:
         self.fd = sock.fileno()
         self.session = session
         self.unsent: deque[bytes | bytearray | memoryview] = deque()
-        """What the socket had no room for, in pieces; goes out before anything in the session's `out`."""
-        self.waits_for_room = False
-        """Whether it is watched for room in its socket."""
-        self.ended = False
-        """Whether the client said all it had to say; what it asked for is done before it is closed."""
+        """Output that the socket did not accept. It is sent before anything in the session's `out`."""
+        self.awaits_writable = False
+        self.at_eof = False
+        """Whether the client has sent EOF. Its pending commands still run before the connection closes."""
 
     def send(self) -> bool:
-        """Send what the session queued as far as the socket takes it. False if the peer is gone.
+        """Send as much of the session's output as the socket accepts. Return False if the peer is gone.
 
-        What is left of a long answer is never copied again, however often the socket takes a little of it.
+        The remainder of a long reply is never copied, however many partial sends it takes.
         """
         session = self.session
         out = session.out
-        if self.unsent or session.out_bytes > SENT_AT_ONCE_BYTES:
+        if self.unsent or session.out_bytes > MAX_SEND_BYTES:
             is_full = bool(self.unsent)
-            self._keep(out)
+            self._buffer(out)
             out.clear()
             return is_full or self.send_rest()
         data = out[0] if len(out) == 1 else b"".join(out)
@@ -62,11 +61,11 @@ class Connection:
             session.out_bytes -= sent
         return True
 
-    def _keep(self, out: Iterable[bytes]) -> None:
-        """Put answers behind what waits already.
+    def _buffer(self, out: Iterable[bytes]) -> None:
+        """Append replies to the unsent output.
 
-        A piece that is full gives back the spare room of its bytearray. For a slow replica that room would
-        count against `maxmemory`, and keys would be evicted for it.
+        A full piece is converted to bytes to release the bytearray's spare capacity. For a slow replica, that
+        capacity would count against `maxmemory` and cause evictions.
         """
         for data in pieces(out):
             last = self.unsent[-1] if self.unsent else b""
@@ -78,9 +77,9 @@ class Connection:
             self.unsent.append(data if len(data) >= PIECE_BYTES else bytearray(data))
 
     def send_rest(self) -> bool:
-        """Send what the socket had no room for, and nothing else. False if the peer is gone."""
-        unsent, room = self.unsent, SENT_AT_ONCE_BYTES
-        while unsent and room > 0:
+        """Send from `unsent` only. Return False if the peer is gone."""
+        unsent, budget = self.unsent, MAX_SEND_BYTES
+        while unsent and budget > 0:
             data = unsent[0]
             try:
                 sent = self.transmit(data)
@@ -89,7 +88,7 @@ class Connection:
             except OSError:
                 return False
             self.session.out_bytes -= sent
-            room -= sent
+            budget -= sent
             if sent < len(data):
                 unsent[0] = memoryview(data)[sent:]
                 break
@@ -98,7 +97,7 @@ class Connection:
 
 
 def pieces(out: Iterable[bytes]) -> Iterator[bytes]:
-    """The same bytes in the same order, short ones put together."""
+    """Yield the same bytes in order, with short items joined."""
     short: list[bytes] = []
     size = 0
     for data in out:

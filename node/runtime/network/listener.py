@@ -1,4 +1,4 @@
-"""Listening sockets, and an accept loop that no failed accept can stop."""
+"""Listening sockets, and an accept loop that survives errors."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ import trio
 
 ACCEPTS_PER_WAKE = 1000
 _RETRY_AFTER_S = 0.1
-LONGEST_KEEPALIVE_S = 32767
-"""The system takes no more."""
+MAX_KEEPALIVE_S = 32767
+"""The kernel's limit."""
 _OUT_OF_RESOURCES = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 
 
 def listen_tcp(host: str, port: int, backlog: int) -> socket.socket:
-    """A non-blocking listening socket. OSError if the address cannot be had."""
+    """Return a non-blocking listening socket. Raises OSError if the address cannot be bound."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -40,20 +40,20 @@ def listen_tcp(host: str, port: int, backlog: int) -> socket.socket:
 
 
 def listen_unix(path: str, permissions: int, backlog: int, group: str = "") -> socket.socket:
-    """A non-blocking Unix socket; an old socket file in its place is removed, any other file is not.
+    """Return a non-blocking Unix socket. It replaces an old socket file, but no other kind of file.
 
-    The file belongs to `group` if one is given. LookupError if there is no such group.
+    The file belongs to `group` if one is given. Raises LookupError if there is no such group.
     """
-    place = Path(path)
-    if place.exists() and stat.S_ISSOCK(place.stat().st_mode):
-        place.unlink()
+    file = Path(path)
+    if file.exists() and stat.S_ISSOCK(file.stat().st_mode):
+        file.unlink()
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.bind(path)
         if group:
-            shutil.chown(place, group=group)
+            shutil.chown(file, group=group)
         if permissions:
-            place.chmod(permissions)
+            file.chmod(permissions)
         sock.listen(backlog)
         sock.setblocking(False)
     except BaseException:
@@ -63,18 +63,16 @@ def listen_unix(path: str, permissions: int, backlog: int, group: str = "") -> s
 
 
 def keep_alive(sock: socket.socket, seconds: int) -> None:
-    """Let the system ask a silent peer for a sign of life after so long, and give up after as long again."""
+    """Probe a peer that has been idle for `seconds`, and drop it after as long again without an answer."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     if hasattr(socket, "TCP_KEEPIDLE"):
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, min(seconds, LONGEST_KEEPALIVE_S))
-        sock.setsockopt(
-            socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, min(seconds, LONGEST_KEEPALIVE_S) // 3)
-        )
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, min(seconds, MAX_KEEPALIVE_S))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, min(seconds, MAX_KEEPALIVE_S) // 3))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
 
 
-async def accept_forever(listening: socket.socket, take: Callable[[socket.socket], None]) -> None:
-    """Hand every connection to `take`. Out of descriptors: wait a little and go on."""
+async def accept_forever(listening: socket.socket, on_accept: Callable[[socket.socket], None]) -> None:
+    """Pass every connection to `on_accept`. Back off briefly when descriptors or memory run out."""
     while True:
         await trio.lowlevel.wait_readable(listening)
         for _ in range(ACCEPTS_PER_WAKE):
@@ -88,6 +86,6 @@ async def accept_forever(listening: socket.socket, take: Callable[[socket.socket
                 break
             sock.setblocking(False)
             if sock.family != socket.AF_UNIX:
-                with suppress(OSError):  # it may be gone already
+                with suppress(OSError):  # the peer may have disconnected
                     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            take(sock)
+            on_accept(sock)

@@ -1,55 +1,55 @@
-"""Carrying keys to other nodes for MIGRATE: pipelined exchanges over connections kept for a while.
+"""MIGRATE's connections to other nodes, which are cached between commands.
 
-A reshard is a long row of small exchanges, one after the other, so what counts is how soon one is over. On a
-kept connection the keys are sent while the turn that asked for them ends, and the answers are read in
-the turn in which they arrive, like what a client sends: no task has to be woken for either.
+Resharding is a long sequence of small exchanges, so latency decides its speed. On a cached connection, the
+keys are sent at the end of the turn that ran MIGRATE. The reactor reads the replies like a client's input.
+Neither step has to wake a task.
 """
 
 from __future__ import annotations
 
 import socket
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 import trio
 
-from shoal.node.runtime.network.migrate_exchange import Exchange, Link, TargetFailed
-from shoal.node.runtime.process.clock import note_time
+from shoal.node.runtime.network.migrate_exchange import Exchange, TargetFailed, TargetLink
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.cluster.migrate import CONNECT_ERROR, MigrateKeys, finish, is_held
-
-if TYPE_CHECKING:
-    from shoal.node.runtime.node import Node
+from shoal.node.server.server import Server
 
 KEEP_CONNECTION_SECONDS = 10
 
 Target = tuple[str, int]
 
 
-class Migrations:
-    """The exchanges under way, and the connections to other nodes that MIGRATE uses, by address."""
+class MigrateConnections:
+    """The running exchanges, and the idle connections by target address."""
 
-    def __init__(self, node: Node) -> None:
-        self.node = node
-        self._under_way: set[Exchange] = set()
-        self._idle: dict[Target, list[Link]] = defaultdict(list)
+    def __init__(self, server: Server, reactor: Reactor, nursery: trio.Nursery) -> None:
+        self.server = server
+        self.reactor = reactor
+        self.nursery = nursery
+        self._running: set[Exchange] = set()
+        self._idle: dict[Target, list[TargetLink]] = defaultdict(list)
 
     def begin(self, request: MigrateKeys) -> None:
-        """Move the keys, then let the server finish; never raises for what the target does."""
-        exchange = Exchange(request, is_cluster=self.node.server.cluster is not None)
+        """Send the keys and report the outcome to the server. A failing target never raises here."""
+        exchange = Exchange(request, is_cluster=self.server.cluster is not None)
         idle = self._idle.get((request.host, request.port))
         if idle:
             self._start(exchange, idle.pop())
             self._count_idle()
         else:
-            self.node.nursery.start_soon(self._connect_and_start, exchange)
+            self.nursery.start_soon(self._connect_and_start, exchange)
 
-    def look(self) -> None:
-        """A few times a second: give up what takes too long, close what nobody has used for long."""
+    def tick(self) -> None:
+        """Time out stalled exchanges and close idle connections."""
         now = trio.current_time()
-        for exchange in [exchange for exchange in self._under_way if exchange.deadline <= now]:
-            note_time(self.node.server.keyspace)
-            self._end(exchange, exchange.too_slow())
-            self.node.reactor.finish_turn()
+        for exchange in [exchange for exchange in self._running if exchange.deadline <= now]:
+            update_clocks(self.server.keyspace)
+            self._end(exchange, exchange.timeout_error())
+            self.reactor.finish_turn()
         for links in self._idle.values():
             while links and links[0].idle_since < now - KEEP_CONNECTION_SECONDS:
                 self._close(links.pop(0))
@@ -58,84 +58,83 @@ class Migrations:
     # --- one exchange ------------------------------------------------------------------------------
 
     async def _connect_and_start(self, exchange: Exchange) -> None:
-        """A new connection, outside any turn."""
+        """Start an exchange on a new connection. Runs outside a turn."""
         request = exchange.request
         sock = await _connect(request)
-        note_time(self.node.server.keyspace)
+        update_clocks(self.server.keyspace)
         if sock is None:
             self._end(exchange, TargetFailed(CONNECT_ERROR))
         else:
-            link = Link(sock, (request.host, request.port))
-            self.node.reactor.look_after(sock, lambda: self._go_on(link))
+            link = TargetLink(sock, (request.host, request.port))
+            self.reactor.register(sock, lambda: self._on_ready(link))
             self._start(exchange, link)
-        self.node.reactor.finish_turn()
+        self.reactor.finish_turn()
 
-    def _start(self, exchange: Exchange, link: Link) -> None:
-        self._under_way.add(exchange)
+    def _start(self, exchange: Exchange, link: TargetLink) -> None:
+        self._running.add(exchange)
         exchange.begin(link)
         if exchange.has_unsent:
-            self.node.reactor.wait_for_room(link.socket, is_wanted=True)
+            self.reactor.watch_writable(link.socket, is_wanted=True)
 
-    def _go_on(self, link: Link) -> None:
-        """The socket has something to read, or room, or is gone."""
+    def _on_ready(self, link: TargetLink) -> None:
+        """Handle a socket that is readable, writable or closed."""
         exchange = link.exchange
-        if exchange is None:  # what the target says unasked can only be good-bye
+        if exchange is None:  # an idle connection becomes readable only when the target closes it
             self._idle[link.target].remove(link)
             self._count_idle()
             self._close(link)
             return
         had_unsent = exchange.has_unsent
         try:
-            exchange.go_on()
+            exchange.advance()
         except TargetFailed as failed:
-            self._failed(exchange, failed)
+            self._retry_or_fail(exchange, failed)
             return
         if had_unsent or exchange.has_unsent:
-            self.node.reactor.wait_for_room(link.socket, is_wanted=exchange.has_unsent)
-        if exchange.is_over:
+            self.reactor.watch_writable(link.socket, is_wanted=exchange.has_unsent)
+        if exchange.is_done:
             self._end(exchange, None)
 
-    def _failed(self, exchange: Exchange, failed: TargetFailed) -> None:
-        """The connection broke, perhaps long ago. Everything is sent once more, over a new one."""
+    def _retry_or_fail(self, exchange: Exchange, failed: TargetFailed) -> None:
+        """Retry once on a new connection if possible. A cached one may have broken long ago."""
         link = exchange.link
-        if link is not None and exchange.may_repeat and is_held(self.node.server, exchange.request):
-            self._under_way.discard(exchange)
+        if link is not None and exchange.may_retry and is_held(self.server, exchange.request):
+            self._running.discard(exchange)
             self._close(link)
             exchange.link = None
-            exchange.is_repeated = True
-            self.node.nursery.start_soon(self._connect_and_start, exchange)
+            exchange.is_retry = True
+            self.nursery.start_soon(self._connect_and_start, exchange)
         else:
             self._end(exchange, failed)
 
     def _end(self, exchange: Exchange, failed: TargetFailed | None) -> None:
-        self._under_way.discard(exchange)
+        self._running.discard(exchange)
         link = exchange.link
         if link is not None:
             link.exchange = None
             if failed is None:
-                link.was_kept = True
                 link.idle_since = trio.current_time()
                 self._idle[link.target].append(link)
                 self._count_idle()
             else:
                 self._close(link)
         error = str(failed) if failed is not None else exchange.error_text
-        finish(self.node.server, exchange.request, exchange.restored, error)
+        finish(self.server, exchange.request, exchange.restored, error)
 
     def _count_idle(self) -> None:
-        self.node.server.statistics.migrate_links = sum(map(len, self._idle.values()))
+        self.server.statistics.migrate_links = sum(map(len, self._idle.values()))
 
-    def _close(self, link: Link) -> None:
-        self.node.reactor.forget(link.socket)
+    def _close(self, link: TargetLink) -> None:
+        self.reactor.unregister(link.socket)
         link.socket.close()
 
 
 async def _connect(request: MigrateKeys) -> socket.socket | None:
-    """A new, non-blocking connection to the target; None if there is none in time."""
+    """Return a non-blocking socket connected to the target, or None on an error or timeout."""
     with trio.move_on_after(request.timeout_ms / 1000):
         try:
             stream = await trio.open_tcp_stream(request.host, request.port)
-        except (OSError, UnicodeError):  # UnicodeError: a name that cannot even be looked up
+        except (OSError, UnicodeError):  # UnicodeError: an invalid host name
             return None
         sock = socket.socket(fileno=stream.socket.detach())
         sock.setblocking(False)

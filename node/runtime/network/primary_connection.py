@@ -1,4 +1,4 @@
-"""A replica's connection to its primary: opened when told to, read until it ends, deciding nothing."""
+"""The socket of the primary link. `PrimaryLink` makes all decisions; this module only moves bytes."""
 
 from __future__ import annotations
 
@@ -6,33 +6,25 @@ import os
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Protocol
 
 import trio
 
 from shoal.node.runtime.disk.slices import after_loading
-from shoal.node.runtime.process.clock import note_time
+from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.server import Server
 
 READ_SIZE = 64 * 1024
-"""What one turn applies: a few milliseconds' work."""
-
-
-class ReplicaShell(Protocol):
-    """Who runs the node's turns."""
-
-    def finish_turn(self) -> None:
-        """Carry out everything that has gathered, then send what is owed."""
+"""The most that one turn applies: a few milliseconds of work."""
 
 
 class PrimaryConnection:
-    """The connection to the primary, and those being given up."""
+    """The current connection to the primary, and any that are still closing."""
 
-    def __init__(self, server: Server, shell: ReplicaShell, nursery: trio.Nursery) -> None:
+    def __init__(self, server: Server, finish_turn: Callable[[], None], nursery: trio.Nursery) -> None:
         self.server = server
-        self.shell = shell
+        self._finish_turn = finish_turn
         self.nursery = nursery
         self._scopes: dict[int, trio.CancelScope] = {}
         self._sockets: dict[int, socket.socket] = {}
@@ -40,18 +32,18 @@ class PrimaryConnection:
     # --- effects -----------------------------------------------------------------------------------
 
     def open(self, effect: OpenPrimaryLink) -> None:
-        """Connect in the background; a link that was closed meanwhile is forgotten."""
+        """Connect in the background."""
         scope = self._scopes[effect.link] = trio.CancelScope()
         self.nursery.start_soon(self._run, effect, scope)
 
     def close(self, effect: ClosePrimaryLink) -> None:
-        """Close a connection, or give up making it."""
+        """Close a connection, or cancel the attempt to open it."""
         scope = self._scopes.pop(effect.link, None)
         if scope is not None:
             scope.cancel()
 
     def send(self, effect: SendToPrimary) -> None:
-        """Write at once. A replica says a few dozen bytes a second: a socket that is full of them is dead."""
+        """Send without buffering. A replica sends a few dozen bytes a second, so a full socket is dead."""
         sock = self._sockets.get(effect.link)
         if sock is None or effect.link not in self._scopes:
             return
@@ -73,7 +65,7 @@ class PrimaryConnection:
                 sock = self._sockets[link] = await self._connect(effect.host, effect.port)
                 self._turn(link, PrimaryLink.opened)
                 await self._read(link, sock)
-            except (OSError, UnicodeError) as error:  # UnicodeError: a name that cannot even be looked up
+            except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name
                 reason = _reason(error)
             except trio.TooSlowError:
                 reason = "connecting took too long"
@@ -84,7 +76,7 @@ class PrimaryConnection:
             self._turn(link, lambda primary_link: primary_link.closed(reason))
 
     async def _connect(self, host: str, port: int) -> socket.socket:
-        """A non-blocking socket connected to the first address of the host that answers. OSError."""
+        """Return a non-blocking socket connected to the host's first reachable address. Raises OSError."""
         config = self.server.config
         with trio.fail_after(config.repl_timeout):
             stream = await trio.open_tcp_stream(host, port, local_address=config.bind_source_addr or None)
@@ -107,7 +99,7 @@ class PrimaryConnection:
                 await after_loading(self.server.config, keys)
 
     def _received(self, link: int, data: bytes) -> int:
-        """Take bytes in; returns how many keys of a snapshot were in them."""
+        """Pass bytes to the primary link. Return how many snapshot keys they contained."""
         before = self._keys_loaded()
         self._turn(link, lambda primary_link: primary_link.received(data))
         return max(self._keys_loaded() - before, 0)
@@ -118,16 +110,16 @@ class PrimaryConnection:
         return incoming.loader.loaded if incoming is not None else 0
 
     def _turn(self, link: int, step: Callable[[PrimaryLink], None]) -> None:
-        """Run a step of the link's owner as a turn of the node."""
-        note_time(self.server.keyspace)
+        """Run `step` as one turn, unless the link has been replaced."""
+        update_clocks(self.server.keyspace)
         primary_link = self.server.replication.followed_over(link)
         if primary_link is not None:
             step(primary_link)
-            self.shell.finish_turn()
+            self._finish_turn()
 
 
 def _reason(error: BaseException) -> str:
-    """The words of the operating system. trio wraps them in a group, with one error for each address."""
+    """Return the system's error message. trio wraps it in a group with one error per address."""
     if isinstance(error.__cause__, BaseExceptionGroup):
         error = error.__cause__.exceptions[0]
     if isinstance(error, socket.gaierror):

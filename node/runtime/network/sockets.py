@@ -1,4 +1,4 @@
-"""Every socket a node listens on, opened before anything else is touched."""
+"""Opens all listening sockets at startup, before any data file is touched."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _UNSUPPORTED_PROTOCOL = {
 
 
 class ListeningFailed(Exception):  # noqa: N818
-    """An address cannot be listened on; the text says which and why."""
+    """An address cannot be bound. The message names it and gives the reason."""
 
 
 @dataclass(slots=True)
@@ -34,11 +34,11 @@ class Sockets:
     clients: list[socket.socket] = field(default_factory=list)
     bus: list[socket.socket] = field(default_factory=list)
     unix_file: tuple[Path, os.stat_result] | None = None
-    """Where the Unix socket is, and which file: a newer server may put its own there."""
+    """The path and identity of the Unix socket's file. A newer server may replace the file."""
 
     @property
     def kinds(self) -> list[str]:
-        """How clients can connect, in the words of the log."""
+        """The kinds of client socket, as the log names them."""
         return sorted({"unix" if sock.family == socket.AF_UNIX else "tcp" for sock in self.clients})
 
     def close(self) -> None:
@@ -53,7 +53,7 @@ class Sockets:
 
 
 def open_sockets(config: Config) -> Sockets:
-    """Listen everywhere the configuration says; on failure close what was opened. ListeningFailed."""
+    """Listen on all configured addresses, or raise ListeningFailed and leave nothing open."""
     sockets = Sockets()
     try:
         sockets.clients += listen_for_clients(config, config.bind, config.port)

@@ -1,30 +1,39 @@
-"""Where there is no epoll: a task per socket waits for its own, and runs the same turn with that one."""
+"""The reactor's fallback for systems without epoll: a task per socket, which runs turns for that socket."""
 
 from __future__ import annotations
 
 import select
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import trio
 
 from shoal.node.runtime.network.connection import Connection
-
-if TYPE_CHECKING:
-    from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.server.server import Server
 
 HAS_EPOLL = hasattr(select, "epoll")
-TO_READ = select.EPOLLIN if HAS_EPOLL else 1
-ROOM_TO_SEND = select.EPOLLOUT if HAS_EPOLL else 4
-"""A turn is told of both in epoll's terms."""
+READABLE = select.EPOLLIN if HAS_EPOLL else 1
+WRITABLE = select.EPOLLOUT if HAS_EPOLL else 4
+"""`Reactor.turn` takes epoll's event bits on every system."""
 
 POLL_MUTED_SECONDS = 0.01
 
 
-async def serve(reactor: Reactor, connection: Connection) -> None:
-    """Serve one client until it is gone."""
+class TurnRunner(Protocol):
+    """The part of the reactor that these tasks use."""
+
+    server: Server
+    connections: dict[int, Connection]
+    callbacks: dict[int, Callable[[], None]]
+    muted: set[Connection]
+
+    def turn(self, ready: Iterable[tuple[int, int]]) -> None: ...
+
+
+async def serve(reactor: TurnRunner, connection: Connection) -> None:
+    """Serve one client until it disconnects."""
     while connection.fd in reactor.connections:
         try:
             if reactor.server.runnable:
@@ -32,35 +41,35 @@ async def serve(reactor: Reactor, connection: Connection) -> None:
                 reactor.turn([])
             elif connection in reactor.muted:
                 await trio.sleep(POLL_MUTED_SECONDS)
-                reactor.turn([(connection.fd, ROOM_TO_SEND)] if connection.unsent else [])
+                reactor.turn([(connection.fd, WRITABLE)] if connection.unsent else [])
             elif connection.unsent:
                 reactor.turn([(connection.fd, await _readable_or_writable(connection))])
             else:
                 await trio.lowlevel.wait_readable(connection.socket)
-                reactor.turn([(connection.fd, TO_READ)])
+                reactor.turn([(connection.fd, READABLE)])
         except (trio.ClosedResourceError, ValueError):
             return
 
 
-async def look_after(reactor: Reactor, sock: socket.socket) -> None:
-    """Tell of a socket that is no client's until the reactor forgets it."""
+async def watch_readable(reactor: TurnRunner, sock: socket.socket) -> None:
+    """Run a turn whenever a registered socket is readable, until it is unregistered."""
     fd = sock.fileno()
     with suppress(trio.ClosedResourceError, ValueError):
-        while fd in reactor.others:
+        while fd in reactor.callbacks:
             await trio.lowlevel.wait_readable(sock)
-            reactor.turn([(fd, TO_READ)])
+            reactor.turn([(fd, READABLE)])
 
 
-async def tell_of_room(reactor: Reactor, sock: socket.socket) -> None:
-    """Tell once that there is room in such a socket; whoever goes on wanting to know asks again."""
+async def watch_writable(reactor: TurnRunner, sock: socket.socket) -> None:
+    """Run one turn when a registered socket becomes writable."""
     fd = sock.fileno()
     with suppress(trio.ClosedResourceError, ValueError):
         await trio.lowlevel.wait_writable(sock)
-        reactor.turn([(fd, ROOM_TO_SEND)])
+        reactor.turn([(fd, WRITABLE)])
 
 
 async def _readable_or_writable(connection: Connection) -> int:
-    """Which of the two it is; possibly both."""
+    """Wait until the socket is readable or writable, and return the event bits."""
     events = 0
 
     async def note(wait: Callable[[socket.socket], Awaitable[None]], event: int) -> None:
@@ -71,6 +80,6 @@ async def _readable_or_writable(connection: Connection) -> int:
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(note, trio.lowlevel.wait_readable, TO_READ)
-        nursery.start_soon(note, trio.lowlevel.wait_writable, ROOM_TO_SEND)
+        nursery.start_soon(note, trio.lowlevel.wait_readable, READABLE)
+        nursery.start_soon(note, trio.lowlevel.wait_writable, WRITABLE)
     return events

@@ -1,8 +1,7 @@
 """The node's two clocks.
 
-The time of day is what clients compare theirs with: keys expire by it, TIME returns it, streams number their
-entries by it. It jumps when somebody corrects the machine's clock. Whatever is due after a while goes by the
-steady clock: pings, votes, timeouts, waits. It starts at the time of day, and no correction moves it.
+Clients see the wall clock: in expiries, TIME and stream ids. It jumps when the system time is corrected.
+Pings, elections and timeouts use the steady clock. It starts at the wall clock's time and is monotonic.
 """
 
 from __future__ import annotations
@@ -17,25 +16,22 @@ _STARTED_AHEAD_NS = time_ns() - monotonic_ns()
 
 
 def unix_ms() -> int:
-    """The time of day."""
     return time_ns() // 1_000_000
 
 
 def unix_us() -> int:
-    """The time of day, as TIME returns it."""
     return time_ns() // 1_000
 
 
 def steady_ms() -> int:
-    """The time since some moment, whatever happens to the time of day."""
     return (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000
 
 
 def both_ms() -> tuple[int, int]:
-    """`unix_ms` and `steady_ms` in one call, for every turn asks for them."""
+    """Return `unix_ms` and `steady_ms`. Inlined because every turn needs both."""
     return time_ns() // 1_000_000, (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000
 
 
-def note_time(keyspace: Keyspace) -> None:
-    """Bring both clocks of a server up to date where no turn does."""
+def update_clocks(keyspace: Keyspace) -> None:
+    """Update the server's clocks for work that starts outside the reactor."""
     keyspace.now_ms, keyspace.steady_ms = both_ms()

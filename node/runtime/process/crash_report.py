@@ -1,11 +1,11 @@
-"""What the log says of a process that a signal makes speak, in the words that people grep for.
+"""Crash reports and stack dumps in the log, with the markers that operators grep for.
 
-A fault in C code (a null pointer, a broken stack) leaves no interpreter to run Python: there `faulthandler`
-writes the stack of every thread straight to the log's descriptor, and nothing else can. SIGABRT from outside
-finds the interpreter well, so its report also holds INFO and the clients, as Redis's does.
+After a fault in C code, Python cannot run. Only `faulthandler` can still write the stack of every thread to
+the log's descriptor. An external SIGABRT leaves the interpreter intact, so that report also includes INFO and
+CLIENT LIST, as in Redis.
 
-SIGALRM does not end a node. It writes the stack of every thread, also in the middle of a command: so an
-operator sees what a node is doing that does not answer.
+SIGALRM does not stop the node. It logs the stack of every thread, even during a command, which shows what an
+unresponsive node is doing.
 """
 
 from __future__ import annotations
@@ -28,20 +28,16 @@ END = "=== REDIS BUG REPORT END. ==="
 
 
 class CrashReport:
-    """Writes the report, as `crash-log-enabled` says."""
+    """Writes the report if `crash-log-enabled` is set."""
 
     def __init__(self, server: Server, log: Log) -> None:
         self.server = server
         self.log = log
         self._fd: int | None = None
-        """The log's descriptor while reports are wanted: when it is needed there is no opening files."""
+        """The log's descriptor. It is opened in advance, because a crashing process cannot open files."""
 
-    def follow_config(self) -> None:
-        """Be ready from now on, or not, whenever `crash-log-enabled` changes."""
-        self._apply()
-        self.server.config.on_change(["crash-log-enabled"], self._apply)
-
-    def _apply(self) -> None:
+    def apply_config(self) -> None:
+        """Install or remove the signal handlers."""
         if self._fd is not None:
             faulthandler.disable()
             faulthandler.unregister(signal.SIGALRM)
@@ -57,7 +53,7 @@ class CrashReport:
             signal.signal(signal.SIGABRT, self._on_abort)
 
     def _on_abort(self, number: int, frame: FrameType | None) -> None:
-        """Report everything, then die of the signal after all."""
+        """Write the full report, then let the signal kill the process."""
         self._begin(number)
         if self._fd is not None:
             faulthandler.dump_traceback(self._fd)
@@ -69,7 +65,7 @@ class CrashReport:
         os.kill(os.getpid(), number)
 
     def fault(self) -> None:
-        """DEBUG SEGFAULT: read where nothing is. The handler in C writes the stack, we what precedes it."""
+        """Dereference a null pointer for DEBUG SEGFAULT. `faulthandler` adds the stack to the heading."""
         if self._fd is not None:
             self._begin(signal.SIGSEGV)
         ctypes.string_at(0)

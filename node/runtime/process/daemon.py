@@ -1,4 +1,4 @@
-"""Running in the background: leaving the terminal, and the file that says which process it is."""
+"""`daemonize` and `pidfile`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DEFAULT_PIDFILE = "/var/run/redis.pid"
 
 
 def detach() -> None:
-    """Go on in a child of its own session, with nothing on the standard streams; the parent exits."""
+    """Fork, exit the parent, and continue in a new session with the standard streams on /dev/null."""
     if os.fork() != 0:
         os._exit(0)
     os.setsid()
@@ -27,14 +27,14 @@ def detach() -> None:
 @contextmanager
 def pidfile(path: str, log: Log) -> Iterator[None]:
     """Keep the process id in a file during the block. A failure does not stop the node."""
-    place = Path(path).absolute()  # CONFIG SET dir changes the working directory
+    file = Path(path).absolute()  # CONFIG SET dir changes the working directory
     try:
-        place.write_text(f"{os.getpid()}\n")
+        file.write_text(f"{os.getpid()}\n")
     except OSError as error:
         log.warning(f"Failed to write PID file {path}: {error.strerror}")
     try:
         yield
     finally:
         with suppress(OSError):
-            if place.read_bytes() == b"%d\n" % os.getpid():  # servers may share the default path
-                place.unlink()
+            if file.read_bytes() == b"%d\n" % os.getpid():  # servers may share the default path
+                file.unlink()

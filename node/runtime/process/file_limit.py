@@ -1,4 +1,4 @@
-"""How many files the process may have open, which bounds how many clients it can have."""
+"""The limit on open files, which bounds the number of clients."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ RESERVED_FILES = 32
 
 
 def allow_clients(count: int) -> int:
-    """Raise the limit on open files for so many clients; returns for how many it suffices, at most `count`.
+    """Raise the open-file limit to fit `count` clients. Return how many fit, at most `count`.
 
-    The hard limit is raised too if the system lets us; else the soft one goes as far as the hard one.
+    The hard limit is raised too if permitted. Otherwise the soft limit is raised to the hard limit.
     """
     needed = count + RESERVED_FILES
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -1,36 +1,37 @@
-"""The cyclic collector, kept from holding up clients for as long as the dataset is large.
+"""Tunes the cyclic garbage collector so that its pauses do not grow with the dataset.
 
-Keys and values are bytes in dicts and lists: they make no cycles, and to walk them finds nothing. But tasks,
-and errors with their tracebacks, do leave cycles behind, soon after they came to be. So the collector looks
-at what is new at the end of turns, when their own lists and tuples are gone: at few things, and at each of
-them once. A container of the dataset is small then. Left to itself the collector comes much later, in the
-midst of a turn, and finds new a table that has grown to a million keys meanwhile: a quarter of a second.
+Keys and values form no cycles, so scanning them is wasted time. Tasks and tracebacks do form cycles, but die
+young. So the young generations are collected at the end of a turn, when the turn's temporary objects are
+gone. Each container of the dataset is then scanned once, while it is still small.
+
+By default the collector runs much later, in the middle of a turn. A table that is still young may have a
+million keys by then, and scanning it takes a quarter of a second.
 """
 
 from __future__ import annotations
 
 import gc
 
-MOST_NEW_CONTAINERS = 1000
-"""With more (`gc.get_count()[0]`) the end of a turn has them looked at, in a tenth of a millisecond."""
-IN_THE_MIDST_OF_A_TURN = 50_000
-"""New ones after which the collector comes by itself."""
+END_OF_TURN_THRESHOLD = 1000
+"""Above this `gc.get_count()[0]`, a turn ends with a collection. It takes about 0.1 ms."""
+MID_TURN_THRESHOLD = 50_000
+"""The number of new containers that triggers a collection within a turn."""
 NEVER = 1_000_000_000
 _YOUNG_AND_MIDDLE = 1
 
 
-def settle_collector() -> None:
-    """Leave alone what is there now, and the oldest generation for ever."""
+def tune_collector() -> None:
+    """Freeze all existing objects and disable collection of the oldest generation."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(IN_THE_MIDST_OF_A_TURN, 1, NEVER)
+    gc.set_threshold(MID_TURN_THRESHOLD, 1, NEVER)
 
 
-def leave_alone_what_is_there() -> None:
-    """After a loading, which leaves no cycles behind: look at none of it."""
+def freeze_existing_objects() -> None:
+    """Exempt all existing objects from collection. Called after loading, which creates no cycles."""
     gc.freeze()
 
 
-def collect_what_is_new() -> None:
-    """Look for cycles among what is young. What is none is of the oldest generation from now on."""
+def collect_young() -> None:
+    """Collect the young generations. Survivors move to the oldest."""
     gc.collect(_YOUNG_AND_MIDDLE)

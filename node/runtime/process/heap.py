@@ -1,10 +1,10 @@
-"""How much of the memory this process holds is in use.
+"""Measures the heap memory in use.
 
-A process's size does not tell: it grows and hardly ever shrinks, for what is freed is kept for later. CPython
-takes objects of up to 512 bytes from pools of its own, and everything larger from the C library; both know
-what they have given out. The pools' account is a report meant for people, which costs a walk over all pools:
-about half a millisecond for a hundred megabytes. Where either is missing (another C library, a CPython that
-hides its report), the process's size has to do, and eviction stops later than it could.
+The resident size is a poor measure: allocators keep freed memory, so it hardly ever shrinks. CPython
+allocates objects of up to 512 bytes from its own pools and larger ones from the C library, and both report
+their usage. CPython's report is text and scans all pools, which takes about 0.5 ms per 100 MB.
+
+If either report is unavailable, the resident size is used instead, and eviction stops later than it could.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class _MallocInfo(ctypes.Structure):
 
 
 def heap_meter() -> Callable[[], int] | None:
-    """A function that tells the bytes in use; None if it cannot be known here."""
+    """Return a function that measures the bytes in use, or None if this platform has no way to."""
     libc = ctypes.CDLL(None)
     try:
         report = ctypes.pythonapi["_PyObject_DebugMallocStats"]
@@ -61,7 +61,7 @@ def heap_meter() -> Callable[[], int] | None:
 
 
 def _read(report: bytes) -> int:
-    """The number of bytes in use from the pools' report: `# bytes in allocated blocks = 3,655,376`."""
+    """Parse the line `# bytes in allocated blocks = 3,655,376` of CPython's report."""
     _, found, rest = report.partition(_IN_USE)
     digits = rest.split(b"\n", 1)[0].partition(b"=")[2].replace(b",", b"").strip()
     return int(digits) if found and digits.isdigit() else 0

@@ -1,8 +1,8 @@
-"""Log lines in the forms of redis-server and valkey-server, so that what reads their logs reads ours.
+"""The server log, in the formats of redis-server and valkey-server so that existing parsers work.
 
-`log-format legacy` is `pid:role day month year hour:minute:second.millisecond mark message`: the role is M
-for a primary, S for a replica; the mark tells the level (`.` debug, `-` verbose, `*` notice, `#` warning).
-`logfmt` and `json` name the same fields, for programs. `log-timestamp-format` sets the form of the time.
+`log-format legacy` is `pid:role day month year hour:minute:second.millisecond mark message`. The role is M
+for a primary and S for a replica. The mark is the level: `.` debug, `-` verbose, `*` notice, `#` warning.
+`logfmt` and `json` have the same fields, with names. `log-timestamp-format` sets the format of the time.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _AS_LOGFMT = str.maketrans({'"': "'", "\n": " ", "\r": " "})
 
 
 class Log:
-    """Where log lines go. A line that cannot be written is dropped: logging never stops a server."""
+    """Writes to a file or to standard output. A line that cannot be written is dropped."""
 
     def __init__(self, path: str, level: str) -> None:
         self.path = path
@@ -37,17 +37,17 @@ class Log:
         self._shown = frozenset(_ORDER[_ORDER.index(shown[0]) :] if shown else ())
 
     def set_format(self, form: str, timestamp_format: str) -> None:
-        """What `log-format` and `log-timestamp-format` say."""
+        """Apply `log-format` and `log-timestamp-format`."""
         self.format, self.timestamp_format = form, timestamp_format
 
     def check(self) -> None:
-        """OSError if the file cannot be written: later nobody would hear of it."""
+        """Raise OSError if the file is not writable. Later failures are silent."""
         if self.path:
             with Path(self.path).open("a"):
                 pass
 
     def write(self, level: Level, text: str) -> None:
-        """Write one line if its level is shown."""
+        """Write one line if its level is enabled."""
         if level not in self._shown:
             return
         line = self._line(level, text, datetime.now().astimezone())

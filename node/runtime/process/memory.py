@@ -1,7 +1,7 @@
-"""The size of this process and of its machine's memory, in bytes.
+"""The resident size of the process and the machine's physical memory, in bytes.
 
-Linux shows both without a library. Other systems need psutil, which is installed only there. Their
-`ru_maxrss` is no substitute: it never falls, so eviction would delete every key and still find no room.
+Linux reports both without a library. Other systems need psutil, which is installed only there. `ru_maxrss` is
+no substitute: it never falls, so eviction would delete every key and still be over the limit.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ _STATM = Path("/proc/self/statm")
 
 
 def resident_bytes() -> int:
-    """The memory that this process holds now."""
     if not _IS_LINUX:
         import psutil
 
@@ -28,13 +27,11 @@ def resident_bytes() -> int:
 
 
 def peak_resident_bytes() -> int:
-    """The most that it has ever held."""
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return peak if sys.platform == "darwin" else peak * 1024
 
 
 def system_memory_bytes() -> int:
-    """The physical memory of the machine."""
     if not _IS_LINUX:
         import psutil
 

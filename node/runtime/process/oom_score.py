@@ -1,4 +1,4 @@
-"""How soon the kernel ends this process when the machine's memory runs out: `oom-score-adj`."""
+"""`oom-score-adj`: how likely the kernel is to kill this process when the machine runs out of memory."""
 
 from __future__ import annotations
 
@@ -10,46 +10,46 @@ from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 
 _FILE = Path("/proc/self/oom_score_adj")
-_LEAST, _MOST = -1000, 1000
+_MIN_SCORE, _MAX_SCORE = -1000, 1000
 _PRIMARY, _REPLICA, _WRITER = range(3)
-"""Whose score each of `oom-score-adj-values` is."""
+"""Indexes into `oom-score-adj-values`."""
 
 
 class OomScore:
-    """The process's score. The one it was started with is kept until it is wanted again."""
+    """Adjusts the score of this process, and remembers the original so that it can be restored."""
 
     def __init__(self, config: Config, log: Log) -> None:
         self._config = config
         self._log = log
-        self._given: int | None = None
-        """The score before it was first set here; None while it is not ours."""
+        self._original: int | None = None
+        """The score before the first adjustment; None while unadjusted."""
 
-    def follow(self, *, is_primary: bool) -> None:
-        """Set what the configuration says for this role, or set back what was there before.
+    def apply_config(self, *, is_primary: bool) -> None:
+        """Set the configured score for this role, or restore the original.
 
-        DirectiveError, and the cause in the log, if the system refuses: to lower a score takes privileges.
+        Lowering a score needs privileges. On failure, logs the cause and raises DirectiveError.
         """
         wanted = self._config.oom_score_adj
-        if wanted == "no" and self._given is None:
+        if wanted == "no" and self._original is None:
             return
         try:
-            given = int(_FILE.read_text()) if self._given is None else self._given
-            score = given
+            original = int(_FILE.read_text()) if self._original is None else self._original
+            score = original
             if wanted != "no":
                 score = self._config.oom_score_adj_values[_PRIMARY if is_primary else _REPLICA]
                 if wanted != "absolute":
-                    score += given
-            _FILE.write_text(_within_bounds(score))
+                    score += original
+            _FILE.write_text(_clamp(score))
         except OSError as error:
             self._log.warning(f"Unable to write oom_score_adj: {error.strerror}")
             raise DirectiveError(
                 "Failed to apply new oom_score_adj configuration, check server logs."
             ) from None
-        self._given = None if wanted == "no" else given
+        self._original = None if wanted == "no" else original
 
 
 def score_writer(server: Server, pid: int, log: Log) -> None:
-    """Have a process that writes a file for us ended before us: what it has can be done again."""
+    """Set the score of a file writer process. Its work can be repeated, so it should be killed first."""
     config = server.config
     if config.oom_score_adj == "no":
         return
@@ -58,10 +58,10 @@ def score_writer(server: Server, pid: int, log: Log) -> None:
     try:
         if config.oom_score_adj != "absolute":
             score += int(_FILE.read_text()) - values[_PRIMARY if server.is_primary else _REPLICA]
-        Path(f"/proc/{pid}/oom_score_adj").write_text(_within_bounds(score))
+        Path(f"/proc/{pid}/oom_score_adj").write_text(_clamp(score))
     except OSError as error:
         log.warning(f"Unable to write oom_score_adj of process {pid}: {error.strerror}")
 
 
-def _within_bounds(score: int) -> str:
-    return str(min(max(score, _LEAST), _MOST))
+def _clamp(score: int) -> str:
+    return str(min(max(score, _MIN_SCORE), _MAX_SCORE))

@@ -1,8 +1,8 @@
-"""Commands that others write: Python modules, imported by name before the node serves anybody.
+"""Loads plug-ins: Python modules that add commands, imported before the node accepts clients.
 
-Each declares its commands with the same `@command` as the built-in ones, so that there is nothing they lack.
-`load-commands package.module` names a module in the configuration; an installed package names its own
-under the entry-point group `shoal.commands`.
+A plug-in uses the same `@command` decorator as the built-in commands. The directive `load-commands
+package.module` names a module. An installed package can also name its own in the entry-point group
+`shoal.commands`.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ ENTRY_POINTS = "shoal.commands"
 
 
 class PlugInError(Exception):
-    """A plug-in cannot be loaded; the text says which, and why."""
+    """A plug-in cannot be loaded. The message names it and gives the reason."""
 
 
 def load(modules: Sequence[str]) -> None:
-    """Import what installed packages offer, then what the configuration names; PlugInError if one fails."""
+    """Import the installed entry points, then `modules`. Raises PlugInError at the first failure."""
     for entry_point in sorted(entry_points(group=ENTRY_POINTS), key=lambda found: found.name):
         _load(f"entry point {entry_point.name} = {entry_point.value}", entry_point.load)
     for name in modules:
@@ -28,7 +28,7 @@ def load(modules: Sequence[str]) -> None:
 
 
 def _load(what: str, importing: Callable[[], object]) -> None:
-    """Whatever a stranger's module raises, the node does not start half loaded."""
+    """Turn any exception into a PlugInError, so that the node never starts with half a plug-in."""
     try:
         importing()
     except Exception as error:

@@ -1,4 +1,4 @@
-"""What `ps` and `top` show for a node: which port, and whether it is one of a cluster's."""
+"""The process title that `ps` and `top` show."""
 
 from __future__ import annotations
 
@@ -9,20 +9,13 @@ from setproctitle import setproctitle
 from shoal.node.server.config.config import Config
 
 
-def follow_config(config: Config) -> None:
-    """Set the title now, if it is wanted, and whenever what it is made of changes."""
-    if not config.set_proc_title:
-        return
-
-    def apply() -> None:
+def set_title(config: Config) -> None:
+    if config.set_proc_title:
         setproctitle(process_title(config, sys.argv[0]))
-
-    apply()
-    config.on_change(["proc-title-template", "port", "bind", "tls-port"], apply)
 
 
 def process_title(config: Config, program: str) -> str:
-    """The template of the configuration, filled in. The system's tools get a mark for what is not Unicode."""
+    """Fill in `proc-title-template`. Bytes that are not UTF-8 become replacement characters."""
     title = config.proc_title_template.format_map(
         {
             "title": program,

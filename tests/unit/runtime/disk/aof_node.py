@@ -64,7 +64,7 @@ class AofNode:
         for words in commands:
             argv = [word if isinstance(word, bytes) else str(word).encode() for word in words]
             self.server.receive(self.session, encode_command(argv))
-        self.node.carry_out_effects()
+        self.node.perform_effects()
         return [self.reply() for _ in commands]
 
     def reply(self) -> Any:
@@ -84,7 +84,7 @@ class AofNode:
         """What a running node does a few times a second, so much later."""
         self.now += seconds
         self.append_only.look()
-        self.node.carry_out_effects()
+        self.node.perform_effects()
 
     @property
     def digest(self) -> str:

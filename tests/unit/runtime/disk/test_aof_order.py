@@ -14,7 +14,7 @@ from shoal.cluster.effects import Level, Note
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.network.reactor import Reactor
-from shoal.node.runtime.network.without_epoll import TO_READ
+from shoal.node.runtime.network.without_epoll import READABLE
 from shoal.node.server.effects import AppendToAof, FsyncAof
 from shoal.node.server.replication.replica import ReplicaState
 from tests.patience import DEADLINE_SECONDS
@@ -105,7 +105,7 @@ def _accepted(reactor: Reactor) -> socket.socket:
 def _turn(reactor: Reactor, sock: socket.socket, data: bytes) -> None:
     """One turn of the node in which this client's bytes are read."""
     sock.send(data)
-    reactor.turn([(fd, TO_READ) for fd in reactor.connections])
+    reactor.turn([(fd, READABLE) for fd in reactor.connections])
 
 
 def _drain(sock: socket.socket) -> bytes:

@@ -66,14 +66,14 @@ class NodeOnStage:
         cluster = self.server.cluster = ClusterMode(self.server, ClusterSettings(), Random(7), None, START_MS)
         cluster.machine = stage.machine
         self.config_saves = NodesFileSaves(cluster, file, log, is_saved=True, clock=lambda: self.now)
-        self.node.save_config_by(self.config_saves)
+        self.node.use_nodes_file_saves(self.config_saves)
 
     def carry_out(self, effects: Sequence[fx.Effect]) -> list[Message]:
         """One turn, a second after the last; returns what was said in it."""
         self.now += 1
         self.bus.said.clear()
         self.server.effects += [effect for effect in effects if not isinstance(effect, fx.AnswerAdmin)]
-        self.node.carry_out_effects()
+        self.node.perform_effects()
         return [message for message, _ in self.bus.said]
 
     def fill_disk(self) -> None:

@@ -1,0 +1,1 @@
+"""Tests of the reactor, the cluster bus and the resolver."""

@@ -1,4 +1,4 @@
-"""What a bus link may cost: a peer that does not read is dropped, and strangers say little and are few."""
+"""Resource limits on the cluster bus, for peers that do not read and for unknown peers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from shoal.cluster.effects import Send
 from shoal.cluster.events import Event, LinkClosed, MessageReceived
 from shoal.cluster.messages import Header, NodeFlag, Publish
 from shoal.cluster.wire import encode
-from shoal.node.runtime.network.cluster_bus import STRANGER_PACKET_BYTES, Bus
+from shoal.node.runtime.network.cluster_bus import UNKNOWN_PEER_PACKET_BYTES, Bus
 from tests.patience import DEADLINE_SECONDS
 
 LIMIT = 1_000_000
@@ -20,8 +20,8 @@ MEMBER, STRANGER = "a" * 40, "b" * 40
 MESSAGE = Publish(None, b"channel", b"x" * 100_000)
 
 
-class Shell:
-    """Notes what the bus reports."""
+class RecordingHandler:
+    """Records the events of the bus."""
 
     def __init__(self) -> None:
         self.events: list[Event] = []
@@ -30,7 +30,7 @@ class Shell:
     def cluster_event(self, event: Event) -> None:
         self.events.append(event)
 
-    def note_link_over_limit(self) -> None:
+    def count_link_over_limit(self) -> None:
         self.dropped += 1
 
     def is_member(self, node_id: str) -> bool:
@@ -48,7 +48,7 @@ def accept(bus: Bus) -> socket.socket:
 
 
 def from_node(node_id: str, payload_size: int) -> bytes:
-    """A publication of this size by this node, as it travels."""
+    """Encode a PUBLISH packet from this node."""
     header = Header(
         node_id, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True
     )
@@ -63,46 +63,46 @@ async def until(fact: Callable[[], bool]) -> None:
 
 async def test_a_link_over_the_limit_is_counted_and_closed() -> None:
     async with trio.open_nursery() as nursery:
-        shell = Shell()
-        bus = Bus(shell, nursery)
+        handler = RecordingHandler()
+        bus = Bus(handler, nursery)
         bus.send_buffer_limit = LIMIT
         with accept(bus):
             (link,) = bus.links
             sent = 0
-            while not shell.dropped and sent < 100 * LIMIT:
+            while not handler.dropped and sent < 100 * LIMIT:
                 bus.send(Send(link, MESSAGE))
                 sent += len(MESSAGE.payload)
-            assert shell.dropped == 1
+            assert handler.dropped == 1
             assert bus.link_buffer(link).used > LIMIT
             await until(lambda: link not in bus.links)
-            assert shell.events == [LinkClosed(link)]
+            assert handler.events == [LinkClosed(link)]
 
 
-async def test_a_long_packet_is_taken_from_a_member_only() -> None:
+async def test_only_a_member_may_send_a_long_packet() -> None:
     async with trio.open_nursery() as nursery:
-        shell = Shell()
-        bus = Bus(shell, nursery)
+        handler = RecordingHandler()
+        bus = Bus(handler, nursery)
         with accept(bus) as member, accept(bus) as stranger:
             member_link, stranger_link = bus.links
             for link, sender in ((member, MEMBER), (stranger, STRANGER)):
-                link.sendall(from_node(sender, 100) + from_node(sender, STRANGER_PACKET_BYTES))
-            await until(lambda: len(shell.events) == 4)
-            heard = [event.link for event in shell.events if isinstance(event, MessageReceived)]
-            assert sorted(heard) == sorted([member_link, member_link, stranger_link])
-            assert LinkClosed(stranger_link) in shell.events
+                link.sendall(from_node(sender, 100) + from_node(sender, UNKNOWN_PEER_PACKET_BYTES))
+            await until(lambda: len(handler.events) == 4)
+            received = [event.link for event in handler.events if isinstance(event, MessageReceived)]
+            assert sorted(received) == sorted([member_link, member_link, stranger_link])
+            assert LinkClosed(stranger_link) in handler.events
             assert list(bus.links) == [member_link]
 
 
-async def test_one_stranger_too_many_takes_the_place_of_the_oldest_but_never_of_a_member(
+async def test_the_oldest_unknown_peer_is_closed_at_the_limit_but_no_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("shoal.node.runtime.network.cluster_bus.MAX_STRANGERS", 2)
+    monkeypatch.setattr("shoal.node.runtime.network.cluster_bus.MAX_UNKNOWN_PEERS", 2)
     async with trio.open_nursery() as nursery:
-        shell = Shell()
-        bus = Bus(shell, nursery)
+        handler = RecordingHandler()
+        bus = Bus(handler, nursery)
         with accept(bus) as member:
             member.sendall(from_node(MEMBER, 0))
-            await until(lambda: bool(shell.events))
+            await until(lambda: bool(handler.events))
             with accept(bus), accept(bus), accept(bus):
                 member_link, oldest, second, third = bus.links
                 await until(lambda: oldest not in bus.links)

@@ -1,4 +1,4 @@
-"""Output that waits for a slow peer takes the memory that is counted for it."""
+"""The memory that unsent output takes matches the size that is counted for it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.node.runtime.network.connection import Connection
 from tests.unit.server.client import World
 
 
-def test_small_writes_to_a_full_socket_leave_no_spare_room() -> None:
+def test_small_writes_to_a_full_socket_leave_no_spare_capacity() -> None:
     session = World().server.connect("127.0.0.1:1", "127.0.0.1:2")
     ours, theirs = socket.socketpair()
     with ours, theirs:

@@ -1,4 +1,4 @@
-"""Signs of life that a thread sends beside the node's own packets."""
+"""Heartbeats, which a thread sends concurrently with the node's other packets."""
 
 from __future__ import annotations
 
@@ -14,28 +14,28 @@ from shoal.cluster.messages import Header, Module, NodeFlag, Update
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.wire import PacketReader, decode, encode
 from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
-from shoal.node.runtime.network.heartbeat import LONGEST_PATIENCE_SECONDS, patience
-from tests.unit.runtime.network.test_cluster_bus import Shell, until
+from shoal.node.runtime.network.heartbeat import MAX_BUSY_SECONDS, max_busy_seconds
+from tests.unit.runtime.network.test_cluster_bus import RecordingHandler, until
 
 NODE = "a" * 40
 HEADER = Header(NODE, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True)
-LIFE = Update(HEADER, 0, NODE, bytes(2048))
+HEARTBEAT = Update(HEADER, 0, NODE, bytes(2048))
 PACKETS = 3000
 
 
-async def test_a_sign_of_life_never_lands_within_another_packet() -> None:
+async def test_a_heartbeat_never_lands_inside_another_packet() -> None:
     """The peer reads slowly, so that packets are cut at any place, while two threads send."""
-    shell, is_over, received = Shell(), ThreadEvent(), bytearray()
+    handler, is_over, received = RecordingHandler(), ThreadEvent(), bytearray()
     with socket.create_server(("127.0.0.1", 0)) as listening:
         async with trio.open_nursery() as nursery:
-            bus = Bus(shell, nursery)
+            bus = Bus(handler, nursery)
             bus.connect(Connect(1, NODE, *listening.getsockname()))
-            await until(lambda: bool(shell.events))
+            await until(lambda: bool(handler.events))
             theirs, _ = listening.accept()
 
             def beat() -> None:
                 while not is_over.is_set():
-                    bus.show_life(encode(LIFE))
+                    bus.send_heartbeat(encode(HEARTBEAT))
 
             def read() -> None:
                 while data := theirs.recv(50_001):
@@ -59,19 +59,19 @@ async def test_a_sign_of_life_never_lands_within_another_packet() -> None:
     messages = [decode(packet) for packet in PacketReader().feed(bytes(received))]
     numbers = [message.module for message in messages if isinstance(message, Module)]
     assert numbers == list(range(PACKETS))
-    assert LIFE in messages
+    assert HEARTBEAT in messages
 
 
-def test_a_busy_node_is_covered_for_as_long_as_its_replicas_may_still_stand_for_election() -> None:
+def test_heartbeats_stop_while_replicas_can_still_stand_for_election() -> None:
     settings = ClusterSettings(node_timeout_ms=2000, replica_validity_factor=10)
-    assert patience(settings) == 18
+    assert max_busy_seconds(settings) == 18
     settings.node_timeout_ms = 15_000
-    assert patience(settings) == LONGEST_PATIENCE_SECONDS
+    assert max_busy_seconds(settings) == MAX_BUSY_SECONDS
     settings.replica_validity_factor = 1
-    assert patience(settings) == 0
+    assert max_busy_seconds(settings) == 0
 
 
-async def test_after_a_long_command_links_read_before_the_clock_goes_on(nursery) -> None:
+async def test_links_are_read_before_a_late_tick(nursery) -> None:
     ours, theirs = socket.socketpair()
     received = []
 

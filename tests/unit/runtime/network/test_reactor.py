@@ -1,4 +1,4 @@
-"""The turn on real sockets, both with one task over an epoll and with a task per client."""
+"""Turns on real sockets, with epoll and with a task per client."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ import trio
 from shoal.node import builtin_commands
 from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.runtime.network.reactor import Reactor
-from shoal.node.runtime.network.without_epoll import HAS_EPOLL, TO_READ
-from shoal.node.runtime.process.garbage_collector import MOST_NEW_CONTAINERS
+from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE
+from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.server.clients.client_limits import CREDIT_BYTES, MOST_UNSENT_BYTES
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
@@ -26,10 +26,10 @@ builtin_commands.load()
 Connect = Callable[[], trio.SocketStream]
 
 
-class TurnEnds:
-    """A node without effects to carry out."""
+class NoEffects:
+    """A node that has no effects to perform."""
 
-    def carry_out_effects(self) -> None:
+    def perform_effects(self) -> None:
         return
 
 
@@ -51,7 +51,7 @@ TASK_PER_CLIENT = pytest.param(False, id="task per client")
 
 @pytest.fixture(params=[WITH_EPOLL, TASK_PER_CLIENT])
 async def reactor(request: pytest.FixtureRequest, nursery: trio.Nursery) -> AsyncIterator[Reactor]:
-    reactor = Reactor(new_server(), TurnEnds(), nursery, use_epoll=request.param)
+    reactor = Reactor(new_server(), NoEffects(), nursery, use_epoll=request.param)
     nursery.start_soon(reactor.run)
     yield reactor
     for session in list(reactor.server.sessions.values()):
@@ -92,7 +92,7 @@ async def test_a_client_is_answered_in_order(connect: Connect) -> None:
     assert await receive_exactly(client, len(expected)) == expected
 
 
-async def test_clients_are_served_side_by_side(connect: Connect) -> None:
+async def test_clients_are_served_concurrently(connect: Connect) -> None:
     clients = [connect() for _ in range(20)]
     for number, client in enumerate(clients):
         await client.send_all(b"SET k%d %d\r\n" % (number, number))
@@ -100,7 +100,7 @@ async def test_clients_are_served_side_by_side(connect: Connect) -> None:
         assert await receive_exactly(client, 5) == b"+OK\r\n"
 
 
-async def test_an_answer_larger_than_the_socket_takes_arrives_whole(connect: Connect) -> None:
+async def test_a_reply_larger_than_the_socket_buffer_arrives_complete(connect: Connect) -> None:
     client = connect()
     value = b"x" * 3_000_000
     await client.send_all(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%b\r\n" % (len(value), value))
@@ -110,9 +110,7 @@ async def test_an_answer_larger_than_the_socket_takes_arrives_whole(connect: Con
     assert answer == b"$3000000\r\n%b\r\n+PONG\r\n" % value
 
 
-async def test_what_the_socket_has_no_room_for_counts_as_memory_in_use(
-    reactor: Reactor, connect: Connect
-) -> None:
+async def test_unsent_output_counts_as_used_memory(reactor: Reactor, connect: Connect) -> None:
     client, memory = connect(), reactor.server.eviction
     await client.send_all(b"SET k %b\r\n" % (b"x" * 60_000))
     assert await receive_exactly(client, 5) == b"+OK\r\n"
@@ -125,8 +123,8 @@ async def test_what_the_socket_has_no_room_for_counts_as_memory_in_use(
             await trio.sleep(0.01)
 
 
-async def test_a_large_argument_is_read_in_one_turn_as_far_as_it_is_here(nursery: trio.Nursery) -> None:
-    reactor = Reactor(new_server(), TurnEnds(), nursery, use_epoll=HAS_EPOLL)
+async def test_the_available_part_of_a_large_argument_is_read_in_one_turn(nursery: trio.Nursery) -> None:
+    reactor = Reactor(new_server(), NoEffects(), nursery, use_epoll=HAS_EPOLL)
     ours, theirs = socket.socketpair()
     for one in (ours, theirs):
         one.setblocking(False)
@@ -134,14 +132,14 @@ async def test_a_large_argument_is_read_in_one_turn_as_far_as_it_is_here(nursery
     (session,) = reactor.server.sessions.values()
     sent = ours.send(b"*2\r\n$3\r\nGET\r\n$1000000\r\n" + b"x" * 200_000)
     assert sent > 2 * READ_SIZE
-    reactor.turn([(session.fd, TO_READ)])
+    reactor.turn([(session.fd, READABLE)])
     assert session.parser.buffered == sent
     reactor.close_session(session)
     ours.close()
 
 
-async def test_a_long_pipeline_takes_as_many_reads_as_it_has_parts(nursery: trio.Nursery) -> None:
-    reactor = Reactor(new_server(), TurnEnds(), nursery, use_epoll=HAS_EPOLL)
+async def test_a_long_pipeline_is_read_in_large_chunks(nursery: trio.Nursery) -> None:
+    reactor = Reactor(new_server(), NoEffects(), nursery, use_epoll=HAS_EPOLL)
     ours, theirs = socket.socketpair()
     for one in (ours, theirs):
         one.setblocking(False)
@@ -159,7 +157,7 @@ async def test_a_long_pipeline_takes_as_many_reads_as_it_has_parts(nursery: trio
     while answered < 5 * 100_000:
         with suppress(BlockingIOError):
             sent += ours.send(stream[sent:])
-        reactor.turn([(connection.fd, TO_READ)])
+        reactor.turn([(connection.fd, READABLE)])
         with suppress(BlockingIOError):
             answered += len(ours.recv(1 << 20))
     assert len(reads) < 4 * len(stream) / READ_SIZE + answered / 5000
@@ -175,7 +173,7 @@ async def test_a_long_pipeline_is_answered_over_several_turns(connect: Connect) 
         assert await receive_exactly(client, len(expected)) == expected
 
 
-async def test_a_client_that_hangs_up_is_forgotten(reactor: Reactor, connect: Connect) -> None:
+async def test_a_disconnected_client_is_removed(reactor: Reactor, connect: Connect) -> None:
     client, other = connect(), connect()
     await client.aclose()
     with trio.fail_after(20):
@@ -193,7 +191,7 @@ async def test_quit_is_answered_before_the_connection_closes(connect: Connect) -
         assert await client.receive_some(100) == b""
 
 
-async def test_a_client_may_send_far_more_than_it_reads_before_it_reads_anything(connect: Connect) -> None:
+async def test_a_client_may_send_a_long_pipeline_before_it_reads(connect: Connect) -> None:
     client = connect()
     count, answer = 50_000, b"$100\r\n%b\r\n" % (b"v" * 100)
     await client.send_all(b"SET k %b\r\n" % (b"v" * 100))
@@ -203,7 +201,7 @@ async def test_a_client_may_send_far_more_than_it_reads_before_it_reads_anything
     assert await receive_exactly(client, len(answer) * count) == answer * count
 
 
-async def test_a_client_that_never_reads_is_not_read_without_end(
+async def test_a_client_that_never_reads_is_muted(
     reactor: Reactor, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("shoal.node.runtime.network.reactor.READ_AHEAD_BYTES", 256 * 1024)
@@ -223,17 +221,17 @@ async def test_a_client_that_never_reads_is_not_read_without_end(
     assert await receive_exactly(other, 7) == b"+PONG\r\n"
 
 
-async def test_a_client_that_has_not_said_who_it_is_is_owed_little(nursery: trio.Nursery) -> None:
-    """However slowly that grows: at first its socket lacks room for a few bytes only."""
+async def test_an_unauthenticated_client_has_a_small_output_limit(nursery: trio.Nursery) -> None:
+    """The limit also holds when the unsent output grows by a few bytes at a time."""
     server = new_server(Config(requirepass="secret"))
-    reactor = Reactor(server, TurnEnds(), nursery, use_epoll=HAS_EPOLL)
+    reactor = Reactor(server, NoEffects(), nursery, use_epoll=HAS_EPOLL)
     ours, theirs = socket.socketpair()
     theirs.setblocking(False)
     reactor.accept(theirs)
     (connection,) = reactor.connections.values()
     for _ in range(100_000):
         ours.sendall(b"GET k\r\n")
-        reactor.turn([(connection.fd, TO_READ)])
+        reactor.turn([(connection.fd, READABLE)])
         if not reactor.connections:
             break
     assert not reactor.connections
@@ -241,7 +239,7 @@ async def test_a_client_that_has_not_said_who_it_is_is_owed_little(nursery: trio
     ours.close()
 
 
-async def test_what_a_client_sent_before_it_stopped_sending_is_run_and_answered(connect: Connect) -> None:
+async def test_commands_sent_before_eof_run_and_get_replies(connect: Connect) -> None:
     client = connect()
     await client.send_all(b"INCR n\r\n" * 30_000)
     await client.send_eof()
@@ -251,7 +249,7 @@ async def test_what_a_client_sent_before_it_stopped_sending_is_run_and_answered(
         assert await client.receive_some(100) == b""
 
 
-async def test_a_client_that_stopped_sending_still_gets_all_of_a_long_answer(connect: Connect) -> None:
+async def test_a_long_reply_is_completed_after_eof(connect: Connect) -> None:
     client = connect()
     await client.send_all(b"SETRANGE k 9999999 x\r\n")
     assert await receive_exactly(client, 11) == b":10000000\r\n"
@@ -263,7 +261,7 @@ async def test_a_client_that_stopped_sending_still_gets_all_of_a_long_answer(con
         assert await client.receive_some(100) == b""
 
 
-async def test_a_client_that_is_gone_while_its_commands_wait_is_forgotten(
+async def test_a_client_that_disconnects_with_pending_commands_is_removed(
     reactor: Reactor, connect: Connect
 ) -> None:
     client, other = connect(), connect()
@@ -277,45 +275,45 @@ async def test_a_client_that_is_gone_while_its_commands_wait_is_forgotten(
     assert await receive_exactly(other, 7) == b"+PONG\r\n"
 
 
-async def test_a_socket_that_is_no_clients_is_told_of_until_it_is_forgotten(reactor: Reactor) -> None:
+async def test_a_registered_socket_gets_callbacks_until_it_is_unregistered(reactor: Reactor) -> None:
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    told: list[bytes] = []
+    received: list[bytes] = []
 
     def on_ready() -> None:
         try:
-            told.append(ours.recv(100))
+            received.append(ours.recv(100))
         except BlockingIOError:
-            told.append(b"(room)")
+            received.append(b"(writable)")
 
     async def wait_for(count: int) -> None:
         with trio.fail_after(20):
-            while len(told) < count:
+            while len(received) < count:
                 await trio.lowlevel.checkpoint()
 
-    reactor.look_after(ours, on_ready)
+    reactor.register(ours, on_ready)
     theirs.send(b"first")
     await wait_for(1)
-    reactor.wait_for_room(ours, is_wanted=True)
+    reactor.watch_writable(ours, is_wanted=True)
     await wait_for(2)
-    reactor.wait_for_room(ours, is_wanted=False)
-    assert told[:2] == [b"first", b"(room)"]
-    seen = len(told)
+    reactor.watch_writable(ours, is_wanted=False)
+    assert received[:2] == [b"first", b"(writable)"]
+    seen = len(received)
     theirs.send(b"second")
     await wait_for(seen + 1)
-    assert told[-1] == b"second"
-    reactor.forget(ours)
+    assert received[-1] == b"second"
+    reactor.unregister(ours)
     ours.close()
     theirs.close()
-    assert not reactor.others
+    assert not reactor.callbacks
 
 
-async def test_the_end_of_a_turn_has_the_collector_look_at_many_new_containers(
+async def test_a_turn_that_creates_many_containers_ends_with_a_collection(
     reactor: Reactor, connect: Connect
 ) -> None:
     client = connect()
-    commands = b"".join(b"SADD s:%d a\r\n" % number for number in range(2 * MOST_NEW_CONTAINERS))
+    commands = b"".join(b"SADD s:%d a\r\n" % number for number in range(2 * END_OF_TURN_THRESHOLD))
     await client.send_all(commands)
-    await receive_exactly(client, 4 * 2 * MOST_NEW_CONTAINERS)
+    await receive_exactly(client, 4 * 2 * END_OF_TURN_THRESHOLD)
     oldest = set(map(id, gc.get_objects(generation=2)))
     assert id(reactor.server.keyspace.databases[0].stored(b"s:1")) in oldest

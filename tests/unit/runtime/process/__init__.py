@@ -1,0 +1,1 @@
+"""Tests of the clocks, the log, the process title and memory management."""

@@ -1,4 +1,4 @@
-"""A node has two clocks: one that follows every correction of the machine's, and one that follows none."""
+"""The wall clock follows corrections of the system time. The steady clock does not."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process import clock
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
-from tests.unit.runtime.network.test_reactor import TurnEnds
+from tests.unit.runtime.network.test_reactor import NoEffects
 
 HOUR_MS = 3_600_000
 
 
 async def test_a_turn_sees_a_corrected_time_of_day_and_a_steady_clock(monkeypatch, nursery: trio.Nursery):
     server = Server(Config(), Random(1), time.perf_counter_ns, now_ms=clock.unix_ms(), run_id="0" * 40)
-    reactor = Reactor(server, TurnEnds(), nursery)
+    reactor = Reactor(server, NoEffects(), nursery)
     reactor.turn([])
     before = server.keyspace.now_ms, server.keyspace.steady_ms
     real_ns = time.time_ns
@@ -29,7 +29,7 @@ async def test_a_turn_sees_a_corrected_time_of_day_and_a_steady_clock(monkeypatc
     assert before[1] <= after[1] < before[1] + HOUR_MS // 2
 
 
-def test_both_begin_at_the_time_of_day_and_time_has_microseconds():
+def test_both_clocks_start_at_unix_time_and_time_has_microseconds():
     assert abs(clock.steady_ms() - clock.unix_ms()) < HOUR_MS
     microseconds = {clock.unix_us() % 1000 for _ in range(10_000)}
     assert len(microseconds) > 1

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from shoal.node.runtime.process.garbage_collector import NEVER, collect_what_is_new, settle_collector
+from shoal.node.runtime.process.garbage_collector import NEVER, collect_young, tune_collector
 
 pytestmark = pytest.mark.usefixtures("_collector_restored")
 OLDEST = 2
@@ -22,8 +22,8 @@ def _collector_restored() -> Iterator[None]:
     gc.unfreeze()
 
 
-def test_the_oldest_generation_is_left_alone_and_the_young_ones_are_not() -> None:
-    settle_collector()
+def test_only_the_young_generations_are_collected() -> None:
+    tune_collector()
     youngest, middle, oldest = gc.get_threshold()
     assert oldest == NEVER
     collections = [generation["collections"] for generation in gc.get_stats()]
@@ -40,11 +40,11 @@ class Cycle:
         self.itself = self
 
 
-def test_what_is_new_is_looked_at_once() -> None:
-    settle_collector()
+def test_new_containers_are_scanned_once() -> None:
+    tune_collector()
     kept = [[number] for number in range(100)]
     gone = weakref.ref(Cycle())
-    collect_what_is_new()
+    collect_young()
     assert gone() is None
     oldest = set(map(id, gc.get_objects(OLDEST)))
     assert oldest.issuperset(map(id, kept))

@@ -1,4 +1,4 @@
-"""Memory in use rises with what is made and falls with what goes, which a process's size does not do."""
+"""The heap meter rises with allocations and, unlike the resident size, falls when they are freed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from shoal.node.runtime.process.heap import heap_meter
 TOLERANCE = 0.1
 
 
-def test_large_and_small_objects_are_counted_and_no_longer_once_they_are_gone() -> None:
+def test_large_and_small_objects_are_counted_until_they_are_freed() -> None:
     measure = heap_meter()
     if measure is None:
         pytest.skip("this C library or this Python does not tell what it has given out")

@@ -1,4 +1,4 @@
-"""Log lines: one for people, two for programs."""
+"""The three log formats."""
 
 import json
 import re
@@ -25,12 +25,12 @@ def written(directory: Path, form: str, timestamp_format: str, *, is_primary: bo
 
 
 @pytest.mark.parametrize("timestamp_format", TIMESTAMPS)
-def test_a_time_has_the_form_that_was_asked_for(tmp_path: Path, timestamp_format: str) -> None:
+def test_timestamps_have_the_configured_format(tmp_path: Path, timestamp_format: str) -> None:
     line = written(tmp_path, "legacy", timestamp_format)
     assert re.fullmatch(rf"\d+:M {TIMESTAMPS[timestamp_format]} # {re.escape(TEXT)}\n", line)
 
 
-def test_a_line_of_json_gives_the_text_back(tmp_path: Path) -> None:
+def test_json_preserves_the_message(tmp_path: Path) -> None:
     line = written(tmp_path, "json", "milliseconds", is_primary=False)
     fields = json.loads(line)
     assert list(fields) == ["pid", "role", "timestamp", "level", "message"]
@@ -38,14 +38,14 @@ def test_a_line_of_json_gives_the_text_back(tmp_path: Path) -> None:
     assert line.count("\n") == 1
 
 
-def test_a_line_of_logfmt_has_no_quote_or_line_end_within_its_text(tmp_path: Path) -> None:
+def test_logfmt_replaces_quotes_and_newlines_in_the_message(tmp_path: Path) -> None:
     line = written(tmp_path, "logfmt", "iso8601")
     fields = dict(re.findall(r'(\w+)=("[^"\n]*"|\S+)', line))
     assert (fields["role"], fields["level"]) == ("primary", "warning")
     assert fields["message"] == "\"a 'quoted' word, and another line\""
 
 
-def test_a_log_of_nothing_stays_empty(tmp_path: Path) -> None:
+def test_level_nothing_writes_no_log(tmp_path: Path) -> None:
     log = Log(str(tmp_path / "log"), "nothing")
     log.warning(TEXT)
     assert not (tmp_path / "log").exists()

@@ -164,7 +164,7 @@ def test_a_bgsave_waits_for_the_script_that_began_in_the_same_turn(tmp_path: Pat
     node.start()
     let_time_pass(node.server)
     node.server.receive(node.session, encode_command((b"BGSAVE",)) + encode_command(EVAL))
-    node.node.carry_out_effects()
+    node.node.perform_effects()
     assert node.server.scripts.busy is not None
     assert node.server.rdb.in_progress_since is None
     assert node.server.rdb.save_scheduled
@@ -176,15 +176,15 @@ def test_a_signal_to_end_waits_for_the_script_of_which_the_last_snapshot_would_h
     world = World(dir=str(tmp_path), save=((3600, 1),))
     log, begun = Log("", "nothing"), []
     snapshots = Snapshots(world.server, log, Disk())
-    ending = ShutdownSequence(world.server, log, snapshots, leave=lambda: None, start=begun.append)
+    ending = ShutdownSequence(world.server, log, snapshots, stop=lambda: None, start=begun.append)
     let_time_pass(world.server)
     client = world.client()
     world.server.receive(client.session, encode_command(EVAL))
-    ending.note_signal(Shutdown(None, None, now=False, force=False))
+    ending.schedule(Shutdown(None, None, now=False, force=False))
     while not client.received():
-        ending.look()
+        ending.tick()
         assert not begun
         world.pass_time(1)
-    ending.look()
+    ending.tick()
     assert begun
     snapshots.give_up()

@@ -1,0 +1,79 @@
+"""Drives the cluster state machine with events from the bus and ticks from the clock."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+from shoal.cluster.events import Event, Tick
+from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
+from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
+from shoal.node.runtime.network.heartbeat import Heartbeat
+from shoal.node.runtime.process.clock import steady_ms, update_clocks
+from shoal.node.server.server import Server
+
+LATE_SECONDS = 0.1
+"""A tick that is this late was delayed by a long command."""
+
+
+class ClusterDriver:
+    """Runs each cluster event as a turn of its own. Idle until cluster mode starts."""
+
+    def __init__(self, server: Server, finish_turn: Callable[[], None]) -> None:
+        self.server = server
+        self._finish_turn = finish_turn
+        self._next_tick_ms = 0
+        self._deadline_moved = trio.Event()
+        self._heartbeat: Heartbeat | None = None
+
+    # --- events from the bus -----------------------------------------------------------------------
+
+    def cluster_event(self, event: Event) -> None:
+        """Step the state machine and perform its effects."""
+        assert self.server.cluster is not None
+        update_clocks(self.server.keyspace)
+        self.server.cluster.step(event)
+        self._finish_turn()
+
+    def is_member(self, node_id: str) -> bool:
+        return self.server.cluster is not None and node_id in self.server.cluster.view.nodes
+
+    def count_link_over_limit(self) -> None:
+        if self.server.cluster is not None:
+            self.server.cluster.link_buffer_limit_exceeded += 1
+
+    # --- ticks -------------------------------------------------------------------------------------
+
+    async def run_ticks(self, bus: Bus, saves: NodesFileSaves) -> None:
+        """Tick the state machine at each of its deadlines.
+
+        After a long command, packets from other nodes are waiting in the sockets. They are read before the
+        tick. Otherwise a node that was busy would suspect all its peers of having failed.
+        """
+        cluster = self.server.cluster
+        assert cluster is not None
+        self._heartbeat = Heartbeat(cluster.settings, bus.send_heartbeat, lambda: self.server.host.is_asleep)
+        self._heartbeat.start()
+        while True:
+            self._next_tick_ms = cluster.machine.next_deadline()
+            seconds = (self._next_tick_ms - steady_ms()) / 1000
+            if seconds <= 0:
+                if seconds < -LATE_SECONDS:
+                    await let_links_read()
+                self.cluster_event(Tick())
+                self._heartbeat.mark_served(saves.sayable(cluster.machine.header()))
+                await trio.lowlevel.checkpoint()
+            else:
+                self._deadline_moved = trio.Event()
+                with trio.move_on_after(seconds):
+                    await self._deadline_moved.wait()
+
+    def reschedule(self, deadline_ms: int) -> None:
+        """Bring the next tick forward if an event has made the deadline earlier."""
+        if deadline_ms < self._next_tick_ms:
+            self._deadline_moved.set()
+
+    def stop_heartbeat(self) -> None:
+        if self._heartbeat is not None:
+            self._heartbeat.stop()
