@@ -1,4 +1,4 @@
-"""The users of one server: who there is, who a session is, what is denied, and what a change leads to."""
+"""A server's users: authentication, permission checks, and the effect of changes on connected clients."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _FILE_AND_LINES = (
 
 
 class AccessControl:
-    """Users, and what they are denied. A session that may do everything never comes here."""
+    """Owns the users and the ACL log. Clients with unrestricted users bypass its checks."""
 
     def __init__(self, server: Server) -> None:
         self.server = server
@@ -57,27 +57,26 @@ class AccessControl:
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT."""
         self.denied: dict[Reason, int] = dict.fromkeys(Reason, 0)
-        """How often something was denied, for INFO."""
+        """The number of denials by reason, for INFO."""
 
     @property
     def rules(self) -> Rules:
-        """How rules are read now."""
         return Rules(self.catalogue, self.server.config.acl_pubsub_default == "allchannels")
 
     @property
     def requires_password(self) -> bool:
-        """Whether clients must say who they are first: the default user has a password, or is off."""
+        """Whether clients must authenticate: the default user has a password or is disabled."""
         return not self.default.is_open
 
     @property
     def lines(self) -> list[bytes]:
-        """Every user, in the order of names."""
+        """One line of rules per user, sorted by name."""
         return [describe_line(self.users[name]) for name in sorted(self.users)]
 
-    # --- at the start ------------------------------------------------------------------------------
+    # --- startup -----------------------------------------------------------------------------------
 
     def load_at_startup(self) -> None:
-        """Take over the users of the configuration, or of its ACL file. AclError if they make no sense."""
+        """Load the users from the configuration or the ACL file. Raises AclError."""
         config = self.server.config
         if config.aclfile and config.users:
             raise AclError(_FILE_AND_LINES)
@@ -96,15 +95,15 @@ class AccessControl:
                 raise AclError(f"Aborting Redis startup because of ACL errors: {error}") from None
 
     def set_default_password(self, password: str) -> None:
-        """`requirepass`: the default user's one password, or none."""
+        """Apply `requirepass`: replace the default user's passwords. An empty one means `nopass`."""
         change = b">" + password.encode("utf-8", "surrogateescape") if password else b"nopass"
         self.default.take_over(self.default.changed([b"resetpass", change], self.rules))
         self.refresh_sessions()
 
-    # --- logging in --------------------------------------------------------------------------------
+    # --- authentication ----------------------------------------------------------------------------
 
     def authenticate(self, session: Session, name: bytes, password: bytes, command: bytes) -> None:
-        """Let the session be a user, or raise WRONGPASS."""
+        """Log the client in as a user, or raise WRONGPASS."""
         user = self.users.get(name)
         if user is None or not user.accepts(password):
             self._note(session, Reason.AUTH, _context(session), command, name)
@@ -114,13 +113,13 @@ class AccessControl:
     # --- permissions -------------------------------------------------------------------------------
 
     def check(self, session: Session, spec: CommandSpec, words: Sequence[bytes]) -> None:
-        """Raise NOPERM if the session's user may not run a command line."""
+        """Raise NOPERM if the client's user may not run the command."""
         refused = self._denied(session, spec, words, _context(session))
         if refused is not None:
             raise CommandError(b"NOPERM " + refused.text(session.user, spec))
 
     def check_queued(self, session: Session, spec: CommandSpec, words: Sequence[bytes]) -> None:
-        """The same for a command of a transaction, when it is about to run."""
+        """Check a queued command again when EXEC is about to run it."""
         refused = self._denied(session, spec, words, b"multi")
         if refused is not None:
             raise CommandError(
@@ -130,17 +129,17 @@ class AccessControl:
             )
 
     def check_in_script(self, session: Session, spec: CommandSpec, words: Sequence[bytes]) -> None:
-        """The same for a command of a script that runs for the session."""
+        """Check a command that a script calls on behalf of the client."""
         refused = self._denied(session, spec, words, b"lua")
         if refused is not None:
             raise CommandError(b"ERR ACL failure in script: " + refused.text(session.user, spec))
 
     def denial(self, user: User, spec: CommandSpec, words: Sequence[bytes]) -> Denial | None:
-        """Why a user may not run a command line, if so; nothing is noted."""
+        """Return why a user may not run a command, or None. Nothing is logged or counted."""
         return denial(user, Request(spec, words, self.catalogue))
 
     def may_read_every_key(self, user: User, spec: CommandSpec, words: Sequence[bytes]) -> bool:
-        """Whether a command line may read keys that nobody named."""
+        """Whether the command may read keys that are not among its arguments."""
         return may_read_every_key(user, Request(spec, words, self.catalogue))
 
     def _denied(
@@ -161,7 +160,7 @@ class AccessControl:
     # --- changes -----------------------------------------------------------------------------------
 
     def set_user(self, name: bytes, words: Sequence[bytes], by: Session) -> None:
-        """ACL SETUSER: make a user or change one, as a whole or not at all."""
+        """ACL SETUSER: create or change a user atomically."""
         if has_spaces(name):
             raise CommandError("ERR Usernames can't contain spaces or null characters")
         rules = self.rules
@@ -181,13 +180,13 @@ class AccessControl:
         self.refresh_sessions()
 
     def delete(self, names: Iterable[bytes], by: Session) -> int:
-        """ACL DELUSER: whoever is one of these users is hung up on. Returns how many there were."""
+        """ACL DELUSER: delete users and disconnect their clients. Return how many users existed."""
         gone = [self.users.pop(name) for name in dict.fromkeys(names) if name in self.users]
         self._end_sessions(gone, by)
         return len(gone)
 
     def load(self, by: Session | None = None) -> None:
-        """ACL LOAD: have the users of the ACL file and no others. AclError if it is not as it should be."""
+        """ACL LOAD: replace all users with those in the ACL file. Raises AclError."""
         path = self.server.config.aclfile
         try:
             text = self.server.host.read_file(path)
@@ -200,14 +199,14 @@ class AccessControl:
         self._end_sessions(gone, by)
 
     def save(self) -> None:
-        """ACL SAVE: write every user into the ACL file. OSError if that fails."""
+        """ACL SAVE: write all users to the ACL file. Raises OSError."""
         text = "".join(f"{line.decode('utf-8', 'surrogateescape')}\n" for line in self.lines)
         path = self.server.config.aclfile
         self.server.host.rewrite_file(path, lambda old: text)
         self.tell_of_newer_rules(path)
 
     def tell_of_newer_rules(self, path: str) -> None:
-        """Let the log say if Redis 7.0 would not start with a file that all users were written into."""
+        """Log a notice if Redis 7.0 would reject the rules that were just written to `path`."""
         rules = [name for user in self.users.values() for one in user.selectors for name in one.command_rules]
         newer = sorted({name.decode("utf-8", "replace") for name in rules if self.catalogue.is_newer(name)})
         if newer:
@@ -217,7 +216,7 @@ class AccessControl:
             )
 
     def _replace(self, users: dict[bytes, User]) -> None:
-        """Add users. One that exists stays the same object: sessions hold it."""
+        """Add or update users. An existing user is updated in place, because sessions refer to it."""
         for name, user in users.items():
             if name in self.users:
                 self.users[name].take_over(user)
@@ -225,7 +224,7 @@ class AccessControl:
                 self.users[name] = user
         self.refresh_sessions()
 
-    # --- what becomes of sessions ------------------------------------------------------------------
+    # --- connected clients -------------------------------------------------------------------------
 
     def refresh_sessions(self) -> None:
         """A user has changed: let every session know whether it has to be looked at more closely."""
@@ -239,14 +238,14 @@ class AccessControl:
             self._end(session, by)
 
     def _drop_listeners(self, changes: dict[User, User], by: Session | None) -> None:
-        """Hang up on those who listen to what their user may hear no more. `changes` maps old to new."""
+        """Disconnect clients whose subscriptions become forbidden. `changes` maps old users to new ones."""
         for session in list(self.server.sessions.values()):
             new = changes.get(session.user)
             if new is not None and hears_too_much(session, session.user, new):
                 self._end(session, by)
 
     def _end(self, session: Session, by: Session | None) -> None:
-        """Hang up; on who asked for it, after the answer."""
+        """Disconnect a client. The one that made the change gets its reply first."""
         if session is by:
             session.close_after_reply()
         else:

@@ -1,7 +1,7 @@
-"""The commands as the rules of users name them: a bit for each, whatever a server has renamed.
+"""Assigns a bit to each command, by its original name even if `rename-command` has changed it.
 
-What a user may run is then a plain integer. One that may run every command, those to come included, has all
-of infinitely many bits: it is -1, and stays negative while single ones are taken away.
+A set of permitted commands is then an integer. `+@all` includes future commands, so it is -1, which has
+infinitely many bits set. It stays negative when single commands are removed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Listed:
     spec: CommandSpec
     bit: int
     reach: int
-    """Its bit and those of its subcommands: what a rule about it changes."""
+    """The bits that a rule about it changes: its own and its subcommands'."""
 
     @property
     def name(self) -> str:
@@ -37,11 +37,12 @@ class Listed:
 
 @dataclass(slots=True)
 class Category:
-    """Some commands under one name."""
+    """An ACL category, such as `@read`."""
 
     members: int = 0
     reach: int = 0
-    """A container among them takes all its subcommands along, even those that are not in the category."""
+    """The bits that a rule changes. A container brings all its subcommands, even those outside the category.
+    """
 
 
 _ELSEWHERE = frozenset(
@@ -50,11 +51,11 @@ _ELSEWHERE = frozenset(
     b" cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|slot-stats cluster|syncslots"
     b" commandlog commandlog|get commandlog|help commandlog|len commandlog|reset".split()
 )
-"""Commands of Redis up to 8.2 and Valkey up to 9.1, whether they are here or not."""
+"""Newer commands of Redis up to 8.2 and Valkey up to 9.1. Shoal has some of them."""
 
 
 class Catalogue:
-    """Every command there is, in the order in which they were declared."""
+    """All commands, in declaration order."""
 
     def __init__(self, commands: Mapping[bytes, CommandSpec]) -> None:
         self._by_name: dict[str, Listed] = {}
@@ -86,11 +87,11 @@ class Catalogue:
         return iter(self._by_name.values())
 
     def find(self, name: bytes) -> Listed | None:
-        """A command by a name such as `get` or `config|get`, in any case."""
+        """Look up a name such as `get` or `config|get`, case-insensitively."""
         return self._by_name.get(name.decode("latin-1").lower())
 
     def is_private(self, name: bytes) -> bool:
-        """Whether only our own nodes know this command, and rules about it have no effect."""
+        """Whether the command is internal to Shoal nodes. Rules about it are ignored."""
         return name in self._private
 
     def is_elsewhere(self, name: bytes) -> bool:
@@ -105,7 +106,7 @@ class Catalogue:
         return listed.spec.plug_in is not None or not listed.spec.since.startswith(_UP_TO_7_0)
 
     def bit(self, spec: CommandSpec) -> int:
-        """The bit of a command; none for one that has come since."""
+        """Return a command's bit, or 0 if it was registered after the catalogue was built."""
         listed = self._by_name.get(spec.permission_of or spec.full_name)
         return listed.bit if listed is not None else 0
 

@@ -1,4 +1,4 @@
-"""A user's permissions as rules that give them again: for ACL LIST, for files, for people."""
+"""Formats a user as rules that recreate it, for ACL LIST, ACL SAVE and CONFIG REWRITE."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from shoal.node.server.acl.users import User
 
 
 def describe_line(user: User) -> bytes:
-    """The line about a user in a file."""
+    """Return the `user` line."""
     passwords = [b"#" + digest.encode() for digest in user.passwords]
     root, *others = map(describe_selector, user.selectors)
     words = [b"user", user.name, *user.flags, *passwords, root, *[b"(%b)" % other for other in others]]
@@ -15,7 +15,6 @@ def describe_line(user: User) -> bytes:
 
 
 def describe_selector(selector: Selector) -> bytes:
-    """The rules that make a selector what it is."""
     channels = (
         selector.channel_rules if selector.all_channels else [b"resetchannels", *selector.channel_rules]
     )

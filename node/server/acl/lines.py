@@ -1,4 +1,4 @@
-"""Users as lines of text: of an ACL file, and of a configuration file."""
+"""Parses the `user` lines of ACL files and configuration files."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _KEPT = "WARNING: ACL errors detected, no change to the previously active ACL ru
 
 
 class AclError(Exception):
-    """Users that cannot be had; the message says which and why."""
+    """Users cannot be loaded. The message names them and gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class UserLine:
-    """A user as a configuration file tells of it."""
+    """A `user` line of a configuration file."""
 
     name: bytes
     rules: tuple[bytes, ...]
@@ -34,14 +34,13 @@ class UserLine:
 
 @dataclass(slots=True)
 class UsersRead:
-    """What the lines of a file give."""
 
     users: dict[bytes, User] = field(default_factory=dict)
     errors: list[str] = field(default_factory=list)
 
 
 def read_acl_file(path: str, text: str, rules: Rules) -> dict[bytes, User]:
-    """The users of an ACL file, the default one included. AclError tells everything that is wrong with it."""
+    """Return the users of an ACL file, including the default user. An AclError lists all errors."""
     found = UsersRead()
     for number, line in enumerate(text.split("\n"), start=1):
         words = line.strip(" \t\r\n").encode("utf-8", "surrogateescape").split(b" ")
@@ -89,9 +88,9 @@ def _read_line(found: UsersRead, place: str, number: int, words: list[bytes], ru
 
 
 def read_user_line(words: Sequence[bytes], known: Sequence[UserLine]) -> UserLine:
-    """A `user` line of a configuration file, behind that word. AclError if it makes no sense.
+    """Parse the arguments of a `user` line in a configuration file. Raises AclError.
 
-    Commands are not looked up: they may be registered later than configuration files are read.
+    Command names are not checked, because commands may be registered after the configuration is read.
     """
     if not words:
         raise AclError("wrong number of arguments")
@@ -123,7 +122,7 @@ def _declaration_error(word: bytes, reason: str) -> AclError:
 
 
 def configured_users(lines: Sequence[UserLine], rules: Rules) -> dict[bytes, User]:
-    """The users of a configuration file. AclError for a rule that makes no sense."""
+    """Build the users of a configuration file. Raises AclError for an invalid rule."""
     users: dict[bytes, User] = {}
     for line in lines:
         if has_spaces(line.name):

@@ -1,4 +1,4 @@
-"""ACL LOG: what was denied lately, and to whom."""
+"""ACL LOG: recent denials."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from shoal.node.server.acl.permissions import Reason
 
 ALIKE_WITHIN_MS = 60_000
 LOOKED_AT = 10
-"""Among how many of the latest entries one of the same kind is looked for."""
+"""How many recent entries are searched for a duplicate."""
 
 
 @dataclass(slots=True)
 class LogEntry:
-    """Something that was denied, once or several times in a row."""
+    """One denial, or several equal ones."""
 
     id: int
     reason: Reason
     context: bytes
-    """Where: toplevel, multi or lua."""
+    """toplevel, multi or lua."""
     object: bytes
     """The command, key or channel."""
     user: bytes
@@ -30,7 +30,7 @@ class LogEntry:
     count: int = 1
 
     def is_like(self, other: LogEntry) -> bool:
-        """Whether the two are better told as one."""
+        """Whether the two should be merged into one entry."""
         return (
             (self.reason, self.context, self.object, self.user)
             == (other.reason, other.context, other.object, other.user)
@@ -47,7 +47,7 @@ class AclLog:
     def note(
         self, reason: Reason, context: bytes, what: bytes, user: bytes, client: bytes, now_ms: int, limit: int
     ) -> None:
-        """Add an entry, or count it with one of the same kind; at most `limit` stay."""
+        """Add an entry or merge it with a duplicate. Keep at most `limit` entries."""
         new = LogEntry(self._next_id, reason, context, what, user, client, now_ms, now_ms)
         known = next((entry for entry in islice(self.entries, LOOKED_AT) if entry.is_like(new)), None)
         if known is not None:

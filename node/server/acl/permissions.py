@@ -1,4 +1,4 @@
-"""Whether a user may run a command line."""
+"""Decides whether a user may run a command with given arguments."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.node.server.acl.users import User
 
 
 class Reason(IntEnum):
-    """Why something was denied. Of several, the greater says more."""
+    """Why access was denied. If selectors differ, the greatest reason is reported."""
 
     COMMAND = 1
     KEY = 2
@@ -28,13 +28,13 @@ class Reason(IntEnum):
 
 
 class Denial(NamedTuple):
-    """A refusal: why, and by which word of the command line."""
+    """The reason for a denial, and the position of the offending argument."""
 
     reason: Reason
     position: int = 0
 
     def text(self, user: User, spec: CommandSpec, words: Sequence[bytes] = ()) -> bytes:
-        """The refusal for a client. It names the key or channel only if `words` are given."""
+        """Return the error message. It names the key or channel only if `argv` is given."""
         opening, kind = b"User %b has no permissions to " % user.name, self.reason.label.encode()
         if self.reason is Reason.COMMAND:
             return opening + b"run the '%b' command" % spec.full_name.encode()
@@ -44,7 +44,7 @@ class Denial(NamedTuple):
 
 
 class Request:
-    """A command line, and what it takes to run it."""
+    """A command with its arguments, and the permissions that it needs."""
 
     def __init__(self, spec: CommandSpec, words: Sequence[bytes], catalogue: Catalogue) -> None:
         self.spec = spec
@@ -53,11 +53,11 @@ class Request:
 
     @cached_property
     def keys(self) -> list[tuple[int, Access]]:
-        """Positions of its keys, with what is done to each."""
+        """The position of each key, and the access that it needs."""
         return [(position, needed_access(use)) for position, use in self.spec.key_uses(self.words)]
 
     def denied_by(self, selector: Selector) -> Denial | None:
-        """Why a selector does not allow the line; None if it does."""
+        """Return why a selector denies the request, or None if it allows it."""
         if not (selector.all_commands or self._allows_command(selector)):
             return Denial(Reason.COMMAND)
         if self.spec.keys and not selector.all_keys:
@@ -79,9 +79,9 @@ class Request:
 
 
 def denial(user: User, request: Request) -> Denial | None:
-    """Why a user may not run a line; None if one of its selectors allows it.
+    """Return why a user may not run a request, or None if any selector allows it.
 
-    What is told of several refusals is the one of the selector that went furthest.
+    The reported denial comes from the selector that passed the most checks.
     """
     worst = Denial(Reason.COMMAND)
     for selector in user.selectors:
@@ -93,7 +93,7 @@ def denial(user: User, request: Request) -> Denial | None:
 
 
 def may_read_every_key(user: User, request: Request) -> bool:
-    """Whether one selector allows both the line and to read whatever key there is."""
+    """Whether a single selector allows both the request and reading all keys."""
     return any(
         request.denied_by(selector) is None
         and (selector.all_keys or bool(selector.keys.get(b"*", 0) & Access.READ))
@@ -102,7 +102,7 @@ def may_read_every_key(user: User, request: Request) -> bool:
 
 
 def needed_access(use: KeyUse) -> Access:
-    """What a user must be allowed for such a use of a key: nothing to ask only whether it is there."""
+    """Return the permission for a use of a key. Testing for existence needs neither READ nor WRITE."""
     access = Access(0)
     if use & KeyUse.ACCESS:
         access |= Access.READ
@@ -112,14 +112,14 @@ def needed_access(use: KeyUse) -> Access:
 
 
 def allows_key(selector: Selector, key: bytes, access: Access) -> bool:
-    """Whether a key may be used so. Any pattern will do where no access is asked for."""
+    """Whether a pattern grants `access` to the key. If `access` is empty, any matching pattern is enough."""
     return any(
         given & access == access and glob_match(pattern, key) for pattern, given in selector.keys.items()
     )
 
 
 def allows_channel(selector: Selector, channel: bytes, *, is_pattern: bool) -> bool:
-    """Whether a channel may be used. A pattern to listen to must itself be among the allowed ones."""
+    """Whether a channel is allowed. A subscription pattern must equal one of the allowed patterns."""
     if is_pattern:
         return channel in selector.channels
     return any(glob_match(pattern, channel) for pattern in selector.channels)

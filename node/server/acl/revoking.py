@@ -1,4 +1,4 @@
-"""Whether a client listens to channels that its user may use no more."""
+"""Finds subscriptions that a change to a user forbids."""
 
 from __future__ import annotations
 
@@ -13,10 +13,9 @@ if TYPE_CHECKING:
 
 
 def hears_too_much(session: Session, old: User, new: User) -> bool:
-    """Whether a client of the old user listens to something that the new one may not.
+    """Whether a client of `old` has a subscription that `new` does not allow.
 
-    If the new user may use all that the old one might, nobody is asked: whoever was let in then stays, even
-    if the rules have been stricter for a while.
+    If the change removes no channel pattern, existing subscriptions are not checked at all.
     """
     if session.subscriptions is None or any(selector.all_channels for selector in new.selectors):
         return False

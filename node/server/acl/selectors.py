@@ -1,6 +1,6 @@
-"""What a user may do: which commands, on which keys and channels. A user has one such selector or several.
+"""Selectors: the commands, keys and channels that a user may use. A user has one or more.
 
-Each allows by itself what it allows; two that each allow half of a command line do not add up.
+A single selector must allow the whole command. Permissions from different selectors do not combine.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from shoal.node.server.acl.catalogue import EVERY_COMMAND, Catalogue, Listed
 
 
 class RuleError(Exception):
-    """A rule that makes no sense; in Redis's words, which tools match."""
+    """An invalid rule. The message matches Redis's, because tools depend on it."""
 
     rule = b""
-    """The rule, as a whole."""
+    """The complete rule."""
 
 
 class UnknownCommand(RuleError):  # noqa: N818
-    """A rule about a command that there is not, or not yet."""
+    """A rule names a command or category that is not registered."""
 
 
 SYNTAX_ERROR = "Syntax error"
@@ -35,12 +35,12 @@ _SPACES = frozenset(b" \t\n\v\f\r\0")
 
 
 def has_spaces(text: bytes) -> bool:
-    """Whether names and patterns may not be so: they are written into files, between spaces."""
+    """Whether text contains whitespace or NUL. Names and patterns must not: files separate them by spaces."""
     return not _SPACES.isdisjoint(text)
 
 
 class Access(IntFlag):
-    """What may be done with a key."""
+    """A permission on a key."""
 
     READ = 1
     WRITE = 2
@@ -51,29 +51,28 @@ _PREFIXES = {Access.BOTH: b"~", Access.READ: b"%R~", Access.WRITE: b"%W~"}
 
 
 class Selector:
-    """One set of permissions, at first without any."""
+    """One set of permissions, initially empty."""
 
     def __init__(self, *, all_channels: bool) -> None:
         self.commands = 0
-        """Bits of a catalogue; negative if commands to come are allowed as well."""
+        """Bits from the `Catalogue`; negative if future commands are allowed too."""
         self.all_commands = False
-        """Nothing was taken away since `+@all`, so that no bit has to be looked at."""
+        """Whether nothing was removed since `+@all`, so that the bits need no check."""
         self.first_arguments: dict[str, list[bytes]] = {}
-        """Of commands that are not allowed: those first arguments with which they are."""
+        """For commands that are otherwise denied, the first arguments that are allowed."""
         self.command_rules: dict[bytes, bytes] = {}
-        """Rules about commands since the last `+@all` or `-@all`: what each names, and its sign.
+        """The command rules since the last `+@all` or `-@all`, as name to sign.
 
-        They are kept because no others mean the same on every server: `-@dangerous` also covers the commands
-        of that category which only a later version has.
+        They are kept because rules rebuilt from the bits would mean something else on another server:
+        `-@dangerous` also covers the commands that a later version adds to that category.
         """
         self.all_keys = False
         self.keys: dict[bytes, Access] = {}
         self.all_channels = all_channels
         self.channels: dict[bytes, None] = {}
-        """Patterns, in the order in which they were added, like those of keys."""
+        """An ordered set of patterns."""
 
     def copy(self) -> Selector:
-        """One that changes by itself."""
         copy = Selector(all_channels=self.all_channels)
         copy.commands, copy.all_commands = self.commands, self.all_commands
         copy.first_arguments = {name: list(words) for name, words in self.first_arguments.items()}
@@ -83,13 +82,12 @@ class Selector:
 
     @property
     def is_unlimited(self) -> bool:
-        """Whether it allows everything."""
         return self.all_commands and self.all_keys and self.all_channels
 
     # --- rules -------------------------------------------------------------------------------------
 
     def apply(self, rule: bytes, catalogue: Catalogue) -> None:
-        """Change what is allowed as a rule says. RuleError if it makes no sense."""
+        """Apply one rule. Raises RuleError if it is invalid."""
         word = rule.lower()
         if word in (b"allkeys", b"~*", b"resetkeys"):
             self.all_keys = word != b"resetkeys"
@@ -111,7 +109,7 @@ class Selector:
         elif rule[:1] in (b"+", b"-") and catalogue.is_private(word[1:]):
             pass
         elif rule[:1] in (b"+", b"-") and catalogue.is_elsewhere(word[1:]):
-            self._remember(word)  # for the way back
+            self._remember(word)  # kept for a move back to Redis or Valkey
         elif rule[:1] == b"+" and b"|" in rule:
             self._allow_part(rule[1:], catalogue)
             self._remember(word)
@@ -139,7 +137,7 @@ class Selector:
         self.channels[pattern] = None
 
     def _remember(self, rule: bytes) -> None:
-        """Keep a rule about commands in place of those that it makes pointless."""
+        """Record a command rule, and drop the earlier rules that it overrides."""
         name = rule[1:]
         for earlier in [one for one in self.command_rules if one == name or one.startswith(name + b"|")]:
             del self.command_rules[earlier]
@@ -167,7 +165,7 @@ class Selector:
             self.all_commands = False
 
     def _allow_part(self, name: bytes, catalogue: Catalogue) -> None:
-        """`+config|get`, which is a subcommand, or `+select|0`, which is a command with a first argument."""
+        """Allow a subcommand (`+config|get`) or a command with one first argument (`+select|0`)."""
         command, _, part = name.rpartition(b"|")
         listed = _find(command, catalogue)
         if listed.is_subcommand:
@@ -181,7 +179,7 @@ class Selector:
         if part.lower() not in [word.lower() for word in words]:
             words.append(part)
 
-    # --- as rules again ----------------------------------------------------------------------------
+    # --- formatting --------------------------------------------------------------------------------
 
     @property
     def key_rules(self) -> list[bytes]:
@@ -197,13 +195,13 @@ class Selector:
 
     @property
     def rules_about_commands(self) -> list[bytes]:
-        """The rules that allow these commands. `+@all` says that commands to come are allowed as well."""
+        """The rules that allow these commands. They start with `+@all` if future commands are allowed."""
         rules = [sign + name for name, sign in self.command_rules.items()]
         return [b"+@all" if self.commands < 0 else b"-@all", *rules]
 
 
 def words_in_parentheses(rule: bytes) -> list[bytes]:
-    """The rules of a selector that stands in parentheses."""
+    """Split a parenthesized selector into its rules."""
     try:
         return split_words(rule[1:-1])
     except UnbalancedQuotes:

@@ -1,4 +1,4 @@
-"""A user: whether it may log in and how, and what it may do then."""
+"""An ACL user: its flags, passwords and selectors."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DIGITS = frozenset(b"0123456789abcdef")
 
 @dataclass(slots=True)
 class Rules:
-    """What rules are read by."""
+    """The server state that the meaning of a rule depends on."""
 
     catalogue: Catalogue
     all_channels: bool
@@ -35,24 +35,24 @@ class User:
         self.enabled = False
         self.needs_no_password = False
         self.sanitizes = True
-        """Kept and shown; every payload is checked here in any case."""
+        """Only stored and reported. Payloads are always checked."""
         self.passwords: dict[str, None] = {}
         self.selectors = [Selector(all_channels=rules.all_channels)]
         self.is_limited = True
-        """Whether there is something it may not do. Asked for every session, so it is held, not computed."""
+        """Whether anything is forbidden. Cached because every session reads it."""
 
     @property
     def root(self) -> Selector:
-        """The selector that rules without parentheses are about."""
+        """The selector that rules outside parentheses apply to."""
         return self.selectors[0]
 
     @property
     def is_open(self) -> bool:
-        """Whether anybody may be this user, without a word."""
+        """Whether clients can be this user without a password."""
         return self.enabled and self.needs_no_password
 
     def accepts(self, password: bytes) -> bool:
-        """Whether it may log in with this password."""
+        """Whether the user is enabled and the password is valid."""
         if not self.enabled:
             return False
         digest = digest_of(password)
@@ -60,7 +60,7 @@ class User:
         return self.needs_no_password or any(matches)
 
     def changed(self, changes: Sequence[bytes], rules: Rules) -> User:
-        """A user of the same name, as this one is after some rules. RuleError names the one that is wrong."""
+        """Return a copy with the rules applied. A RuleError names the invalid rule."""
         user = User(self.name, rules)
         user.take_over(self)
         for rule in changes:
@@ -73,7 +73,7 @@ class User:
         return user
 
     def take_over(self, other: User) -> None:
-        """Become what another is, name excepted."""
+        """Copy everything but the name from another user."""
         self.enabled, self.needs_no_password = other.enabled, other.needs_no_password
         self.sanitizes, self.passwords = other.sanitizes, dict(other.passwords)
         self.selectors = [selector.copy() for selector in other.selectors]
@@ -84,7 +84,7 @@ class User:
 
     @property
     def flags(self) -> list[bytes]:
-        """The rules about the user itself, and not about what it may do."""
+        """The rules that are neither passwords nor permissions."""
         flags = [b"on" if self.enabled else b"off"]
         if self.needs_no_password:
             flags.append(b"nopass")
@@ -123,7 +123,7 @@ class User:
 
 
 def default_user(rules: Rules) -> User:
-    """Who everybody is at first, and may do everything."""
+    """Return the initial default user, which needs no password and may do everything."""
     return User(DEFAULT, rules).changed([b"+@all", b"~*", b"&*", b"on", b"nopass"], rules)
 
 
@@ -132,7 +132,7 @@ def digest_of(password: bytes) -> str:
 
 
 def _digest_in(rule: bytes) -> str:
-    """The digest that a rule gives, or whose password."""
+    """Return the digest in a rule, or the digest of the password in it."""
     if rule[:1] in (b">", b"<"):
         return digest_of(rule[1:])
     if len(rule) != 65 or not _DIGITS.issuperset(rule[1:]):
@@ -141,11 +141,11 @@ def _digest_in(rule: bytes) -> str:
 
 
 class UnmatchedParenthesis(Exception):  # noqa: N818
-    """A selector's end is missing; it begins with this word."""
+    """A selector has no closing parenthesis. The message is its first argument."""
 
 
 def joined_selectors(words: Sequence[bytes]) -> list[bytes]:
-    """Rules in which a selector may be spread over several words, as one word for each selector."""
+    """Join the arguments of each parenthesized selector into one rule."""
     rules: list[bytes] = []
     opened: bytes | None = None
     begins = b""

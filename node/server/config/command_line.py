@@ -1,8 +1,7 @@
-"""From a command line and what it names to a `Config`, or to a reason not to start.
+"""Builds a `Config` from the command line and the files that it names.
 
-The command line is redis-server's: `[redis.conf] [-] [--directive word …] …`. The file is read first,
-then standard input (for `-`), then the options, each as a line of a configuration file would be, so
-the last word on a directive is the command line's.
+The syntax is redis-server's: `[redis.conf] [-] [--directive argument …] …`. The file is read first, then
+standard input (for `-`), then the directives on the command line. The last value of a directive wins.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ VERSION = f"Redis server v={REDIS_VERSION} compatible: Shoal server v={__version
 
 
 class StartupStopped(Exception):  # noqa: N818
-    """The process ends instead of serving: print `text` (to standard error if `status` is not 0)."""
+    """Exit instead of serving. `text` is printed, to standard error unless `status` is 0."""
 
     def __init__(self, text: str, status: int) -> None:
         super().__init__(text)
@@ -54,24 +53,24 @@ class StartupStopped(Exception):  # noqa: N818
 
 
 class Files(Protocol):
-    """What starting up reads from outside; the runtime has the real one."""
+    """The file access that startup needs. The runtime implements it."""
 
     def absolute(self, path: str) -> str:
-        """The path from the root on."""
+        """Return the absolute form of a path."""
 
     def read(self, path: str) -> str:
-        """The text of a file (undecodable bytes by surrogateescape), or OSError."""
+        """Return a file's text, decoded with surrogateescape. Raises OSError."""
 
     def matching(self, pattern: str) -> list[str]:
         """The paths that match a shell pattern, sorted. A plain path always matches itself."""
 
     def standard_input(self) -> str:
-        """Everything there is on standard input."""
+        """Read standard input to its end."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandLine:
-    """A command line understood: what to read, and the options as configuration lines."""
+    """A parsed command line. `directives` holds its `--name value` arguments as configuration lines."""
 
     file: str | None
     reads_standard_input: bool
@@ -79,7 +78,7 @@ class CommandLine:
 
 
 def parse_command_line(arguments: Sequence[str]) -> CommandLine:
-    """Understand the arguments after the program's name; StartupStopped for those that only ask."""
+    """Parse the arguments after the program's name. Raises StartupStopped for --help, --version and so on."""
     if arguments:
         _answer_question(arguments[0])
     file = arguments[0] if arguments and not arguments[0].startswith("-") else None
@@ -124,7 +123,7 @@ def _is_one_word(word: str) -> bool:
 
 
 def load_config(command_line: CommandLine, files: Files) -> Config:
-    """Read everything the command line names, in its order; StartupStopped if anything is wrong."""
+    """Read all sources of configuration in order. Raises StartupStopped on any error."""
     config = Config()
     reader = ConfigReader(config, lambda pattern: _included(pattern, config.dir, files))
     texts: list[ConfigText] = []
@@ -156,6 +155,6 @@ def load_config(command_line: CommandLine, files: Files) -> Config:
 
 
 def _included(pattern: str, folder: str, files: Files) -> list[ConfigText]:
-    """Files that match; a relative pattern starts from the folder that `dir` has named so far."""
+    """Read the files that match. A relative pattern starts from the current value of `dir`."""
     paths = files.matching(posixpath.join(folder, pattern).removeprefix("./"))
     return [ConfigText(f"the configuration file '{path}'", files.read(path)) for path in paths]

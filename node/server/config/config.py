@@ -1,4 +1,4 @@
-"""The configuration of a node: typed attributes, and the one way to read and change them by name."""
+"""A node's configuration: one typed attribute per directive, and atomic changes by name."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from shoal.node.server.config.directives.process import ProcessDirectives
 from shoal.node.server.config.directives.replication import ReplicationDirectives
 
 Hook = Callable[[], None]
-"""Makes a change take effect. Raises DirectiveError if that is impossible: the change is then taken back."""
+"""Applies a changed directive. If it raises DirectiveError, the change is rolled back."""
 
 
 class Renaming(NamedTuple):
-    """A `rename-command` line. A command renamed to nothing is gone."""
+    """A `rename-command` line. An empty new name removes the command."""
 
     name: str
     new_name: str
     place: str = ""
-    """Where the line stands, for an error: which commands there are is known only later."""
+    """The line's location, for an error message. Names can be checked only after plug-ins have loaded."""
 
 
 class ChangeError(Exception):
-    """CONFIG SET changed nothing; `name` is the directive that stood in the way."""
+    """CONFIG SET failed and changed nothing. `name` is the directive that was rejected."""
 
     def __init__(self, name: str, reason: str) -> None:
         super().__init__(reason)
@@ -47,15 +47,15 @@ class Config(
     """Every directive as an attribute: `cluster-node-timeout` is `config.cluster_node_timeout`."""
 
     def __init__(self, **values: object) -> None:
-        """A configuration of defaults, except for the attributes given."""
+        """Use the defaults, except for the attributes given."""
         self.file: str | None = None
         """The absolute path of the configuration file, if the node was started with one."""
         self.renamed_commands: list[Renaming] = []
         """In the order of the file."""
         self.command_modules: list[str] = []
-        """The modules of further commands (`load-commands`), in the order of the file."""
+        """The plug-ins that `load-commands` names, in the order of the file."""
         self.users: list[UserLine] = []
-        """The users of the file, in its order."""
+        """The `user` lines, in the order of the file."""
         self._hooks: list[tuple[frozenset[str], Hook]] = []
         for parameter in DIRECTIVES.values():
             self.__dict__[parameter.attribute] = parameter.default
@@ -65,18 +65,18 @@ class Config(
             self.__dict__[attribute] = value
 
     def value(self, parameter: Directive[Any]) -> Any:
-        """What a directive is set to."""
         return self.__dict__[parameter.attribute]
 
     def shown(self, name: str) -> str:
-        """What a directive is set to, as CONFIG GET prints it. KeyError if there is none of that name."""
+        """Return a directive's value as CONFIG GET prints it. Raises KeyError for an unknown name."""
         parameter = DIRECTIVES[name]
         return parameter.show(self.value(parameter))
 
     def read(self, name: str, words: Sequence[str], *, adding: bool = False) -> None:
-        """Set a directive from the words of a line; `adding` to what an earlier line said, where it lists.
+        """Set a directive from its arguments, without running hooks.
 
-        Raises KeyError for an unknown directive and DirectiveError for a bad value. Hooks are not called.
+        With `adding`, the value is combined with an earlier line's. Raises KeyError for an unknown directive
+        and DirectiveError for a bad value.
         """
         parameter = DIRECTIVES[name]
         value = parameter.read(words, self.value(parameter))
@@ -85,7 +85,7 @@ class Config(
         self.__dict__[parameter.attribute] = value
 
     def without_effect(self) -> Iterator[tuple[str, str]]:
-        """Directives that were set and do nothing, each with the reason."""
+        """Yield each directive that was set but has no effect, with the reason."""
         for name, parameter in DIRECTIVES.items():
             is_set = name == parameter.name and self.value(parameter) != parameter.default
             if is_set and parameter.effect.startswith(NO_EFFECT):
@@ -96,7 +96,7 @@ class Config(
         self._hooks.append((frozenset(DIRECTIVES[name].name for name in names), hook))
 
     def change(self, changes: Sequence[tuple[str, Sequence[str]]]) -> None:
-        """Set several directives and make them take effect, or raise ChangeError and change nothing."""
+        """CONFIG SET: set the directives and run their hooks, or raise ChangeError and change nothing."""
         before = dict(self.__dict__)
         changed: list[str] = []
         for name, words in changes:
@@ -137,4 +137,4 @@ def _declared() -> dict[str, Directive[Any]]:
 
 
 DIRECTIVES = _declared()
-"""Every directive by its name and by its older name, in lower case."""
+"""Every directive by its lower-case name and alias."""

@@ -1,8 +1,8 @@
-"""Reading a configuration file, line by line, into a `Config`.
+"""Reads a configuration file into a `Config`.
 
-The syntax is redis.conf's: a directive and its words per line, quoted as in an inline command; `#`
-begins a comment line; a later line wins over an earlier one. `include` names further files, which are
-read at that place. A failure names the file, the line and what is wrong with it.
+The syntax is redis.conf's: one directive and its arguments per line, quoted as in an inline command. `#`
+starts a comment line, and a later line overrides an earlier one. `include` reads other files in place. An
+error names the file, the line and the reason.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 MAX_INCLUDE_DEPTH = 16
 
 _RETIRED = frozenset({"list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"})
-"""Directives of old Redis versions that Redis 7 skips without a word."""
+"""Directives of old Redis versions that Redis 7 silently ignores."""
 
 NO_SENTINEL = "There is no Sentinel mode. The nodes of a cluster replace a failed primary by themselves"
 _UNSUPPORTED = {
@@ -31,7 +31,7 @@ _UNSUPPORTED = {
 
 
 class ConfigFileError(Exception):
-    """A configuration that a node cannot start with; `str()` is the whole message, several lines."""
+    """An invalid configuration. `str()` gives the complete message, which has several lines."""
 
     def __init__(self, place: str, reason: str) -> None:
         super().__init__(f"*** FATAL CONFIG FILE ERROR (Shoal {__version__}) ***\n{place}{reason}")
@@ -39,14 +39,14 @@ class ConfigFileError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ConfigText:
-    """Configuration lines and what to call them in an error, such as "the command line"."""
+    """Configuration lines, and the name of their source for error messages."""
 
     source: str
     text: str
 
 
 ReadInclude = Callable[[str], list[ConfigText]]
-"""The files an `include` pattern names, in order of name; OSError if one cannot be read."""
+"""Returns the files that match an `include` pattern, sorted by name. Raises OSError."""
 
 
 class ConfigReader:
@@ -56,13 +56,13 @@ class ConfigReader:
         self.config = config
         self.read_include = read_include
         self.seen: set[str] = set()
-        """Directives some line has set already."""
+        """The directives that have been set so far."""
         self.depth = 0
         self.place = ""
-        """Where the line being read stands, as errors say it."""
+        """The location of the current line, formatted for an error message."""
 
     def read(self, text: ConfigText) -> None:
-        """Take over every line; ConfigFileError at the first that cannot be."""
+        """Apply every line. Raises ConfigFileError at the first invalid one."""
         for number, raw_line in enumerate(text.text.split("\n"), start=1):
             line = raw_line.strip(" \t\r\n")
             if not line or line.startswith("#"):
@@ -75,7 +75,7 @@ class ConfigReader:
                 raise ConfigFileError(self.place, f"{refused}\n{hint}" if hint else str(refused)) from None
 
     def read_line(self, line: str) -> None:
-        """Take over one line that is no comment; DirectiveError if that is impossible."""
+        """Apply one line that is not a comment. Raises DirectiveError."""
         words = words_of(line)
         if not words:
             return
@@ -122,13 +122,13 @@ class ConfigReader:
 
 
 def check_combinations(config: Config) -> None:
-    """Refuse directives that exclude each other, whatever the order in which they came."""
+    """Reject directives that conflict, regardless of their order."""
     if config.cluster_enabled and config.replicaof is not None:
         raise DirectiveError("replicaof directive not allowed in cluster mode")
 
 
 def words_of(line: str) -> list[str]:
-    """The words of a line, quotes taken away; DirectiveError if a quote is not closed."""
+    """Split a line into unquoted arguments. Raises DirectiveError for an unclosed quote."""
     try:
         words = split_words(line.encode("utf-8", "surrogateescape"))
     except UnbalancedQuotes:

@@ -20,9 +20,9 @@ MAX_BIND_ADDRESSES = 16
 
 
 class BindAddresses(Words):
-    """`bind`: addresses to listen on; one with a leading `-` may be missing; `*` is every IPv4 address.
+    """`bind`: the addresses to listen on. An empty list disables TCP.
 
-    None at all means that nobody gets in over TCP.
+    A leading `-` marks an optional address, and `*` means every IPv4 address.
     """
 
     def read(self, words: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
@@ -32,11 +32,11 @@ class BindAddresses(Words):
 
 
 SaveRules = tuple[tuple[int, int], ...]
-"""(seconds, changes): save when so many changes are at least so old."""
+"""Pairs of (seconds, changes): save once both have accumulated since the last snapshot."""
 
 
 class SavePoints(Directive[SaveRules]):
-    """`save <seconds> <changes> …`; an empty word means never."""
+    """`save <seconds> <changes> …`. An empty argument disables automatic snapshots."""
 
     several = True
 
@@ -66,7 +66,8 @@ class SavePoints(Directive[SaveRules]):
 
 @dataclass(frozen=True, slots=True)
 class BufferLimit:
-    """How much output may wait for a client: at once, or for `soft_seconds` without a break. 0: no limit."""
+    """Limits on a client's unsent output. The soft limit may be exceeded for `soft_seconds`. 0 disables one.
+    """
 
     hard_bytes: int
     soft_bytes: int
@@ -74,7 +75,6 @@ class BufferLimit:
 
     @property
     def sizes(self) -> tuple[int, int]:
-        """Both limits."""
         return self.hard_bytes, self.soft_bytes
 
 
@@ -83,7 +83,7 @@ BufferLimits = dict[str, BufferLimit]
 
 
 class OutputBufferLimits(Directive[BufferLimits]):
-    """`client-output-buffer-limit <class> <hard> <soft> <seconds> …`; classes not named keep theirs."""
+    """`client-output-buffer-limit <class> <hard> <soft> <seconds> …`. Other classes keep their limits."""
 
     several = True
 
@@ -152,7 +152,7 @@ _NEW_KEY_CLASS = "n"
 
 
 class KeyspaceEvents(Directive[str]):
-    """`notify-keyspace-events`: classes of events, one letter each, held with `A` spelled out."""
+    """`notify-keyspace-events`: one letter per event class. The stored value has `A` expanded."""
 
     def parse(self, word: str) -> str:
         wanted = set(word.replace("A", ALL_EVENT_CLASSES))

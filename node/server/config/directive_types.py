@@ -1,11 +1,11 @@
-"""The kinds of configuration directive: what each accepts, what it says when it refuses, how it prints.
+"""The types of directive: how each parses, validates and prints its value.
 
-A directive is declared once, as an attribute of `Config`: `port = Integer(6379, 0, 65535)` gives the
-typed attribute `config.port`, the directive `port` of the configuration file, and `CONFIG GET port`.
-A declaration is a descriptor without `__set__`: the value a config holds lies in its `__dict__` and is
-found first, so reading a directive costs what reading any attribute costs.
+A directive is declared once, as an attribute of `Config`. `port = Integer(6379, 0, 65535)` defines the typed
+attribute `config.port`, the `port` line of a configuration file, and `CONFIG GET port`. A declaration is a
+descriptor without `__set__`, so the value in the instance's `__dict__` takes precedence, and reading a
+directive costs no more than reading any attribute.
 
-The texts of the errors are Redis's, since tools match on them.
+Error messages match Redis's, because tools depend on them.
 """
 
 from __future__ import annotations
@@ -29,34 +29,36 @@ NO_TLS = NO_EFFECT + "connections are not encrypted"
 
 
 class DirectiveError(ValueError):
-    """A directive's value makes no sense; the message says why, in the words Redis uses."""
+    """A directive's value is invalid or cannot be applied. The message gives the reason."""
 
 
 class Options(TypedDict, total=False):
-    """What may be said of any directive, beside its default."""
+    """The keyword arguments that every declaration accepts. Flags default to False, except `mutable`."""
 
     name: str
-    """Where it is not the attribute's with hyphens."""
+    """Defaults to the attribute's name with hyphens."""
     alias: str
-    """An older name, still understood and shown."""
+    """A second name that is accepted and shown."""
     mutable: bool
-    """May change by CONFIG SET. True unless said otherwise, as for the others False is."""
+    """CONFIG SET may change it."""
     protected: bool
-    """May change only as `enable-protected-configs` allows."""
+    """CONFIG SET may change it only if `enable-protected-configs` allows."""
     refused_while_loading: bool
     hidden: bool
-    """Shown only when asked for by its full name."""
+    """CONFIG GET shows it by exact name only."""
     sensitive: bool
-    """Kept out of the slow log and of MONITOR."""
+    """Redacted in the slow log and MONITOR."""
     volatile: bool
-    """Takes effect again even when set to the value it has: the file it names may have changed."""
+    """Its hooks run even if the value is the same, because the file that it names may have changed."""
     effect: str
-    """Empty for a directive that does what it says; otherwise why it does nothing (it begins with NO_EFFECT,
-    and the log says so when it is set), or what else it does."""
+    """How the directive differs from Redis's, if it does.
+
+    A text that starts with NO_EFFECT explains why it does nothing. It is logged if the directive is set.
+    """
 
 
 class Directive(Generic[T]):
-    """One directive. `several` marks one whose value is a list of words."""
+    """The declaration of a directive. `is_variadic` is true if it takes several arguments."""
 
     several = False
 
@@ -86,44 +88,44 @@ class Directive(Generic[T]):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The name, and the older one Redis still knows it by."""
+        """The name and the alias, if any."""
         return (self.name,) if self.alias is None else (self.name, self.alias)
 
     def read(self, words: Sequence[str], current: T) -> T:
-        """The value these words stand for; DirectiveError if they stand for none.
+        """Parse the arguments into a value. Raises DirectiveError.
 
-        `current` is what a directive that is set piece by piece starts from.
+        `current` supplies the rest of a value that the arguments set only in part.
         """
         if len(words) != 1:
             raise DirectiveError(WRONG_COUNT)
         return self.parse(words[0])
 
     def parse(self, word: str) -> T:
-        """The value of a single word."""
+        """Parse a single argument."""
         raise NotImplementedError
 
     def joined(self, earlier: T, later: T) -> T:
-        """What two lines of one configuration file mean together: the later one, unless they add up."""
+        """Combine the values of two lines of a configuration. By default the later one wins."""
         return later
 
     def show(self, value: T) -> str:
-        """As CONFIG GET prints it."""
+        """Format a value for CONFIG GET."""
         return str(value)
 
     def file_lines(self, value: T) -> list[str]:
-        """What follows the name in a configuration file, one entry per line."""
+        """Format a value for a configuration file: the text after the name, for each line."""
         return [quoted(self.show(value))]
 
 
 def quoted(text: str) -> str:
-    """A word as a configuration file has to spell it so that `split_words` gives it back."""
+    """Quote an argument for a configuration file, if it needs quotes."""
     if text and all(char.isprintable() and char not in " \"'\\#" for char in text):
         return text
     return in_quotes(text)
 
 
 def in_quotes(text: str) -> str:
-    """A word in double quotes, unprintable bytes escaped."""
+    """Put text in double quotes and escape unprintable bytes."""
     return quote(text.encode("utf-8", "surrogateescape")).decode()
 
 
@@ -138,7 +140,7 @@ class YesNo(Directive[bool]):
 
 
 class Text(Directive[str]):
-    """Any text that passes `check`. Undecodable bytes come through unharmed (surrogateescape)."""
+    """Any text that passes `check`. Undecodable bytes are preserved with surrogateescape."""
 
     def __init__(
         self, default: str = "", check: Callable[[str], None] | None = None, **options: Unpack[Options]
@@ -153,7 +155,7 @@ class Text(Directive[str]):
 
 
 class Choice(Directive[str]):
-    """One of some words, in any case."""
+    """One of a fixed set of keywords, case-insensitive."""
 
     def __init__(self, default: str, choices: tuple[str, ...], **options: Unpack[Options]) -> None:
         super().__init__(default, **options)
@@ -167,7 +169,7 @@ class Choice(Directive[str]):
 
 
 class Integer(Directive[int]):
-    """A decimal number in a range, both ends included."""
+    """A decimal number in an inclusive range."""
 
     unreadable = "argument couldn't be parsed into an integer"
 
@@ -188,7 +190,7 @@ class Integer(Directive[int]):
         return value
 
     def number(self, word: str) -> int | None:
-        """The number a word spells; None if it spells none."""
+        """Parse a number, or return None."""
         return parse_integer(word.encode("utf-8", "surrogateescape"))
 
 
@@ -220,7 +222,7 @@ class Memory(Integer):
 
 
 class PlainMemory(Memory):
-    """A size that may have a unit here, and must not have one in Redis or Valkey."""
+    """A size that is written without a unit, because Redis and Valkey accept none for this directive."""
 
     def file_lines(self, value: int) -> list[str]:
         return [self.show(value)]
@@ -234,7 +236,7 @@ class SignedMemory(Memory):
 
 
 class MemoryOrPercent(Memory):
-    """A size in bytes, or a part of `maxmemory`: `5%` is held as -5."""
+    """A size in bytes, or a percentage of `maxmemory`. `5%` is stored as -5."""
 
     unreadable = "argument must be a memory or percent value"
 
@@ -255,7 +257,7 @@ class MemoryOrPercent(Memory):
 
 
 def memory_size(word: str) -> int | None:
-    """Bytes of a size such as `64mb`; None if it is none. No digits at all are 0, as in Redis."""
+    """Parse a size such as `64mb` into bytes, or return None. Missing digits mean 0, as in Redis."""
     digits = word.rstrip("bBkKmMgG")
     factor = _UNITS.get(word[len(digits) :].lower())
     if factor is None or not digits.isascii() or not (digits or "0").isdigit():
@@ -264,7 +266,7 @@ def memory_size(word: str) -> int | None:
 
 
 def in_units(size: int) -> str:
-    """A size as people write it in a configuration file: `64mb`."""
+    """Format a size in the largest unit that divides it, such as `64mb`."""
     for unit in ("gb", "mb", "kb"):
         if size > 0 and size % _UNITS[unit] == 0:
             return f"{size // _UNITS[unit]}{unit}"
@@ -284,7 +286,7 @@ _UNITS = {
 
 
 class Words(Directive[tuple[str, ...]]):
-    """Several words; a single empty one means none."""
+    """A list of strings. A single empty argument means an empty list."""
 
     several = True
 
@@ -299,7 +301,7 @@ class Words(Directive[tuple[str, ...]]):
 
 
 class ChoiceSet(Directive[tuple[str, ...]]):
-    """Some of a few words, kept in the order of declaration; the first stands for none of the others."""
+    """A subset of some keywords, stored in declaration order. The first keyword means the empty set."""
 
     several = True
 

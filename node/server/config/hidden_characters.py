@@ -1,4 +1,4 @@
-"""Explains a refused line of a file that looks right, as lines pasted from a web page or a terminal do."""
+"""Explains why a line that looks correct was rejected. Pasted text often contains invisible characters."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import unicodedata
 _CONTROL_NAMES = {"\x1b": "ESCAPE", "\t": "TAB", "\ufeff": "BYTE ORDER MARK"}
 _HIDDEN_CATEGORIES = ("Cc", "Cf", "Zs", "Zl", "Zp")
 _LOOKALIKES = "‘’“”„‐‑–—−"
-"""What word processors put in place of quotes and hyphens."""
+"""Word processors replace quotes and hyphens with these."""
 
 
 def hint(line: str, separators: str) -> str | None:

@@ -1,7 +1,7 @@
-"""What a configuration file or saved data may hold that other servers do not start with.
+"""Warnings about saved files that Redis or Valkey could not load.
 
-Files saved here have to start Redis and Valkey again. Where one cannot start the oldest of them, Redis 7.0,
-the log says so when it is saved, and not only on the day of the move.
+Users must be able to return to those servers with their files. If Redis 7.0, the oldest supported version,
+would reject a file, the node logs that when it saves the file, well before anyone tries to move.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ OWN_DIRECTIVES = frozenset({"cluster-migrate-ahead", "load-commands", "rdb-field
 
 
 def best_known_name(parameter: Directive[object]) -> str:
-    """Of a directive's names the first one that Redis 7.0 has; its own if there is none."""
+    """Return the name or alias that Redis 7.0 knows, or else the directive's own name."""
     return next((name for name in parameter.names if name not in NEWER_DIRECTIVES), parameter.name)
 
 
 def hints(names: Iterable[str]) -> list[str]:
-    """What to say of a file with these directives, if other servers do not start with it."""
+    """Return log messages about those of `names` that other servers reject."""
     found = set(names)
     kinds = (("Redis 7.0 does", found & NEWER_DIRECTIVES), ("Redis and Valkey do", found & OWN_DIRECTIVES))
     return [
@@ -51,7 +51,7 @@ def hints(names: Iterable[str]) -> list[str]:
 
 
 def data_hint(keyspace: Keyspace, *, as_rdb: bool = True) -> str | None:
-    """What to log about a file with these data, if some servers cannot load it."""
+    """Return a log message if some servers could not load a file with this dataset."""
     if not has_expiring_fields(keyspace):
         return None
     if not as_rdb:

@@ -1,6 +1,8 @@
-"""Every directive of the configuration, by subject.
+"""The declarations of all directives, one module per subject.
 
-All of Redis 7.0's are here, with Redis's defaults unless the declaration says why not, so that a
-configuration file written for Redis starts a node. A directive that does nothing here says so, and why,
-in its `effect`.
+Every directive of Redis 7.0 is here, so that a configuration file written for Redis starts a node. Defaults
+are Redis's unless the declaration explains the difference. A directive that does nothing in Shoal gives the
+reason in its `effect`.
+
+Start with `network.py`. These modules import only `directive_types.py` and `directive_syntax.py`.
 """

@@ -1,4 +1,4 @@
-"""The cluster bus, slots and failover; with the directives Redis 8 and Valkey 8 added."""
+"""Directives for the cluster bus, slots and failover, including those added by Redis 8 and Valkey 8."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class _OneDatabase(Integer):
 
 
 class ClusterDirectives:
-    """Cluster mode. Times are milliseconds unless the name says otherwise."""
+    """Times are in milliseconds unless the declaration says otherwise."""
 
     cluster_enabled = YesNo(False, mutable=False)
     cluster_config_file = Text("nodes.conf", mutable=False)

@@ -1,4 +1,4 @@
-"""Databases, encodings, memory and expiry."""
+"""Directives for databases, encodings, memory and expiry."""
 
 from __future__ import annotations
 
@@ -32,7 +32,6 @@ _POLICIES = (
 
 
 class DatasetDirectives:
-    """What keys hold and how long."""
 
     databases = Integer(16, 1, INT_MAX, mutable=False)
     active_expire_effort = Integer(1, 1, 10, effect="none: keys are deleted when due, not by sampling")

@@ -1,4 +1,4 @@
-"""Where the node listens, and how it treats those who connect."""
+"""Directives for listening, client limits, access control and TLS."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ _IN_TURN = "none: who connects is let in between two turns of those who are here
 
 
 class NetworkDirectives:
-    """Listening, TLS, clients."""
 
     bind = BindAddresses(("*", "-::*"))
     port = Integer(6379, 0, 65535)

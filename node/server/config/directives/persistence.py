@@ -1,4 +1,4 @@
-"""What is written to disk, when, and where."""
+"""Directives for snapshots and the AOF."""
 
 from __future__ import annotations
 
@@ -31,14 +31,13 @@ def _dbfilename(name: str) -> None:
 
 
 class Directory(Text):
-    """A folder. A line about it takes effect where it stands: a relative path behind it starts from there."""
+    """A directory. Each line acts like `cd`: a relative path starts from the previous value."""
 
     def joined(self, earlier: str, later: str) -> str:
         return posixpath.join(earlier, later)
 
 
 class PersistenceDirectives:
-    """Snapshots and the append-only file."""
 
     dir = Directory(".", protected=True, refused_while_loading=True)
     dbfilename = Text("dump.rdb", _dbfilename, protected=True)

@@ -1,4 +1,4 @@
-"""The process and its logs, and how the node watches itself."""
+"""Directives for running as a service, logging, monitoring and scripts."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _title_template(template: str) -> None:
 
 
 class ShutdownOptions(ChoiceSet):
-    """What a signal's shutdown does; SAVE and NOSAVE exclude each other."""
+    """The SHUTDOWN options that a signal uses. SAVE and NOSAVE are mutually exclusive."""
 
     def read(self, words: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
         options = super().read(words, current)
@@ -49,7 +49,6 @@ class ShutdownOptions(ChoiceSet):
 
 
 class ProcessDirectives:
-    """Running as a service, logging, slow commands, latency."""
 
     daemonize = YesNo(False, mutable=False)
     supervised = Choice("no", ("upstart", "systemd", "auto", "no"), mutable=False)

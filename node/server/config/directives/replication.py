@@ -1,7 +1,6 @@
-"""How a replica follows its primary.
+"""Directives for replication.
 
-Every `replica` directive also answers to its older `slave` name, and `masterauth` and `masteruser` to the
-names that Valkey gave them.
+The older `slave` names are aliases, and so are Valkey's names for `masterauth` and `masteruser`.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ from shoal.node.server.config.directive_types import LONG_MAX, Choice, Integer, 
 
 
 class ReplicationDirectives:
-    """Following, being followed, and when neither is good enough."""
 
     replicaof = PrimaryOf(None, alias="slaveof", mutable=False)
     masterauth = Text(sensitive=True, alias="primaryauth")
