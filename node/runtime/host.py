@@ -83,16 +83,11 @@ class RealHost:
         target = Path(path)
         text = change(read_text(target) if target.exists() else "")
         temporary = target.with_name(f"{target.name}.{os.getpid()}.tmp")
-        try:
-            with temporary.open("wb") as file:
-                if target.exists():
-                    os.fchmod(file.fileno(), target.stat().st_mode & 0o777)  # passwords may follow
-                file.write(text.encode("utf-8", "surrogateescape"))
-                file.flush()
-                self._disk.sync(file.fileno())
-            self._disk.rename(temporary, target)
-        except OSError:
-            self._disk.remove(temporary)
-            raise
-        self._disk.sync_folder(target.parent)
+
+        def copy_permissions(fd: int) -> None:
+            if target.exists():
+                os.fchmod(fd, target.stat().st_mode & 0o777)  # the file may contain passwords
+
+        data = text.encode("utf-8", "surrogateescape")
+        self._disk.replace(target, [data], temporary=temporary, mode=0o666, prepare=copy_permissions)
         return text

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from shoal.node.persistence.aof_manifest import Manifest, parse_manifest
-from shoal.node.runtime.disk.disk import Disk, write_all
+from shoal.node.runtime.disk.disk import Disk
 from shoal.node.server.config.config import Config
 
 
@@ -60,14 +60,7 @@ class AppendOnlyFiles:
     def save(self, manifest: Manifest) -> None:
         """Make this the set that counts, durably. On OSError the old one still is."""
         temporary = self.folder / f"temp-{self._config.appendfilename}.manifest"
-        fd = self.disk.create(temporary)
-        try:
-            write_all(self.disk, fd, manifest.format())
-            self.disk.sync(fd)
-        finally:
-            self.disk.close(fd)
-        self.disk.rename(temporary, self.manifest_path)
-        self.disk.sync_folder(self.folder)
+        self.disk.replace(self.manifest_path, [manifest.format()], temporary=temporary)
         self.manifest = manifest
 
     def size(self) -> int:

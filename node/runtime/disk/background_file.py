@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from shoal.node.persistence.aof_writer import AofSave
 from shoal.node.persistence.rdb_saver import RdbSave
-from shoal.node.runtime.disk.disk import Disk, write_all
+from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.slices import SLICE_BYTES, between_slices, slice_bytes
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ def fill_at_once(picture: Picture, path: Path, disk: Disk) -> None:
         fd = disk.create(path)
         try:
             while not picture.done:
-                write_all(disk, fd, picture.step(SLICE_BYTES))
+                disk.write_all(fd, picture.step(SLICE_BYTES))
             disk.sync(fd)
         finally:
             disk.close(fd)

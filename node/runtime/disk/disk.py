@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -16,6 +18,66 @@ from shoal.node.runtime.disk.file_writer_program import NOT_SUPPORTED, sync_file
 
 class Disk:
     """The real one. Every method may raise OSError."""
+
+    def replace(
+        self,
+        path: Path,
+        chunks: Iterable[bytes],
+        *,
+        temporary: Path,
+        mode: int = 0o644,
+        prepare: Callable[[int], None] | None = None,
+    ) -> None:
+        """Replace a file atomically and durably: write `temporary`, fsync, rename, fsync the folder.
+
+        After a failure or a crash, `path` is either the complete old file or the complete new one.
+        """
+        fd = self.create(temporary, mode)
+        self.write_and_rename(fd, temporary, path, chunks, prepare=prepare)
+        self.close(fd)
+        self.sync_folder(path.parent)
+
+    def write_and_rename(
+        self,
+        fd: int,
+        temporary: Path,
+        path: Path,
+        chunks: Iterable[bytes],
+        *,
+        fsync: bool = True,
+        prepare: Callable[[int], None] | None = None,
+    ) -> None:
+        """The core of `replace`, for callers that keep the file open or fsync the folder later.
+
+        `fd` is the open file `temporary`. It is passed to `prepare` before the first write, which can lock
+        it or set its permissions. On failure, the file is closed and removed.
+        """
+        try:
+            if prepare is not None:
+                prepare(fd)
+            for chunk in chunks:
+                self.write_all(fd, chunk)
+            if fsync:
+                self.sync(fd)
+            self.rename(temporary, path)
+        except Exception:
+            with suppress(OSError):
+                self.close(fd)
+            self.discard(temporary)
+            raise
+
+    def write_all(self, fd: int, data: bytes) -> None:
+        """Write all of `data`, continuing after short writes."""
+        view = memoryview(data)
+        while view:
+            view = view[self.write(fd, view) :]
+
+    def discard(self, path: Path) -> None:
+        """Remove a file, ignoring errors."""
+        with suppress(OSError):
+            self.remove(path)
+
+    # --- single operations, which tests override ---------------------------------------------------
 
     def make_folder(self, path: Path) -> None:
         """Make a folder unless it is there."""
@@ -43,9 +105,9 @@ class Disk:
         """A descriptor that writes at the end of the file, made if it is not there."""
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
 
-    def create(self, path: Path) -> int:
+    def create(self, path: Path, mode: int = 0o644) -> int:
         """A descriptor of an empty file; what was there is gone."""
-        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_TRUNC | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_TRUNC | os.O_CREAT | os.O_CLOEXEC, mode)
 
     def open_to_overwrite(self, path: Path) -> int:
         """A descriptor that writes from the file's beginning, into the room that the file has already."""
@@ -96,10 +158,3 @@ class Disk:
                 raise
         finally:
             os.close(fd)
-
-
-def write_all(disk: Disk, fd: int, data: bytes) -> None:
-    """Write everything, however little the disk takes at a time."""
-    view = memoryview(data)
-    while view:
-        view = view[disk.write(fd, view) :]

@@ -6,12 +6,11 @@ import errno
 import fcntl
 import os
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 
 from shoal.cluster.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.view import SavedConfig
-from shoal.node.runtime.disk.disk import Disk, write_all
+from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.text_files import NotText, text_of
 
 RESERVE_BYTES = 64 * 1024
@@ -96,17 +95,7 @@ class NodesFile:
         return sync
 
     def _replace(self, fd: int, new: Path, data: bytes, *, fsync: bool) -> None:
-        try:
-            self._lock(fd)
-            write_all(self._disk, fd, data)
-            if fsync:
-                self._disk.sync(fd)
-            self._disk.rename(new, self.path)
-        except (OSError, NodesFileError):
-            self._disk.close(fd)
-            with suppress(OSError):
-                self._disk.remove(new)
-            raise
+        self._disk.write_and_rename(fd, new, self.path, [data], fsync=fsync, prepare=self._lock)
         self._disk.close(self._locked_fd)
         self._locked_fd = fd
 
@@ -129,12 +118,11 @@ class NodesFile:
             if not self._disk.exists(self._reserve) or self._disk.size(self._reserve) < wanted:
                 fd = self._disk.create(self._reserve)
                 try:
-                    write_all(self._disk, fd, bytes(wanted))
+                    self._disk.write_all(fd, bytes(wanted))
                 finally:
                     self._disk.close(fd)
         except OSError:
-            with suppress(OSError):
-                self._disk.remove(self._reserve)
+            self._disk.discard(self._reserve)
         else:
             self._reserved = wanted
 

@@ -13,7 +13,7 @@ from typing import BinaryIO, TypeVar
 
 import trio
 
-from shoal.node.runtime.disk.disk import Disk, write_all
+from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.file_writer import Writer
 
 T = TypeVar("T")
@@ -90,9 +90,9 @@ class FaultyDisk(Disk):
             self._durable.setdefault(path, path.stat().st_size)
             return fd
 
-    def create(self, path: Path) -> int:
+    def create(self, path: Path, mode: int = 0o644) -> int:
         with self._lock:
-            fd = self._call("create", lambda: super(FaultyDisk, self).create(path))
+            fd = self._call("create", lambda: super(FaultyDisk, self).create(path, mode))
             self._paths[fd] = path
             self._durable[path] = 0
             return fd
@@ -166,7 +166,7 @@ class WriterOnFaultyDisk:
 
     def write(self, data: bytes) -> None:
         if not self._is_killed:
-            write_all(self._disk, self._fd, data)
+            self._disk.write_all(self._fd, data)
 
     async def accepted(self) -> None:
         await trio.lowlevel.checkpoint()

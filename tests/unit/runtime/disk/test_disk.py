@@ -1,0 +1,39 @@
+"""Atomic file replacement."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from shoal.node.persistence.aof_manifest import Manifest
+from shoal.node.runtime.disk.aof_files import AppendOnlyFiles
+from shoal.node.server.config.config import Config
+from tests.unit.runtime.disk.faulty_disk import FaultyDisk
+
+CALLS = ["create", "write", "sync", "rename", "sync_folder"]
+
+
+def test_replace_prepares_the_file_before_writing_and_survives_a_power_loss(tmp_path: Path) -> None:
+    disk, path, sizes = FaultyDisk(), tmp_path / "file", []
+    path.write_bytes(b"old")
+    disk.replace(
+        path, [b"new"], temporary=tmp_path / "t", prepare=lambda fd: sizes.append(os.fstat(fd).st_size)
+    )
+    disk.lose_what_is_not_durable()
+    assert (disk.calls, sizes, path.read_bytes()) == (CALLS, [0], b"new")
+
+
+@pytest.mark.parametrize("call", CALLS[:-1])
+def test_a_failed_manifest_save_leaves_only_the_old_manifest(tmp_path: Path, call: str) -> None:
+    disk = FaultyDisk(fault="ENOSPC")
+    files = AppendOnlyFiles(Config(dir=str(tmp_path)), disk)
+    files.make_folder()
+    old = Manifest().with_increment(files.filename)
+    files.save(old)
+    disk.at = len(disk.calls) + CALLS.index(call)
+    with pytest.raises(OSError, match="No space left"):
+        files.save(old.with_increment(files.filename))
+    assert list(files.folder.iterdir()) == [files.manifest_path]
+    assert files.manifest_path.read_bytes() == old.format()
