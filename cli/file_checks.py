@@ -18,9 +18,9 @@ from shoal.node.persistence.rdb_format import SIGNATURES
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
-    Entry,
     Event,
     Function,
+    RdbEntry,
     RdbReader,
     ShortStrings,
 )
@@ -60,7 +60,7 @@ class SnapshotReport:
 
     def take(self, event: Event, now_ms: int) -> None:
         """Count what the reader found."""
-        if isinstance(event, Entry):
+        if isinstance(event, RdbEntry):
             self.keys += 1
             self.types[_KINDS[type(event.value).__name__]] += 1
             if event.expiry_ms is not None:

@@ -27,7 +27,7 @@ class Snapshot(Protocol):
 
     total: int
     """How many keys there were."""
-    told: int
+    keys_written: int
     """How many of them are told so far, in their turn or because they were about to change."""
 
     @property

@@ -1,11 +1,10 @@
-"""The manifest of an append-only file: which files it consists of, in which order they are to be loaded.
+"""The AOF manifest: the files that make up the AOF, in loading order.
 
-An append-only file is one base (all the data at the moment of the last rewrite) and the increments written
-since. A rewrite turns the files it replaces into history, which is deleted once a manifest without it
-is on disk. The manifest is what makes a set of files an append-only file: it is replaced as a whole, so
-at every moment exactly one set is valid.
+An AOF is one base (the dataset at the last rewrite) plus the increments written since. A rewrite marks the
+files that it replaces as history, to be deleted later. The manifest is replaced atomically, so exactly one
+set of files is valid at any time.
 
-Source: the multi-part append-only file of Redis 7.0, one line per file: `file <name> seq <n> type <b|h|i>`.
+Source: the multi-part AOF of Redis 7.0, one line per file: `file <name> seq <n> type <b|h|i>`.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _NEEDS_QUOTES = frozenset(b" \"'\\\t\r\n")
 
 
 class ManifestError(Exception):
-    """The manifest cannot be used; the text says why, `line` where (0: nowhere in particular)."""
+    """The manifest is invalid. `line` is 0 if the error is not about one line."""
 
     def __init__(self, reason: str, line: int = 0, text: str = "") -> None:
         super().__init__(reason)
@@ -30,7 +29,7 @@ class ManifestError(Exception):
 
 
 class FileKind(Enum):
-    """What a file is, and the letter that says so."""
+    """The values are the letters in the manifest."""
 
     BASE = "b"
     HISTORY = "h"
@@ -38,8 +37,8 @@ class FileKind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class LogFile:
-    """One file of the set."""
+class ManifestEntry:
+    """One line of the manifest."""
 
     name: str
     sequence: int
@@ -48,89 +47,86 @@ class LogFile:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """A set of files. It never changes; every step of a rewrite makes another one."""
+    """An immutable set of files. Each step of a rewrite derives a new manifest."""
 
-    base: LogFile | None = None
-    increments: tuple[LogFile, ...] = ()
-    history: tuple[LogFile, ...] = ()
+    base: ManifestEntry | None = None
+    increments: tuple[ManifestEntry, ...] = ()
+    history: tuple[ManifestEntry, ...] = ()
     last_base: int = 0
-    """The highest sequence number given to a base so far; so for `last_increment`."""
+    """The highest sequence number used for a base. `last_increment` is the same for increments."""
     last_increment: int = 0
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing to load."""
         return self.base is None and not self.increments
 
     @property
-    def files(self) -> tuple[LogFile, ...]:
-        """What is to be loaded, in order."""
+    def files(self) -> tuple[ManifestEntry, ...]:
+        """The files to load, in order."""
         return (() if self.base is None else (self.base,)) + self.increments
 
     def with_increment(self, filename: str) -> Manifest:
-        """The set with a new, last increment."""
+        """Append a new increment."""
         number = self.last_increment + 1
-        added = LogFile(f"{filename}.{number}.incr.aof", number, FileKind.INCREMENT)
+        added = ManifestEntry(f"{filename}.{number}.incr.aof", number, FileKind.INCREMENT)
         return replace(self, increments=(*self.increments, added), last_increment=number)
 
-    def next_base(self, filename: str, suffix: str) -> LogFile:
-        """What the next base is called."""
+    def next_base(self, filename: str, suffix: str) -> ManifestEntry:
         number = self.last_base + 1
-        return LogFile(f"{filename}.{number}.base.{suffix}", number, FileKind.BASE)
+        return ManifestEntry(f"{filename}.{number}.base.{suffix}", number, FileKind.BASE)
 
-    def with_base(self, base: LogFile) -> Manifest:
-        """The set with this base; the one so far is history."""
+    def with_base(self, base: ManifestEntry) -> Manifest:
+        """Replace the base, and mark the old one as history."""
         history = _as_history(self.base) + self.history
         return replace(self, base=base, history=history, last_base=base.sequence)
 
     def adopting(self, name: str) -> Manifest:
-        """The set whose base is a file of another name: an append-only file of Redis before 7.0."""
-        return replace(self, base=LogFile(name, 1, FileKind.BASE), last_base=1)
+        """Use a single-file AOF from before Redis 7.0 as the base."""
+        return replace(self, base=ManifestEntry(name, 1, FileKind.BASE), last_base=1)
 
     def with_rewritten(self, count: int) -> Manifest:
-        """The set without its first `count` increments: the base holds what they did."""
+        """Mark the first `count` increments as history, because the base now includes them."""
         replaced = self.increments[:count]
         history = sum((_as_history(file) for file in reversed(replaced)), ())
         return replace(self, increments=self.increments[count:], history=history + self.history)
 
     def without_history(self) -> Manifest:
-        """The set once the old files are gone."""
         return replace(self, history=())
 
     def format(self) -> bytes:
-        """As it stands on disk: the base first, the increments last."""
+        """Return the file's contents: base, history, increments."""
         lines = [_line(file) for file in (*_optional(self.base), *self.history, *self.increments)]
         return "".join(lines).encode("utf-8", "surrogateescape")
 
 
-def _optional(file: LogFile | None) -> tuple[LogFile, ...]:
+def _optional(file: ManifestEntry | None) -> tuple[ManifestEntry, ...]:
     return () if file is None else (file,)
 
 
-def _as_history(file: LogFile | None) -> tuple[LogFile, ...]:
+def _as_history(file: ManifestEntry | None) -> tuple[ManifestEntry, ...]:
     return tuple(replace(one, kind=FileKind.HISTORY) for one in _optional(file))
 
 
-def _line(file: LogFile) -> str:
-    return f"file {_spelled(file.name)} seq {file.sequence} type {file.kind.value}\n"
+def _line(file: ManifestEntry) -> str:
+    return f"file {_quote(file.name)} seq {file.sequence} type {file.kind.value}\n"
 
 
-def _spelled(name: str) -> str:
-    """A name as one word: in quotes where it would not be one."""
+def _quote(name: str) -> str:
+    """Quote a name if it would not parse as one token."""
     data = name.encode("utf-8", "surrogateescape")
     if all(0x20 < byte < 0x7F and byte not in _NEEDS_QUOTES for byte in data):
         return name
-    spelled = (
+    escaped = (
         _ESCAPES.get(byte) or (chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in data
     )
-    return f'"{"".join(spelled)}"'
+    return f'"{"".join(escaped)}"'
 
 
 _ESCAPES = dict(zip(b'"\\\n\r\t\a\b', ('\\"', "\\\\", "\\n", "\\r", "\\t", "\\a", "\\b"), strict=True))
 
 
 def parse_manifest(data: bytes) -> Manifest:
-    """Read a manifest. Words it does not know are passed over, as later versions may add some."""
+    """Parse a manifest. Unknown fields are ignored, since later versions may add some."""
     if not data:
         raise ManifestError("Found an empty AOF manifest")
     manifest = Manifest()
@@ -147,7 +143,7 @@ def parse_manifest(data: bytes) -> Manifest:
     return manifest
 
 
-def _with(manifest: Manifest, file: LogFile) -> Manifest:
+def _with(manifest: Manifest, file: ManifestEntry) -> Manifest:
     if file.kind is FileKind.HISTORY:
         return replace(manifest, history=(*manifest.history, file))
     if file.kind is FileKind.BASE:
@@ -160,23 +156,23 @@ def _with(manifest: Manifest, file: LogFile) -> Manifest:
     return replace(manifest, increments=increments, last_increment=file.sequence)
 
 
-def _parse_line(line: bytes) -> LogFile:
+def _parse_line(line: bytes) -> ManifestEntry:
     try:
         words = split_words(line)
     except UnbalancedQuotes:
         words = []
     if len(words) < 6 or len(words) % 2:
         raise ManifestError("Invalid AOF manifest file format")
-    said = {key.lower(): value for key, value in zip(words[::2], words[1::2], strict=True)}
-    name = said.get(b"file", b"").decode("utf-8", "surrogateescape")
-    sequence, kind = parse_integer(said.get(b"seq", b"")), said.get(b"type", b"")[:1].decode("latin-1")
+    fields = {key.lower(): value for key, value in zip(words[::2], words[1::2], strict=True)}
+    name = fields.get(b"file", b"").decode("utf-8", "surrogateescape")
+    sequence, kind = parse_integer(fields.get(b"seq", b"")), fields.get(b"type", b"")[:1].decode("latin-1")
     if "/" in name or "\\" in name:
         raise ManifestError("File can't be a path, just a filename")
     if not name or not sequence or not kind:
         raise ManifestError("Invalid AOF manifest file format")
     if kind not in _KINDS:
         raise ManifestError("Unknown AOF file type")
-    return LogFile(name, sequence, _KINDS[kind])
+    return ManifestEntry(name, sequence, _KINDS[kind])
 
 
 _KINDS = {kind.value: kind for kind in FileKind}

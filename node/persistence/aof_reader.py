@@ -1,7 +1,7 @@
-"""Reading the commands of an append-only file: bytes go in, commands come out, each with where it ends.
+"""An incremental parser for the commands in an AOF.
 
-Every command is an array of bulk strings, as it stands in the replication stream. A line that begins with
-`#` is an annotation (the time, or what another version wrote there) and is passed over.
+A command is an array of bulk strings, as in the replication stream. Lines that start with `#` are
+annotations, such as timestamps, and are skipped.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ _ANNOTATION = ord("#")
 
 
 class AofReader:
-    """A push parser. AofError, which names the offset, ends it for good."""
+    """A push parser. It cannot be used again after it raises AofError."""
 
     def __init__(self, offset: int = 0) -> None:
         self.offset = offset
-        """Where the last complete command, or annotation, ended."""
+        """The end of the last complete command or annotation."""
         self._pieces: list[bytes] = []
         self._received = 0
         self._needed = 0
 
     @property
     def unfinished_bytes(self) -> int:
-        """How much was fed of a command that goes on."""
+        """The number of buffered bytes of an incomplete command."""
         return self._received
 
     def feed(self, data: bytes) -> list[tuple[Arguments, int]]:
-        """The commands complete with these bytes, each with the offset of its end."""
+        """Return the commands that `data` completes, each with its end offset."""
         self._pieces.append(data)
         self._received += len(data)
         found: list[tuple[Arguments, int]] = []
@@ -56,7 +56,7 @@ class AofReader:
         return found
 
     def _read_item(self, buffer: bytes, position: int) -> tuple[Arguments, int]:
-        """The command at the position, empty for an annotation, and where it ends."""
+        """Return the command at `position` (empty for an annotation) and its end."""
         if buffer[position] == _ANNOTATION:
             end = buffer.find(b"\n", position)
             if end >= 0:
@@ -81,7 +81,7 @@ class AofReader:
         return argv, position
 
     def _number(self, buffer: bytes, position: int, mark: int, begin: int) -> tuple[int, int]:
-        """The number of a header line that starts with the mark, and where the line ends."""
+        """Parse a header line that starts with `mark`. Returns its number and its end."""
         if position >= len(buffer):
             raise NeedMore(position + 1)
         if buffer[position] != mark:

@@ -1,4 +1,4 @@
-"""The keyspace as commands that make it anew: the base of an append-only file without RDB in it."""
+"""Encodes keys as the commands that recreate them, for an AOF base without an RDB preamble."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, islice
 
 from shoal.node.dataset.eviction.last_access import AccessInfo
-from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -17,57 +15,50 @@ from shoal.node.resp.floats import format_float
 from shoal.node.resp.writer import encode_command
 
 ELEMENTS_PER_COMMAND = 64
-"""One command with all elements of a large container would hold up whoever loads it."""
+"""Loading a large container from a single command would stall the server."""
 
 _NO_DATABASE = -1
 
 
-class AofSave:
-    """The data as they are at its creation, as commands; `RdbSave` in another language.
+class AofWriter:
+    """Encodes keys as commands and buffers them until `take`. Used like `RdbWriter`."""
 
-    `head` stands before them: an annotation, or nothing. The libraries of functions come first.
-    """
-
-    def __init__(self, keyspace: Keyspace, head: bytes = b"") -> None:
-        self.done = False
-        self._parts = [head]
-        self._parts += [encode_command((b"FUNCTION", b"LOAD", code)) for code in keyspace.functions]
+    def __init__(self, annotation: bytes = b"") -> None:
+        self._parts = [annotation]
         self._database = _NO_DATABASE
-        self._walk = SnapshotIterator(keyspace, self)
 
-    def step(self, budget: int) -> bytes:
-        """The next bytes: about `budget`, and besides all that changes made it necessary to write since."""
-        self.done = self._walk.step(budget)
+    def function(self, code: bytes) -> None:
+        """Write the source of one function library."""
+        self._parts.append(encode_command((b"FUNCTION", b"LOAD", code)))
+
+    def end(self) -> None:
+        """Write nothing: an AOF has no trailer."""
+
+    def take(self) -> bytes:
+        """Return and clear the buffered output."""
         data = b"".join(self._parts)
         self._parts = []
         return data
 
-    def stop(self) -> None:
-        """Give up; the keyspace forgets the save. Harmless when it is done."""
-        self.done = True
-        self._walk.stop()
-
-    # --- the walk's sink ---------------------------------------------------------------------------
-
     def add_short_strings(
         self, database: int, keys: Mapping[bytes, Value], expires: Mapping[bytes, int]
     ) -> int:
-        """None: a command is a command."""
+        """Decline: this format has no bulk path."""
         return 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
-        """Write a key; returns its size in bytes. There is no command that says how much it was used."""
+        """Write a key and return its size in bytes. No command can restore `usage`."""
         return sum(self.add_in_pieces(database, key, value, expiry_ms, usage))
 
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
     ) -> Iterator[int]:
         """Write a key a command at a step. The commands of another key may come between."""
-        for words in commands_for(key, value, expiry_ms):
-            yield self._write(database, words)
+        for argv in commands_for(key, value, expiry_ms):
+            yield self._write(database, argv)
 
-    def _write(self, database: int, words: tuple[bytes, ...]) -> int:
-        encoded = encode_command(words)
+    def _write(self, database: int, argv: tuple[bytes, ...]) -> int:
+        encoded = encode_command(argv)
         if database != self._database:
             self._database = database
             encoded = encode_command((b"SELECT", b"%d" % database)) + encoded
@@ -76,7 +67,7 @@ class AofSave:
 
 
 def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tuple[bytes, ...]]:
-    """What makes this key anew where there is none."""
+    """Yield the commands that create a key that does not exist."""
     if isinstance(value, bytes | bytearray):
         yield b"SET", key, bytes(value)
     elif isinstance(value, ListValue):
@@ -98,14 +89,14 @@ def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tu
 
 
 def restoring(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tuple[bytes, ...]]:
-    """What makes this key anew whether or not it is there."""
+    """Yield the commands that create a key, replacing any existing value."""
     yield b"DEL", key
     yield from commands_for(key, value, expiry_ms)
 
 
 def _with_elements(
-    name: bytes, key: bytes, words: Iterator[bytes], words_each: int
+    name: bytes, key: bytes, argv: Iterator[bytes], arguments_per_element: int
 ) -> Iterator[tuple[bytes, ...]]:
-    """The command, again and again, until all elements are in it."""
-    while share := tuple(islice(words, ELEMENTS_PER_COMMAND * words_each)):
-        yield name, key, *share
+    """Repeat a command with batches of elements."""
+    while batch := tuple(islice(argv, ELEMENTS_PER_COMMAND * arguments_per_element)):
+        yield name, key, *batch

@@ -3,8 +3,7 @@
 Source: the parameters Redis uses: polynomial 0xad93d23594c935a9, start 0, input and output reflected, no
 final xor; the check value over b"123456789" is 0xe9c6d914c4b8d9ca.
 
-A table walk in plain Python costs 80 ns a byte, which was half of what a key costs on its way to another
-node; the library takes 0.1 ns.
+The library takes 0.1 ns per byte. Pure Python takes 80 ns, which would double the cost of migrating a key.
 """
 
 from __future__ import annotations
@@ -15,6 +14,6 @@ _calculate = Model("CRC64-REDIS").calc
 
 
 def crc64(data: bytes | bytearray | memoryview, checksum: int = 0) -> int:
-    """The checksum of what `checksum` already covers followed by `data`."""
+    """Extend `checksum` with `data`."""
     result: int = _calculate(data, checksum)
     return result

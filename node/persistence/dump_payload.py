@@ -1,7 +1,7 @@
-"""One value by itself, as DUMP gives and RESTORE takes it: type, RDB form, version, checksum.
+"""The payload of DUMP and RESTORE: object type, RDB encoding, version, checksum.
 
-Source: the payload of Redis's DUMP: two bytes of RDB version and eight of CRC-64 over all before them,
-both little-endian, end it.
+Source: Redis's DUMP. The footer is a two-byte RDB version and a CRC-64 of everything before it, both
+little-endian.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from shoal.node.dataset.types.values import Value
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader, is_empty
 from shoal.node.persistence.rdb_writer import encode_value
 from shoal.node.resp.replies import CommandError
@@ -24,9 +24,9 @@ _FOOTER_BYTES = 10
 
 
 def dump(value: Value, *, for_valkey: bool = False) -> bytes:
-    """A value as a payload that Redis 7.0 and later, Valkey and Shoal restore.
+    """Serialize a value for Redis 7.0 and later, Valkey and Shoal.
 
-    Where fields of a hash expire, Redis 8 and later do, or with `for_valkey` Valkey 9 and later; Shoal both.
+    A hash with expiring fields needs Redis 8, or with `for_valkey`, Valkey 9. Shoal reads both formats.
     """
     kind, body = encode_value(value, for_valkey=for_valkey)
     if not has_deadlines(value):
@@ -36,18 +36,18 @@ def dump(value: Value, *, for_valkey: bool = False) -> bytes:
 
 
 def has_deadlines(value: Value) -> bool:
-    """Whether it is a hash of which a field expires."""
+    """Whether `value` is a hash with an expiring field."""
     return isinstance(value, ExpiringHash) and bool(value.expiries.at)
 
 
 def seal(body: bytes, version: int = rdb.RDB_VERSION) -> bytes:
-    """Version and checksum behind what they vouch for."""
+    """Append the footer."""
     payload = body + version.to_bytes(2, "little")
     return payload + crc64(payload).to_bytes(8, "little")
 
 
 def checked(payload: bytes, *, trusted: bool = False) -> bytes:
-    """What version and checksum vouch for; CommandError if they do not. Of a trusted one only the version."""
+    """Verify and strip the footer, or raise CommandError. `trusted` skips the checksum."""
     covered = payload[:-8]
     if len(payload) < _FOOTER_BYTES or not rdb.readable_version(int.from_bytes(covered[-2:], "little")):
         raise CommandError(WRONG_CHECKSUM)
@@ -57,13 +57,13 @@ def checked(payload: bytes, *, trusted: bool = False) -> bytes:
 
 
 def restore(payload: bytes, *, trusted: bool = False) -> Value:
-    """The value of a payload; CommandError with RESTORE's texts if it is damaged, foreign or unsupported."""
+    """Deserialize a payload. Raises RESTORE's CommandError if it is corrupt or unsupported."""
     return read_value(checked(payload, trusted=trusted), int.from_bytes(payload[-10:-8], "little"))
 
 
 def read_value(body: bytes, version: int = rdb.RDB_VERSION) -> Value:
-    """The value whose type byte and RDB form these bytes are, all of them; CommandError if not."""
-    source = Source(body)
+    """Decode exactly one type byte and value, or raise CommandError."""
+    source = RdbSource(body)
     try:
         value = ValueReader(rdb.object_type(source.byte(), version)).read(source)
     except NeedMore:

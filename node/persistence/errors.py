@@ -1,28 +1,28 @@
-"""What goes wrong when bytes written by somebody else are read."""
+"""Exceptions raised while reading stored data."""
 
 from __future__ import annotations
 
 
 class RdbError(Exception):
-    """The bytes are no RDB data, are damaged, or hold what this server cannot keep. The text says which."""
+    """The input is not RDB data, is corrupt, or uses an unsupported feature."""
 
 
 class DuplicateElementError(RdbError):
-    """A container holds twice what it can hold once."""
+    """A set, hash or sorted set contains a duplicate."""
 
 
 class AofError(Exception):
-    """An append-only file is damaged at `offset`, or holds what this server cannot run. The text says."""
+    """An AOF is corrupt at `offset`, or contains an unknown command there."""
 
     def __init__(self, reason: str, offset: int) -> None:
         super().__init__(reason)
         self.offset = offset
         self.commands: list[tuple[list[bytes], int]] = []
-        """The sound commands before it, of those fed in the same go."""
+        """The valid commands that the same `feed` call parsed before the error."""
 
 
-class NeedMore(Exception):  # noqa: N818 - not an error: the parser's way to wait
-    """The item at hand goes on beyond the bytes received: at least `size` bytes are needed from its start."""
+class NeedMore(Exception):  # noqa: N818 - control flow, not an error
+    """The current item is incomplete. The buffer must hold at least `size` bytes."""
 
     def __init__(self, size: int) -> None:
         super().__init__(size)

@@ -1,7 +1,4 @@
-"""Libraries of functions by themselves, as FUNCTION DUMP gives and FUNCTION RESTORE takes them.
-
-Each as an RDB file has it; version and checksum end the payload as they end that of DUMP.
-"""
+"""The payload of FUNCTION DUMP and FUNCTION RESTORE: libraries in RDB encoding, then DUMP's footer."""
 
 from __future__ import annotations
 
@@ -11,20 +8,20 @@ from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.dump_payload import checked, seal
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.rdb_primitives import encode_string
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.resp.replies import CommandError
 
 _FUNCTION = bytes((rdb.FUNCTION2,))
 
 
 def dump_functions(sources: Iterable[bytes]) -> bytes:
-    """The libraries as a payload that Redis 7.0 and later restore."""
+    """Serialize libraries for Redis 7.0 and later."""
     return seal(b"".join(_FUNCTION + encode_string(source) for source in sources))
 
 
 def restore_functions(payload: bytes) -> list[bytes]:
-    """The sources of a payload's libraries; CommandError if it is damaged or no such thing."""
-    source = Source(checked(payload))
+    """Return the source of each library. Raises CommandError if the payload is invalid."""
+    source = RdbSource(checked(payload))
     found: list[bytes] = []
     try:
         while source.position < len(source.data):

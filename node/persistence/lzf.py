@@ -1,13 +1,14 @@
 """LZF, the compression of strings in RDB data.
 
-Reading is always there. Writing is left to liblzf (`pip install shoal[compression]` builds it): finding what
-comes again costs a hundred nanoseconds a byte in plain Python, fifty times what writing the byte costs.
-Where it is installed it reads as well.
+Decompression always works, and uses liblzf if it is installed (`pip install shoal[compression]`). Compression
+requires liblzf: in pure Python it takes 100 ns per byte, fifty times the cost of writing the byte.
 
-A compressed string is a row of instructions, told apart by the first byte's upper three bits. 0: the
-lower five bits plus 1 say how many literal bytes follow. Otherwise a copy from what was already put out:
-the upper three bits are its length less 2, where 7 means that one more byte is to be added to the 7; the
-lower five bits and the byte after them are the distance back, less 1. A copy may overlap its own output.
+A compressed string is a sequence of instructions, selected by the top three bits of their first byte:
+
+- 0: a literal. The low five bits plus 1 give its length.
+- 1 to 7: a back reference. These bits plus 2 give its length; after 7, the next byte is added. The low five
+  bits and the following byte give the distance minus 1. The copy may overlap its own output.
+
 Source: the format of LibLZF.
 """
 
@@ -25,31 +26,30 @@ except ImportError:
 
 liblzf: ModuleType | None = lzf
 CAN_COMPRESS = liblzf is not None
-_MOST_GROWTH = 88
-"""A copy of 264 bytes takes three."""
+_MAX_EXPANSION = 88
+"""A three-byte back reference expands to at most 264 bytes."""
 
 
-def compress(data: bytes, most: int) -> bytes | None:
-    """The data in at most so many bytes; None if that cannot be done."""
-    return None if liblzf is None else liblzf.compress(data, most)
+def compress(data: bytes, max_size: int) -> bytes | None:
+    """Compress to at most `max_size` bytes, or return None."""
+    return None if liblzf is None else liblzf.compress(data, max_size)
 
 
 def decompress(data: bytes, size: int) -> bytes:
-    """The `size` bytes that were compressed into `data`; RdbError if it says anything else.
+    """Decompress to exactly `size` bytes, or raise RdbError.
 
-    Where liblzf makes nothing of them, the way on foot tells what is wrong. It is not asked for more than
-    the data can hold, for it makes room for all of it first.
+    If liblzf fails, the Python decoder finds the reason. liblzf allocates `size` bytes up front, so it is
+    never given an impossible size.
     """
-    if liblzf is not None and size <= _MOST_GROWTH * len(data):
+    if liblzf is not None and size <= _MAX_EXPANSION * len(data):
         with suppress(ValueError):
-            quick: bytes | None = liblzf.decompress(data, size)
-            if quick is not None and len(quick) == size:
-                return quick
-    return decompress_on_foot(data, size)
+            result: bytes | None = liblzf.decompress(data, size)
+            if result is not None and len(result) == size:
+                return result
+    return decompress_in_python(data, size)
 
 
-def decompress_on_foot(data: bytes, size: int) -> bytes:
-    """`decompress` without a library."""
+def decompress_in_python(data: bytes, size: int) -> bytes:
     out = bytearray()
     position, end = 0, len(data)
     try:

@@ -1,9 +1,9 @@
-"""Redis's compact encodings as they stand in RDB data: listpack, ziplist, intset and zipmap.
+"""Decodes Redis's compact encodings: listpack, ziplist, intset and zipmap.
 
-Each function takes the whole blob and gives its elements as bytes, integers as decimal digits. A blob
-comes from elsewhere and may be damaged or made to harm: every length is checked against what the blob
-holds, what it says twice must agree, and nothing but RdbError comes out.
-Source: the formats' descriptions in Redis's documentation of listpack, and the bytes Redis 2.4 to 8.0 write.
+Each function takes a blob and returns its elements as bytes, with integers in decimal. A blob may be corrupt
+or malicious. So every length is checked, redundant fields must agree, and only RdbError is raised.
+
+Source: Redis's documentation of listpack, and the output of Redis 2.4 to 8.0.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def listpack(blob: bytes) -> list[bytes]:
     elements: list[bytes] = []
     position, end = 6, len(blob) - 1
     while position < end:
-        if 0x80 <= blob[position] < 0xC0:  # the commonest entry, a short string, without a call
+        if 0x80 <= blob[position] < 0xC0:  # a short string, inlined because it is the most common
             size = 1 + (blob[position] & 0x3F)
             if position + size < end and blob[position + size] == size:
                 elements.append(blob[position + 1 : position + size])
@@ -46,7 +46,7 @@ def listpack(blob: bytes) -> list[bytes]:
 
 
 def _listpack_element(blob: bytes, position: int) -> tuple[bytes, int]:
-    """An element and how many bytes it takes without its backward length."""
+    """Return an element and its encoded size, excluding the trailing length."""
     first = blob[position]
     if first < 0x80:
         return b"%d" % first, 1
@@ -81,10 +81,10 @@ def ziplist(blob: bytes) -> list[bytes]:
     last, previous_size = 10, 0
     while position < end:
         last, start = position, position + 1
-        said = blob[position]
-        if said == 0xFE:
-            said, start = int.from_bytes(_piece(blob, start, 4), "little"), position + 5
-        if said != previous_size:
+        stated = blob[position]
+        if stated == 0xFE:
+            stated, start = int.from_bytes(_piece(blob, start, 4), "little"), position + 5
+        if stated != previous_size:
             raise RdbError("ziplist: an entry misstates the length of the one before it")
         element, size = _ziplist_element(blob, start)
         position = start + size
@@ -98,7 +98,7 @@ def ziplist(blob: bytes) -> list[bytes]:
 
 
 def _ziplist_element(blob: bytes, position: int) -> tuple[bytes, int]:
-    """An element and how many bytes it takes without the length of its predecessor."""
+    """Return an element and its encoded size, excluding the previous-length field."""
     first = _piece(blob, position, 1)[0]
     kind = first >> 6
     if kind == 0:
@@ -138,7 +138,7 @@ _INTSET_FORMATS = {2: "h", 4: "i", 8: "q"}
 
 
 def zipmap(blob: bytes) -> list[bytes]:
-    """Fields and values of a zipmap in turn: u8 count, then length, field, length, u8 spare, value, spare."""
+    """Alternating fields and values: u8 count, then length, field, length, u8 spare, value, padding."""
     if len(blob) < 2 or blob[-1] != _END:
         raise RdbError("zipmap: the end is wrong")
     elements: list[bytes] = []
@@ -169,7 +169,7 @@ def _zipmap_length(blob: bytes, position: int) -> tuple[int, int]:
 
 
 def _piece(blob: bytes, start: int, size: int) -> bytes:
-    """`size` bytes of the entries: never past the end mark."""
+    """Slice the blob, refusing to read into its end marker."""
     if start + size > len(blob) - 1:
         raise RdbError("an entry passes the end of its blob")
     return blob[start : start + size]

@@ -1,24 +1,24 @@
-"""The numbers of the RDB format: versions, opcodes and object types.
+"""The constants of the RDB format: versions, opcodes and object types.
 
-A file is `REDIS` and a four-digit version (or `VALKEY` and three digits), then items until EOF: an opcode
-and what belongs to it, or a key: object type, key, value. Redis and Valkey share all numbers of RDB version
-11. Later ones mean something else in each. Source: files that Redis 7.0 to 8.2 and Valkey 8.1 and 9.1 write,
-and `rdb.h` of later versions.
+A file starts with `REDIS` and a four-digit version, or `VALKEY` and three digits. Items follow until EOF. An
+item is an opcode with its operands, or an object type with a key and a value. Redis and Valkey agree on all
+numbers up to RDB version 11, and differ after that.
+
+Source: files written by Redis 7.0 to 8.2 and Valkey 8.1 and 9.1, and `rdb.h` of later versions.
 """
 
 from __future__ import annotations
 
 RDB_VERSION = 10
-"""What Shoal writes: Redis 7.0's version, which every later Redis and Valkey also loads."""
+"""Shoal writes Redis 7.0's version, which every later Redis and Valkey loads."""
 
 RDB_VERSION_OF_EXPIRING_FIELDS = 12
-"""What is written where fields of a hash expire: Redis 8.0's version. Earlier ones do not know such."""
+"""Redis 8.0's version, written only if hash fields expire. Older versions cannot store that."""
 
 VALKEY_VERSION_OF_EXPIRING_FIELDS = 80
-"""The same in Valkey's form, which Valkey 9.0 and later read."""
+"""The equivalent for Valkey 9.0 and later."""
 
 SIGNATURES = (b"REDIS", b"VALKEY")
-"""What data begin with, before the digits of the version."""
 
 CHECKSUM_SINCE_VERSION = 5
 
@@ -29,29 +29,31 @@ _FIRST_DIFFERENT_TYPE = 22
 
 
 def readable_version(version: int) -> bool:
-    """Whether data of this version can be read, if Shoal has all they hold: to Redis 8.12 and Valkey 9.2."""
+    """Whether the version is supported: up to Redis 8.12 and Valkey 9.2, except for unsupported types."""
     return 1 <= version <= _NEWEST_REDIS_VERSION or version in _VALKEY_VERSIONS
 
 
-def is_valkeys(version: int) -> bool:
-    """Whether numbers that differ between the two are meant as Valkey means them."""
+def is_valkey_version(version: int) -> bool:
+    """Whether this version uses Valkey's numbering of types and opcodes."""
     return version >= _VALKEY_VERSIONS.start
 
 
 def object_type(number: int, version: int) -> int:
-    """The object type that a byte stands for in data of this version. Valkey's own ones are above 255."""
-    return VALKEYS + number if is_valkeys(version) and number >= _FIRST_DIFFERENT_TYPE else number
+    """Map a type byte to a constant of this module. Valkey's own types are above 255."""
+    return (
+        VALKEY_OFFSET + number if is_valkey_version(version) and number >= _FIRST_DIFFERENT_TYPE else number
+    )
 
 
-VALKEYS = 256
-"""Added to the numbers of types and opcodes that Redis uses for something else."""
+VALKEY_OFFSET = 256
+"""Added to Valkey's types and opcodes where Redis uses the same number differently."""
 
-# Opcodes stand where an object type could; they fill the byte's upper end.
+# Opcodes share a byte with object types, and use its highest values.
 KEY_NOT_EVICTED = 241
 HASH_TEMPLATE = 242
 KEY_METADATA = 243
-VALKEY_UPDATE = VALKEYS + 242
-VALKEY_SLOT_IMPORT = VALKEYS + 243
+VALKEY_UPDATE = VALKEY_OFFSET + 242
+VALKEY_SLOT_IMPORT = VALKEY_OFFSET + 243
 SLOT_INFO = 244
 FUNCTION2 = 245
 MODULE_AUX = 247
@@ -85,12 +87,12 @@ SET_LISTPACK = 20
 STREAM_3 = 21
 EARLY_EXPIRING_HASH = 22
 EARLY_EXPIRING_HASH_LISTPACK = 23
-"""As release candidates of Redis 7.4 wrote hashes whose fields expire."""
+"""The encodings of hashes with expiring fields in release candidates of Redis 7.4."""
 EXPIRING_HASH = 24
 EXPIRING_HASH_LISTPACK = 25
 STREAM_4 = 26
 STREAM_5 = 27
-VALKEY_EXPIRING_HASH = VALKEYS + 22
+VALKEY_EXPIRING_HASH = VALKEY_OFFSET + 22
 
 UNSUPPORTED_TYPES = {
     6: "a module's value",
@@ -103,7 +105,7 @@ UNSUPPORTED_TYPES = {
     33: "a compressed bitmap (Redis 8.12)",
     34: "a set whose members expire (Redis 8.12)",
     35: "a set whose members expire (Redis 8.12)",
-    VALKEYS + 23: "a path hash (Valkey 9.2)",
+    VALKEY_OFFSET + 23: "a path hash (Valkey 9.2)",
 }
 
 UNSUPPORTED_OPCODES = {
@@ -113,7 +115,7 @@ UNSUPPORTED_OPCODES = {
     VALKEY_SLOT_IMPORT: "slots of which a Valkey node had received only a part: let the migration end there, "
     "or cancel it, and save again",
 }
-"""What data hold that have one of these, and what can be done."""
+"""For error messages: the meaning of each opcode, and a workaround if there is one."""
 
 PLAIN_NODE = 1
 PACKED_NODE = 2

@@ -1,4 +1,4 @@
-"""From RDB events to keys in a keyspace."""
+"""Loads RDB data into a keyspace."""
 
 from __future__ import annotations
 
@@ -10,33 +10,50 @@ from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.rdb_reader import Auxiliary, EmptyKey, Entry, Event, Function, ShortStrings
+from shoal.node.persistence.rdb_reader import (
+    Auxiliary,
+    EmptyKey,
+    Event,
+    Function,
+    RdbEntry,
+    RdbReader,
+    ShortStrings,
+)
 
 
 class RdbLoader:
-    """Puts what an `RdbReader` gives into a keyspace, which should be empty.
+    """Stores the events of an `RdbReader` in a keyspace, which should be empty.
 
-    A primary drops keys whose time has come: its replicas get what it has afterwards. A replica keeps them
-    (`keep_expired`) until its primary's DEL, so that both hold the same. So does a node that loads the base
-    of an AOF, for the commands that follow were given when those keys were there.
+    A primary drops expired keys. A replica keeps them (`keep_expired`) until its primary sends DEL, so that
+    both hold the same data. Loading an AOF base keeps them too, because the commands that follow may depend
+    on them.
     """
 
-    def __init__(self, keyspace: Keyspace, *, keep_expired: bool = False) -> None:
+    def __init__(
+        self, keyspace: Keyspace, *, keep_expired: bool = False, verify_checksum: bool = True
+    ) -> None:
+        self.reader = RdbReader(verify_checksum=verify_checksum)
         self.loaded = 0
         self.expired: list[tuple[int, bytes]] = []
-        """Keys, by database, that were dropped because their time had come."""
+        """The database and name of each expired key that was dropped."""
         self.auxiliary: dict[bytes, bytes] = {}
         self.empty_keys: list[bytes] = []
-        """Keys of a damaged file that held containers without elements, and were skipped."""
+        """Keys that were skipped because a corrupt file gave them an empty container."""
         self._keyspace = keyspace
         self._keep_expired = keep_expired
 
+    def feed(self, data: bytes) -> int:
+        """Load the next bytes and return the number of keys added. Raises RdbError."""
+        before = self.loaded
+        self.apply(self.reader.feed(data))
+        return self.loaded - before
+
     def apply(self, events: Iterable[Event]) -> None:
-        """Take over events in order. RdbError for a database this node has not, or a key met twice."""
+        """Apply events in order. Raises RdbError for an unknown database or a duplicate key."""
         for event in events:
             if type(event) is ShortStrings:
                 self._add_short_strings(event)
-            elif type(event) is Entry:
+            elif type(event) is RdbEntry:
                 self._add(event)
             elif type(event) is Auxiliary:
                 self.auxiliary[event.name] = event.value
@@ -47,9 +64,9 @@ class RdbLoader:
 
     def _add_short_strings(self, strings: ShortStrings) -> None:
         index, values = strings
-        twice = self._database(index).add_many(values)
-        if twice is not None:
-            raise RdbError(f"the key {twice!r} comes twice")
+        duplicate = self._database(index).add_many(values)
+        if duplicate is not None:
+            raise RdbError(f"the key {duplicate!r} comes twice")
         self.loaded += len(values)
 
     def _database(self, index: int) -> Database:
@@ -58,7 +75,7 @@ class RdbLoader:
             raise RdbError(f"the data has a database {index}, this server only {len(databases)}")
         return databases[index]
 
-    def _add(self, entry: Entry) -> None:
+    def _add(self, entry: RdbEntry) -> None:
         index, key, value, expiry_ms, idle_seconds, frequency = entry
         keyspace, database = self._keyspace, self._database(index)
         if expiry_ms is not None and expiry_ms <= keyspace.now_ms and not self._keep_expired:

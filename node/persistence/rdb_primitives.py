@@ -1,4 +1,4 @@
-"""Lengths and strings as RDB data has them; `rdb_source.py` reads them."""
+"""Encodes RDB lengths and strings. `rdb_source.py` decodes them."""
 
 from __future__ import annotations
 
@@ -8,34 +8,34 @@ from typing import TypeAlias
 from shoal.node.persistence.lzf import compress
 
 StringEncoder: TypeAlias = Callable[[bytes | bytearray], bytes]
-"""How strings are written: `encode_string` or `encode_compressed`."""
+"""`encode_string` or `encode_compressed`."""
 
-LEAST_COMPRESSED_BYTES = 21
-"""Shorter strings are written as they are: four bytes and more must be won."""
+MIN_COMPRESSED_BYTES = 21
+"""Shorter strings are never compressed."""
 
-_LEAST_WON_BYTES = 4
+_MIN_SAVED_BYTES = 4
 _COMPRESSED = b"\xc3"
 _ONE_BYTE = [bytes((size,)) for size in range(64)]
 
 
 def encode_string(text: bytes | bytearray) -> bytes:
-    """A string as it is, after its length."""
+    """Encode a string with a length prefix."""
     size = len(text)
     return (_ONE_BYTE[size] if size < 64 else encode_length(size)) + text
 
 
 def encode_compressed(text: bytes | bytearray) -> bytes:
-    """A string in fewer bytes, or as it is where that wins nothing."""
+    """Encode a string, compressed if that saves at least four bytes."""
     size = len(text)
-    if size >= LEAST_COMPRESSED_BYTES:
-        packed = compress(bytes(text), size - _LEAST_WON_BYTES)
+    if size >= MIN_COMPRESSED_BYTES:
+        packed = compress(bytes(text), size - _MIN_SAVED_BYTES)
         if packed is not None:
             return _COMPRESSED + encode_length(len(packed)) + encode_length(size) + packed
     return encode_string(text)
 
 
 def encode_length(number: int) -> bytes:
-    """An unsigned number below 2^64: in 6 bits of one byte, 14 bits of two, or 32 or 64 bits after a mark."""
+    """Encode an unsigned number: 6 bits in one byte, 14 bits in two, or a marker and 32 or 64 bits."""
     if number < 1 << 6:
         return _ONE_BYTE[number]
     if number < 1 << 14:

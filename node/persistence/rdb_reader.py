@@ -1,7 +1,7 @@
-"""Reading RDB data as it arrives: bytes go in, events come out, and memory holds one value at a time.
+"""An incremental RDB parser. It turns bytes into events and holds one value in memory at a time.
 
-The same reader serves a file, the file at the head of an AOF and a replica's synchronisation, whose
-bytes come in pieces of any size and may be followed at once by the primary's stream.
+It reads RDB files, AOF preambles and full syncs. Input may arrive in chunks of any size, and other data may
+follow it directly.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from shoal.node.dataset.types.values import Value
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader, is_empty
 
 _SHORT_STRING_KEY_BYTES = 1 + 2 * 64
-"""The most that a key's type, the key and its value take if both lengths fit into six bits."""
+"""The maximum size of a type byte, key and value when both lengths fit in six bits."""
 _MODULE_VALUE_END = 0
 _MODULE_INTEGERS = (1, 2)
 _MODULE_SIZES = {3: 4, 4: 8}
@@ -26,8 +26,8 @@ _METADATA_CLASS_BYTES = 4
 _MAY_BE_IGNORED = 1
 
 
-class Entry(NamedTuple):
-    """A key. `expiry_ms` is unix milliseconds; `idle_seconds` or `frequency` is what eviction knew of it."""
+class RdbEntry(NamedTuple):
+    """A key. `expiry_ms` is Unix time. `idle_seconds` or `frequency` records its last access."""
 
     database: int
     key: bytes
@@ -38,7 +38,7 @@ class Entry(NamedTuple):
 
 
 class ShortStrings(NamedTuple):
-    """Many keys that hold short strings, and nothing is known of them beside."""
+    """A batch of keys with short string values and no expiry or last access."""
 
     database: int
     values: dict[bytes, Value]
@@ -46,7 +46,7 @@ class ShortStrings(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Auxiliary:
-    """A fact about the file, such as redis-ver or repl-offset."""
+    """An auxiliary field, such as redis-ver or repl-offset."""
 
     name: bytes
     value: bytes
@@ -61,7 +61,7 @@ class Function:
 
 @dataclass(frozen=True, slots=True)
 class ExpectedSize:
-    """How many keys, and how many with a time to live, the database about to come holds."""
+    """A size hint for the database that follows."""
 
     database: int
     keys: int
@@ -70,25 +70,25 @@ class ExpectedSize:
 
 @dataclass(frozen=True, slots=True)
 class EmptyKey:
-    """A container without elements: no server keeps one, but damaged files hold them. It is to be skipped."""
+    """An empty container, to be skipped. Only corrupt files contain them."""
 
     database: int
     key: bytes
 
 
-Event: TypeAlias = Entry | ShortStrings | Auxiliary | Function | ExpectedSize | EmptyKey
+Event: TypeAlias = RdbEntry | ShortStrings | Auxiliary | Function | ExpectedSize | EmptyKey
 
 
 class RdbReader:
-    """A push parser: feed it, take the events. RdbError ends it for good."""
+    """A push parser. It cannot be used again after it raises RdbError."""
 
     def __init__(self, *, verify_checksum: bool = True) -> None:
         self.version = 0
         self.finished = False
         self.surplus = b""
-        """Once finished: what was fed beyond the end."""
+        """The input that followed the end of the RDB data."""
         self.offset = 0
-        """Where the last complete item ended: where something is wrong after RdbError."""
+        """The end of the last complete item. After RdbError, this locates the problem."""
         self._verify_checksum = verify_checksum
         self._checksum = 0
         self._pieces: list[bytes] = []
@@ -99,10 +99,10 @@ class RdbReader:
         self._key = b""
         self._value: ValueReader | None = None
         self._in_module = False
-        self._forget_attributes()
+        self._reset_attributes()
 
     def feed(self, data: bytes) -> list[Event]:
-        """The events that are complete with these bytes. RdbError if they are not RDB data."""
+        """Return the events that `data` completes. Raises RdbError."""
         if self.finished:
             self.surplus += data
             return []
@@ -110,7 +110,7 @@ class RdbReader:
         self._received += len(data)
         if self._received < self._needed:
             return []
-        source = Source(b"".join(self._pieces))
+        source = RdbSource(b"".join(self._pieces))
         complete = 0
         try:
             while not self.finished:
@@ -134,11 +134,11 @@ class RdbReader:
 
     @property
     def waiting_bytes(self) -> int:
-        """How many bytes were fed and not yet understood, because their item goes on."""
+        """The number of buffered bytes of an incomplete item."""
         return self._received
 
-    def _read_item(self, source: Source) -> None:
-        """One opcode or key. On NeedMore it begins anew, but for a value, which goes on at the position."""
+    def _read_item(self, source: RdbSource) -> None:
+        """Read one opcode or key. After NeedMore, a container resumes and any other item restarts."""
         if self._value is not None:
             self._read_value(source, self._value)
             return
@@ -164,11 +164,11 @@ class RdbReader:
             raise RdbError(f"cannot load the key {key!r}: {error}") from None
         self._read_value(source, self._value)
 
-    def _read_short_strings(self, source: Source) -> None:
-        """A run of keys that hold short strings and have nothing beside them: most keys of most datasets.
+    def _read_short_strings(self, source: RdbSource) -> None:
+        """Read a run of plain short strings, which are most keys of most datasets.
 
-        Taken one by one as every other item, they would cost three times as much. A key that comes again
-        ends a run, and is left to whoever takes the next one to be refused.
+        This is three times faster than reading them one by one. A duplicate key ends the run, so that the
+        loader sees and rejects it.
         """
         data, position = source.data, source.position
         values: dict[bytes, Value] = {}
@@ -187,7 +187,7 @@ class RdbReader:
             source.position = position
             self._events.append(ShortStrings(self._database, values))
 
-    def _read_value(self, source: Source, reader: ValueReader) -> None:
+    def _read_value(self, source: RdbSource, reader: ValueReader) -> None:
         try:
             value = reader.read(source)
         except RdbError as error:
@@ -195,17 +195,17 @@ class RdbReader:
         self._value = None
         if is_empty(value):
             self._events.append(EmptyKey(self._database, self._key))
-            self._forget_attributes()
+            self._reset_attributes()
         else:
             self._add_entry(self._key, value)
 
     def _add_entry(self, key: bytes, value: Value) -> None:
         self._events.append(
-            Entry(self._database, key, value, self._expiry_ms, self._idle_seconds, self._frequency)
+            RdbEntry(self._database, key, value, self._expiry_ms, self._idle_seconds, self._frequency)
         )
-        self._forget_attributes()
+        self._reset_attributes()
 
-    def _forget_attributes(self) -> None:
+    def _reset_attributes(self) -> None:
         self._expiry_ms: int | None = None
         self._idle_seconds: int | None = None
         self._frequency: int | None = None
@@ -220,7 +220,7 @@ class RdbReader:
                 return
         raise RdbError("not RDB data: it does not begin with a known signature")
 
-    def _read_opcode(self, opcode: int, source: Source) -> None:
+    def _read_opcode(self, opcode: int, source: RdbSource) -> None:
         if opcode == rdb.EXPIRY_MS:
             self._expiry_ms = int.from_bytes(source.take(8), "little", signed=True)
         elif opcode == rdb.EXPIRY_SECONDS:
@@ -247,24 +247,24 @@ class RdbReader:
         elif opcode == rdb.END:
             self._end(source)
         else:
-            self._read_differing_opcode(opcode, source)
+            self._read_vendor_opcode(opcode, source)
 
-    def _read_differing_opcode(self, opcode: int, source: Source) -> None:
-        """One that stands for something else in Redis's data than in Valkey's, or is in one of them only."""
-        meant = rdb.object_type(opcode, self.version)
-        if meant == rdb.KEY_METADATA:
+    def _read_vendor_opcode(self, opcode: int, source: RdbSource) -> None:
+        """Read an opcode on which Redis and Valkey differ."""
+        resolved = rdb.object_type(opcode, self.version)
+        if resolved == rdb.KEY_METADATA:
             for _ in range(source.length()):
-                _pass_over_metadata(source)
-        elif meant in rdb.UNSUPPORTED_OPCODES:
-            raise RdbError(f"it holds {rdb.UNSUPPORTED_OPCODES[meant]}")
-        elif meant != rdb.KEY_NOT_EVICTED:
+                _skip_metadata(source)
+        elif resolved in rdb.UNSUPPORTED_OPCODES:
+            raise RdbError(f"it holds {rdb.UNSUPPORTED_OPCODES[resolved]}")
+        elif resolved != rdb.KEY_NOT_EVICTED:
             raise RdbError(f"unknown opcode {opcode}")
 
-    def _read_module_item(self, source: Source) -> None:
-        """One item of what a module keeps beside the keys."""
-        self._in_module = _pass_over_module_item(source)
+    def _read_module_item(self, source: RdbSource) -> None:
+        """Skip one item of a module's auxiliary data."""
+        self._in_module = _skip_module_item(source)
 
-    def _end(self, source: Source) -> None:
+    def _end(self, source: RdbSource) -> None:
         covered = source.position
         if self.version >= rdb.CHECKSUM_SINCE_VERSION:
             expected = int.from_bytes(source.take(8), "little")
@@ -278,8 +278,8 @@ class RdbReader:
             self._checksum = crc64(memoryview(data)[:size], self._checksum)
 
 
-def _pass_over_module_item(source: Source) -> bool:
-    """One item of a module's data, which says how long it is. False if it was the last."""
+def _skip_module_item(source: RdbSource) -> bool:
+    """Skip one self-delimiting item of module data. Returns False after the last."""
     kind = source.length()
     if kind in _MODULE_INTEGERS:
         source.length()
@@ -292,10 +292,10 @@ def _pass_over_module_item(source: Source) -> bool:
     return kind != _MODULE_VALUE_END
 
 
-def _pass_over_metadata(source: Source) -> None:
-    """What one module notes about the next key: four bytes for its name and flags, then its items."""
+def _skip_metadata(source: RdbSource) -> None:
+    """Skip a module's metadata for the next key: four bytes of name and flags, then its items."""
     flags = source.take(_METADATA_CLASS_BYTES)[0]
     if not flags & _MAY_BE_IGNORED:
         raise RdbError("a module notes something about a key that must not be left out")
-    while _pass_over_module_item(source):
+    while _skip_module_item(source):
         pass

@@ -1,8 +1,6 @@
-"""Bytes being read: a position in them, and the primitives of RDB data (lengths and strings).
+"""A cursor over RDB data that reads its primitives: lengths and strings.
 
-Every primitive checks that its bytes are there before it takes them: NeedMore says how many are
-missing, and the caller goes back to the beginning of the item. The position moves only once a
-primitive is complete.
+If the buffer ends inside a primitive, NeedMore reports the required size and the position stays unchanged.
 """
 
 from __future__ import annotations
@@ -15,8 +13,8 @@ _INTEGER_BYTES = {0: 1, 1: 2, 2: 4}
 _COMPRESSED = 3
 
 
-class Source:
-    """Bytes and how far they were read. `data` may hold less than the item goes on for."""
+class RdbSource:
+    """A buffer and a read position. The buffer may end in the middle of an item."""
 
     __slots__ = ("data", "position")
 
@@ -32,7 +30,6 @@ class Source:
         return self.data[position]
 
     def take(self, size: int) -> bytes:
-        """The next `size` bytes."""
         end = self.position + size
         if end > len(self.data):
             raise NeedMore(end)
@@ -41,14 +38,14 @@ class Source:
         return taken
 
     def length(self) -> int:
-        """An unsigned number, as sizes, counts and database numbers are written."""
+        """Read an unsigned number: a size, count or database index."""
         number, is_encoding = self._length_or_encoding()
         if is_encoding:
             raise RdbError("a string's encoding stands where a length is expected")
         return number
 
     def string(self) -> bytes:
-        """A string: plain, an integer in binary, or compressed."""
+        """Read a plain, integer-encoded or compressed string."""
         data, position = self.data, self.position
         if position < len(data) and data[position] < 64:
             start = position + 1

@@ -1,10 +1,12 @@
-"""Streams in RDB data: the nodes as they are kept, what XINFO knows, the groups with what is pending.
+"""The RDB encoding of streams: nodes, metadata and consumer groups.
 
-Written is the second of five forms, which Redis 7.0 and all later servers read. The first knows neither when
-entries were taken out nor how far groups have counted; the third also says when a consumer last got
-something, which Redis 7.2 and later keep apart from when it last asked. The fourth (Redis 8.6) adds which
-messages of idempotent producers have been seen, which is passed over, and the fifth (Redis 8.8) entries that
-consumers have released.
+There are five versions. Shoal reads all, and writes version 2, which Redis 7.0 and later read.
+
+1. The original.
+2. Adds the greatest deleted ID and the counts of added and read entries.
+3. Adds each consumer's active time (Redis 7.2).
+4. Adds the state of idempotent producers, which is skipped (Redis 8.6).
+5. Adds entries that consumers have released (Redis 8.8).
 """
 
 from __future__ import annotations
@@ -22,24 +24,24 @@ from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.rdb_encodings import listpack
 from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 
 NOTHING_READ = -1
-"""What stands for a group's unknown count of read entries."""
+"""Encodes an unknown count of read entries."""
 
 TIME_BYTES = 8
 _UINT64_MAX = (1 << 64) - 1
 
 _DAMAGED = "Stream listpack integrity check failed"
 
-Primitive = Callable[[Source], Any]
+Primitive = Callable[[RdbSource], Any]
 Reading = Generator[Primitive, Any, Stream]
 
 # --- writing -------------------------------------------------------------------------------------------
 
 
 def encode_stream(stream: Stream, string: StringEncoder = encode_string) -> Iterator[bytes]:
-    """A stream's RDB form, a node or a pending entry at a step."""
+    """Encode a stream, one node or pending entry per step."""
     # A trim can leave a node with only deleted entries, and Redis 8.8 refuses data with such a node.
     nodes = [node for node in stream.nodes.values() if len(node)]
     yield encode_length(len(nodes))
@@ -66,7 +68,7 @@ def encode_stream(stream: Stream, string: StringEncoder = encode_string) -> Iter
 
 
 def _encode_int64(number: int) -> bytes:
-    """A count, which may have wrapped around as Redis's do: XSETID and XCLAIM set any."""
+    """Encode a count. It may be negative after wrapping, since XSETID and XCLAIM accept any value."""
     return encode_length(number & _UINT64_MAX)
 
 
@@ -86,7 +88,7 @@ def _encode_time(unix_ms: int) -> bytes:
 
 
 class StreamReader:
-    """Reads one stream of the given object type, as far as its bytes are there."""
+    """Reads one stream of the given object type incrementally."""
 
     __slots__ = ("_reading", "_wanted")
 
@@ -94,8 +96,8 @@ class StreamReader:
         self._reading = _read_stream(kind)
         self._wanted = next(self._reading)
 
-    def read(self, source: Source) -> Stream:
-        """The stream; or NeedMore, after which `read` goes on with a source that begins at its position."""
+    def read(self, source: RdbSource) -> Stream:
+        """Return the stream. After NeedMore, call again with the input from the current position."""
         while True:
             before = source.position
             try:
@@ -111,27 +113,27 @@ class StreamReader:
 
 
 def _read_stream(kind: int) -> Reading:
-    """Asks for one primitive after the other; what it says of itself twice must agree."""
-    stream, least = Stream(), 0
-    for _ in range((yield Source.length)):
+    """Yield the reader of each primitive and receive its result. Redundant fields must agree."""
+    stream, min_id = Stream(), 0
+    for _ in range((yield RdbSource.length)):
         node = _node(*(yield _key_and_listpack))
-        if node.first_id < least:
+        if node.first_id < min_id:
             raise RdbError("a stream's nodes are not in the order of their ids")
         stream.add_node(node)
         stream.length += len(node)
-        # Of those that are there: after greater ones were deleted, XSETID may have let lesser ones follow.
-        least = 1 + (node.id(len(node) - 1) if len(node) else node.first_id)
-    yield Source.length  # the number of entries, which is wrong if Redis 5.0-rc1 ever deleted some
+        # Count live entries only: after a deletion, XSETID may have allowed smaller IDs.
+        min_id = 1 + (node.id(len(node) - 1) if len(node) else node.first_id)
+    yield RdbSource.length  # the number of entries, which is wrong if Redis 5.0-rc1 ever deleted some
     stream.last_id = yield _two_lengths
-    if stream.last_id < stream.top_id:  # one that was deleted may have been greater
+    if stream.last_id < stream.top_id:  # a deleted entry may have had a greater ID
         raise RdbError("a stream's last id is not its greatest")
     stream.entries_added = stream.length
     if kind != rdb.STREAM:
-        yield _two_lengths  # the first entry's id, which the nodes tell too
+        yield _two_lengths  # the first ID, which is also in the nodes
         stream.max_deleted_id = yield _two_lengths
         stream.entries_added = yield _int64
-    for _ in range((yield Source.length)):
-        name = yield Source.string
+    for _ in range((yield RdbSource.length)):
+        name = yield RdbSource.string
         if name in stream.groups:
             raise RdbError("a stream has two groups of one name")
         last_id = yield _two_lengths
@@ -143,56 +145,56 @@ def _read_stream(kind: int) -> Reading:
         yield from _read_pending(group, kind)
         stream.groups[name] = group
     if kind >= rdb.STREAM_4:
-        yield from _pass_over_producers()
+        yield from _skip_producers()
     return stream
 
 
-def _pass_over_producers() -> Generator[Primitive, Any, None]:
-    """How long and how many messages are kept in mind, by producer each with its entry's id, two counts."""
+def _skip_producers() -> Generator[Primitive, Any, None]:
+    """Skip two retention limits, each producer's messages with their entry IDs, and two counters."""
     yield _two_lengths
-    for _ in range((yield Source.length)):
-        yield Source.string
-        for _ in range((yield Source.length)):
-            yield Source.string
+    for _ in range((yield RdbSource.length)):
+        yield RdbSource.string
+        for _ in range((yield RdbSource.length)):
+            yield RdbSource.string
             yield _two_lengths
     yield _two_lengths
 
 
 def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, None]:
-    """What is pending in a group, and for whom: each entry for one consumer."""
-    nobody = Consumer(b"", 0)
-    for _ in range((yield Source.length)):
+    """Read a group's pending entries and consumers. Each entry must belong to exactly one consumer."""
+    unassigned = Consumer(b"", 0)
+    for _ in range((yield RdbSource.length)):
         entry_id, delivered_ms, deliveries = yield _pending_entry
         if entry_id in group.pending:
             raise RdbError("an entry is pending twice in one group")
-        group.assign(entry_id, nobody, delivered_ms).deliveries = deliveries
-    for _ in range((yield Source.length)):
-        name = yield Source.string
+        group.assign(entry_id, unassigned, delivered_ms).deliveries = deliveries
+    for _ in range((yield RdbSource.length)):
+        name = yield RdbSource.string
         if name in group.consumers:
             raise RdbError("Duplicate stream consumer detected: a group has two of one name")
         seen_ms = yield _time
         active_ms = (yield _time) if kind >= rdb.STREAM_3 else seen_ms
         consumer = group.add_consumer(name, seen_ms)
         consumer.active_ms = active_ms if active_ms >= 0 else None
-        for _ in range((yield Source.length)):
+        for _ in range((yield RdbSource.length)):
             entry_id = yield _id
-            if entry_id not in nobody.pending:
+            if entry_id not in unassigned.pending:
                 raise RdbError("an entry is pending for two consumers, or not in its group")
             group.assign(entry_id, consumer, 0)
     if kind >= rdb.STREAM_5:
-        yield from _read_released(group, nobody)
-    if nobody.pending:
+        yield from _read_released(group, unassigned)
+    if unassigned.pending:
         raise RdbError("an entry is pending for no consumer")
 
 
-def _read_released(group: ConsumerGroup, nobody: Consumer) -> Generator[Primitive, Any, None]:
-    """Entries that XNACK took from their consumers. Here they are pending for one without a name.
+def _read_released(group: ConsumerGroup, unassigned: Consumer) -> Generator[Primitive, Any, None]:
+    """Read the entries released by XNACK.
 
-    So others get them as before, by XCLAIM and XAUTOCLAIM.
+    They are assigned to a consumer with an empty name, so XCLAIM and XAUTOCLAIM can still claim them.
     """
-    for _ in range((yield Source.length)):
+    for _ in range((yield RdbSource.length)):
         entry_id = yield _id
-        if entry_id not in nobody.pending:
+        if entry_id not in unassigned.pending:
             raise RdbError("an entry is released and pending for a consumer, or not in its group")
         group.assign(entry_id, group.consumers.get(b"") or group.add_consumer(b"", 0), 0)
 
@@ -208,14 +210,14 @@ def _node(first_id: int, blob: bytes) -> StreamNode:
 
 
 def _node_of_elements(first_id: int, elements: list[bytes]) -> StreamNode:
-    there, deleted, width = (_number(element) for element in elements[:3])
+    live, deleted, width = (_number(element) for element in elements[:3])
     position = 4 + width
     fields = elements[3 : position - 1]
     if len(fields) != width or elements[position - 1] != b"0":
         raise RdbError("a stream's node does not have the fields it says")
     node = StreamNode(first_id, fields)
     filler = NodeFiller(node, NodeLimits())
-    least = first_id
+    min_id = first_id
     while position < len(elements):
         start = position
         flags = _number(elements[position])
@@ -231,49 +233,49 @@ def _node_of_elements(first_id: int, elements: list[bytes]) -> StreamNode:
             size = 2 * _number(elements[position])
             pairs = tuple(elements[position + 1 : position + 1 + size])
             position += 1 + size
-        is_deleted = bool(flags & DELETED)  # after which XSETID may have let lesser ones follow
-        if entry_id < least or _number(elements[position]) != position - start:
+        is_deleted = bool(flags & DELETED)  # after a deletion, XSETID may have allowed smaller IDs
+        if entry_id < min_id or _number(elements[position]) != position - start:
             raise RdbError("a stream's node holds an entry out of order or of another size than it says")
         filler.append(entry_id, pairs)
         if is_deleted:
             node.delete(len(node) - 1, len(node))
-        least = least if is_deleted else entry_id + 1
+        min_id = min_id if is_deleted else entry_id + 1
         position += 1
-    if (len(node), node.deleted) != (there, deleted):
+    if (len(node), node.deleted) != (live, deleted):
         raise RdbError("a stream's node does not hold as many entries as it says")
     return node
 
 
 def _number(element: bytes) -> int:
-    """A count; ValueError for a negative one."""
+    """Parse a count. Raises ValueError if it is negative."""
     number = int(element)
     if number < 0:
         raise ValueError(number)
     return number
 
 
-def _key_and_listpack(source: Source) -> tuple[int, bytes]:
+def _key_and_listpack(source: RdbSource) -> tuple[int, bytes]:
     key = source.string()
     if len(key) != ID_BYTES:
         raise RdbError("a stream's node has no id for a key")
     return int.from_bytes(key, "big"), source.string()
 
 
-def _two_lengths(source: Source) -> int:
+def _two_lengths(source: RdbSource) -> int:
     return make_id(source.length(), source.length())
 
 
-def _int64(source: Source) -> int:
+def _int64(source: RdbSource) -> int:
     return as_int64(source.length())
 
 
-def _id(source: Source) -> int:
+def _id(source: RdbSource) -> int:
     return int.from_bytes(source.take(ID_BYTES), "big")
 
 
-def _time(source: Source) -> int:
+def _time(source: RdbSource) -> int:
     return int.from_bytes(source.take(TIME_BYTES), "little", signed=True)
 
 
-def _pending_entry(source: Source) -> tuple[int, int, int]:
+def _pending_entry(source: RdbSource) -> tuple[int, int, int]:
     return _id(source), _time(source), _int64(source)

@@ -1,8 +1,7 @@
-"""Values from RDB data: one object, read as its bytes come in.
+"""Decodes one RDB value incrementally.
 
-A value may be larger than what has been received. Its reader keeps every complete element, so that
-going on costs nothing anew, and takes no count on trust: memory grows with what was received, not
-with what was announced.
+The reader keeps every complete element, so it never parses input twice. It does not trust counts: memory
+grows with the bytes received, not with the announced size.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ from shoal.node.dataset.types.values import SetValue, Value
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.errors import DuplicateElementError, NeedMore, RdbError
 from shoal.node.persistence.rdb_encodings import intset, listpack, ziplist, zipmap
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_streams import StreamReader
 
 
 class ValueReader:
-    """Reads one value of the given object type. RdbError if Shoal cannot hold that type."""
+    """Reads one value of the given object type. Raises RdbError if the type is unsupported."""
 
     __slots__ = ("_earliest", "_items", "_kind", "_remaining", "_stream")
 
@@ -34,18 +33,18 @@ class ValueReader:
         if kind in rdb.UNSUPPORTED_TYPES:
             raise RdbError(f"it holds {rdb.UNSUPPORTED_TYPES[kind]}, which is not supported")
         if kind not in _READABLE:
-            raise RdbError(f"it is of an unknown object type {kind % rdb.VALKEYS}")
+            raise RdbError(f"it is of an unknown object type {kind % rdb.VALKEY_OFFSET}")
         self._kind = kind
         self._remaining = -1
         self._earliest: int | None = None
-        """Of a hash whose fields expire: the first deadline, once it has been read."""
+        """The earliest field expiry of a hash, once it has been read."""
         self._items: list[bytes] = []
         self._stream = StreamReader(kind) if kind in _STREAMS else None
 
-    def read(self, source: Source) -> Value:
-        """The value; or NeedMore, after which `read` goes on with a source that begins at its position.
+    def read(self, source: RdbSource) -> Value:
+        """Return the value. After NeedMore, call again with the input from the current position.
 
-        A damaged file may hold containers without elements: they are returned, for the caller to refuse.
+        Corrupt input may yield an empty container, which the caller must reject.
         """
         kind = self._kind
         if self._stream is not None:
@@ -57,7 +56,7 @@ class ValueReader:
         if kind in _BEGINNING_WITH_EARLIEST and self._earliest is None:
             self._earliest = int.from_bytes(source.take(8), "little")
         if kind in _EXPIRING_LISTPACKS:
-            return _expiring_hash(_absolute_deadlines(listpack(source.string())))
+            return _expiring_hash(_absolute_expiries(listpack(source.string())))
         if self._remaining < 0:
             self._remaining = source.length() * (2 if kind == rdb.HASH else 1)
         read_element = _ELEMENTS[kind]
@@ -70,10 +69,10 @@ class ValueReader:
                 source.position = before
                 raise
             self._remaining -= 1
-        if kind in _DEADLINES_FIRST:
-            return _expiring_hash(_later_deadlines(items, self._earliest))
+        if kind in _EXPIRY_FIRST:
+            return _expiring_hash(_relative_expiries(items, self._earliest))
         if kind == rdb.VALKEY_EXPIRING_HASH:
-            return _expiring_hash(_absolute_deadlines(items))
+            return _expiring_hash(_absolute_expiries(items))
         return _BUILDERS[kind](items)
 
 
@@ -83,7 +82,7 @@ def is_empty(value: Value) -> bool:
 
 
 def _read_blob(kind: int, blob: bytes) -> Value:
-    """A value in one compact encoding. What is wrong with it is told in the words people search logs for."""
+    """Decode a compact encoding. Errors use the phrases that people search logs for."""
     name, decode, build = _BLOBS[kind]
     try:
         elements = decode(blob)
@@ -98,26 +97,26 @@ def _read_blob(kind: int, blob: bytes) -> Value:
 # --- elements ------------------------------------------------------------------------------------------
 
 
-def _string(source: Source, items: list[bytes]) -> None:
+def _string(source: RdbSource, items: list[bytes]) -> None:
     items.append(source.string())
 
 
-def _member_and_score(source: Source, items: list[bytes]) -> None:
+def _member_and_score(source: RdbSource, items: list[bytes]) -> None:
     member = source.string()
     items += (member, source.take(8))
 
 
-def _member_and_text_score(source: Source, items: list[bytes]) -> None:
+def _member_and_text_score(source: RdbSource, items: list[bytes]) -> None:
     member = source.string()
     size = source.byte()
     items += (member, _NOT_FINITE[size] if size in _NOT_FINITE else source.take(size))
 
 
-def _ziplist_node(source: Source, items: list[bytes]) -> None:
+def _ziplist_node(source: RdbSource, items: list[bytes]) -> None:
     items += ziplist(source.string())
 
 
-def _listpack_node(source: Source, items: list[bytes]) -> None:
+def _listpack_node(source: RdbSource, items: list[bytes]) -> None:
     container = source.length()
     if container == rdb.PLAIN_NODE:
         element = source.string()
@@ -154,57 +153,58 @@ def _hash(items: list[bytes]) -> HashValue:
 
 
 Expiring = list[tuple[bytes, bytes, int]]
-"""Field, value and deadline (0: none)."""
+"""Field, value and expiry (0 for none)."""
 
 
-def _absolute_deadlines(items: list[bytes]) -> Expiring:
-    """Triples as a listpack holds them: field, value, deadline."""
+def _absolute_expiries(items: list[bytes]) -> Expiring:
+    """Decode triples of field, value and expiry."""
     if len(items) % 3:
         raise RdbError("a hash's last field has no value or no deadline")
     triples = zip(items[::3], items[1::3], items[2::3], strict=True)
-    return [(field, content, _moment(parse_integer(digits))) for field, content, digits in triples]
+    return [(field, content, _checked_expiry(parse_integer(digits))) for field, content, digits in triples]
 
 
-def _later_deadlines(items: list[bytes], earliest: int | None) -> Expiring:
-    """Triples of which the first is 1 + how much later than the earliest the deadline is, or 0.
+def _relative_expiries(items: list[bytes], earliest: int | None) -> Expiring:
+    """Decode triples of expiry, field and value.
 
-    Where no earliest one was told, it is the deadline itself.
+    An expiry is stored as 1 + its distance from `earliest`, or 0 for none. Without `earliest`, it is
+    absolute.
     """
     base = 0 if earliest is None else earliest - 1
     triples = zip(items[::3], items[1::3], items[2::3], strict=True)
     return [
-        (field, content, _moment(int(later) + base if later != b"0" else 0))
-        for later, field, content in triples
+        (field, content, _checked_expiry(int(delta) + base if delta != b"0" else 0))
+        for delta, field, content in triples
     ]
 
 
-def _moment(number: int | None) -> int:
+def _checked_expiry(number: int | None) -> int:
     if number is None or not 0 <= number <= INT64_MAX:
         raise RdbError("a field's deadline is no moment")
     return number
 
 
 def _expiring_hash(triples: Expiring) -> HashValue:
-    value = _hash([word for field, content, _ in triples for word in (field, content)])
+    value = _hash([item for field, content, _ in triples for item in (field, content)])
     for field, _, at_ms in triples:
         if at_ms:
             value.expiring().expiries.set(field, at_ms)
     return value
 
 
-def _deadline_field_and_value(source: Source, items: list[bytes]) -> None:
+def _expiry_field_and_value(source: RdbSource, items: list[bytes]) -> None:
     items += (b"%d" % source.length(), source.string(), source.string())
 
 
-def _field_value_and_deadline(source: Source, items: list[bytes]) -> None:
-    """Valkey's form, in which -1 stands for no deadline."""
+def _field_value_and_expiry(source: RdbSource, items: list[bytes]) -> None:
+    """Read Valkey's encoding, where -1 means no expiry."""
     field, content = source.string(), source.string()
     at_ms = int.from_bytes(source.take(8), "little", signed=True)
-    items += (field, content, b"%d" % (0 if at_ms == _NO_DEADLINE else at_ms))
+    items += (field, content, b"%d" % (0 if at_ms == _NO_EXPIRY else at_ms))
 
 
 def _sorted_set(items: list[bytes]) -> SortedSet:
-    """Members and scores in turn, the scores in eight bytes each."""
+    """Build from alternating members and eight-byte scores."""
     scores: tuple[float, ...] = unpack(f"<{len(items) // 2}d", b"".join(items[1::2]))
     if any(map(isnan, scores)):
         raise RdbError("a score is not a number")
@@ -212,7 +212,7 @@ def _sorted_set(items: list[bytes]) -> SortedSet:
 
 
 def _sorted_set_in_text(items: list[bytes]) -> SortedSet:
-    """Members and scores in turn, the scores in decimal digits."""
+    """Build from alternating members and decimal scores."""
     scores = []
     for text in items[1::2]:
         number = parse_float(text)
@@ -234,15 +234,15 @@ def _scored(members: list[bytes], scores: Sequence[float]) -> SortedSet:
 
 
 _NOT_FINITE = {253: b"nan", 254: b"inf", 255: b"-inf"}
-"""What the length byte of a score in text can say instead of a length."""
+"""The special values of a text score's length byte."""
 
-_ELEMENTS: dict[int, Callable[[Source, list[bytes]], None]] = {
+_ELEMENTS: dict[int, Callable[[RdbSource, list[bytes]], None]] = {
     rdb.LIST: _string,
     rdb.SET: _string,
     rdb.HASH: _string,
-    rdb.EARLY_EXPIRING_HASH: _deadline_field_and_value,
-    rdb.EXPIRING_HASH: _deadline_field_and_value,
-    rdb.VALKEY_EXPIRING_HASH: _field_value_and_deadline,
+    rdb.EARLY_EXPIRING_HASH: _expiry_field_and_value,
+    rdb.EXPIRING_HASH: _expiry_field_and_value,
+    rdb.VALKEY_EXPIRING_HASH: _field_value_and_expiry,
     rdb.SORTED_SET: _member_and_score,
     rdb.SORTED_SET_TEXT: _member_and_text_score,
     rdb.LIST_QUICKLIST: _ziplist_node,
@@ -267,11 +267,11 @@ _BLOBS: dict[int, tuple[str, Callable[[bytes], list[bytes]], Callable[[list[byte
     rdb.SORTED_SET_LISTPACK: ("Zset listpack", listpack, _sorted_set_in_text),
     rdb.SET_LISTPACK: ("Set listpack", listpack, _set),
 }
-"""By object type: its name in messages, how the blob is taken apart, and what is made of its elements."""
+"""For each object type: its name in errors, its decoder and its builder."""
 
-_NO_DEADLINE = -1
+_NO_EXPIRY = -1
 _STREAMS = (rdb.STREAM, rdb.STREAM_2, rdb.STREAM_3, rdb.STREAM_4, rdb.STREAM_5)
 _BEGINNING_WITH_EARLIEST = (rdb.EXPIRING_HASH, rdb.EXPIRING_HASH_LISTPACK)
-_DEADLINES_FIRST = (rdb.EARLY_EXPIRING_HASH, rdb.EXPIRING_HASH)
+_EXPIRY_FIRST = (rdb.EARLY_EXPIRING_HASH, rdb.EXPIRING_HASH)
 _EXPIRING_LISTPACKS = (rdb.EARLY_EXPIRING_HASH_LISTPACK, rdb.EXPIRING_HASH_LISTPACK)
 _READABLE = {rdb.STRING, *_ELEMENTS, *_BLOBS, *_STREAMS, *_EXPIRING_LISTPACKS}

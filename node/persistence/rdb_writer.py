@@ -1,10 +1,9 @@
-"""Writing RDB data: one entry after the other, in the plain object types that every version loads.
+"""Writes RDB data, using the plain object types that every version loads.
 
-Hashes whose fields expire are the exception: Redis 8 and Valkey 9 have a form each, and read only that.
+The exception is a hash with expiring fields: Redis 8 and Valkey 9 each read only their own encoding.
 
-Source: RDB version 10 as Redis 7.0 writes it. A key is an optional expiry, a type byte, the key and the
-value, every string and count after a length: 6 bits in one byte, 14 bits in two (the upper first), or a
-marker and 32 or 64 bits big-endian.
+Source: RDB version 10 as written by Redis 7.0. An entry is an optional expiry, a type byte, the key and the
+value. A length is 6 bits in one byte, 14 bits in two, or a marker and 32 or 64 bits, all big-endian.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.lzf import CAN_COMPRESS
 from shoal.node.persistence.rdb_primitives import (
-    LEAST_COMPRESSED_BYTES,
+    MIN_COMPRESSED_BYTES,
     StringEncoder,
     encode_compressed,
     encode_length,
@@ -38,12 +37,11 @@ _PIECE_NODES = 20
 
 
 class RdbWriter:
-    """Turns keys into RDB data, which collects inside until it is taken.
+    """Encodes keys as RDB data and buffers it until `take`.
 
-    The order of calls: `header`, any number of `function` and `add`, `end`; `take` at any time. Without
-    a checksum the data ends in zeros, which every reader takes as "not computed": right for a stream whose
-    transport checks itself. With `compress`, values are written in fewer bytes where `lzf.py` can do that.
-    With `for_valkey`, hashes whose fields expire have Valkey's form.
+    Call `header`, then `function` and `add` as needed, then `end`. Without `checksum`, the data ends in
+    zeros, which readers treat as "not computed". That suits a transport with its own checks. `compress` uses
+    LZF if it is available. `for_valkey` selects Valkey's encoding of expiring fields.
     """
 
     def __init__(self, *, checksum: bool = True, compress: bool = False, for_valkey: bool = False) -> None:
@@ -51,36 +49,37 @@ class RdbWriter:
         self._for_valkey = for_valkey
         compress = compress and CAN_COMPRESS
         self._string: StringEncoder = encode_compressed if compress else encode_string
-        self._written_in_place = LEAST_COMPRESSED_BYTES if compress else 64
-        """Values below this size are written as they are, their length in one byte."""
-        self._short_lengths = _SHORT_LENGTHS[: self._written_in_place]
+        self._inline_limit = MIN_COMPRESSED_BYTES if compress else 64
+        """Shorter values are written uncompressed, with a one-byte length."""
+        self._short_lengths = _SHORT_LENGTHS[: self._inline_limit]
         self._checksum = 0
         self._parts: list[bytes] = []
-        self._waiting: list[bytes] | None = None
-        """What was added while a key is written in pieces, to come after it."""
+        self._deferred: list[bytes] | None = None
+        """Entries that must follow the key that is being written in pieces."""
         self._database = -1
 
     def header(self, auxiliary: Mapping[bytes, bytes], version: int = rdb.RDB_VERSION) -> None:
-        """The signature and facts about the file, such as redis-ver, ctime or repl-offset."""
-        self._parts.append(b"VALKEY%03d" % version if rdb.is_valkeys(version) else b"REDIS%04d" % version)
+        """Write the signature and auxiliary fields such as redis-ver, ctime or repl-offset."""
+        self._parts.append(
+            b"VALKEY%03d" % version if rdb.is_valkey_version(version) else b"REDIS%04d" % version
+        )
         for name, value in auxiliary.items():
             self._parts += (_AUX, encode_string(name), encode_string(value))
 
     def function(self, code: bytes) -> None:
-        """One function library's source."""
+        """Write the source of one function library."""
         self._parts += (_FUNCTION, encode_string(code))
 
     def add_short_strings(
         self, database: int, keys: Mapping[bytes, Value], expires: Mapping[bytes, int]
     ) -> int:
-        """Write all of these keys, if they are short strings and do not expire; returns their size.
+        """Write all keys and return their size if all are short strings without expiry. Else return 0.
 
-        Otherwise nothing is written: 0. In most datasets hardly anything else is found, and calling `add` for
-        each would take twice as long. So would looking at each beforehand: that one is no string, or is too
-        long, shows when putting it together fails.
+        This is the common case, and twice as fast as calling `add` for each key. Checking the values first
+        would lose that gain, so a wrong type or length is detected by the exception that it causes.
         """
-        if not keys or database != self._database or self._waiting is not None:
-            return 0  # the first key of a database is written with its number
+        if not keys or database != self._database or self._deferred is not None:
+            return 0  # the first key of a database needs a SELECTDB opcode
         if expires and not expires.keys().isdisjoint(keys):
             return 0
         heads, lengths, strings = _STRING_HEADS, self._short_lengths, cast("Mapping[bytes, bytes]", keys)
@@ -100,14 +99,13 @@ class RdbWriter:
         expiry_ms: int | None,
         usage: AccessInfo = NO_ACCESS_INFO,
     ) -> int:
-        """Write a key; returns its size in bytes. The value may change as soon as this returns.
+        """Write a key and return its size in bytes. The value may change as soon as this returns.
 
-        A string that was compressed counts in full, for the size says how much work it was. Most keys hold
-        a short string and nothing is known of them beside it: these are put together in place.
+        The size measures work, so a compressed string counts in full. Plain short strings are encoded inline.
         """
         if (
             type(value) is bytes
-            and len(value) < self._written_in_place
+            and len(value) < self._inline_limit
             and len(key) < 64
             and database == self._database
             and expiry_ms is None
@@ -117,7 +115,7 @@ class RdbWriter:
         else:
             kind, body = encode_value(value, self._string, for_valkey=self._for_valkey)
             entry = self._head(database, key, kind, expiry_ms, usage) + body
-        (self._parts if self._waiting is None else self._waiting).append(entry)
+        (self._parts if self._deferred is None else self._deferred).append(entry)
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
 
     def add_in_pieces(
@@ -128,27 +126,27 @@ class RdbWriter:
         expiry_ms: int | None,
         usage: AccessInfo = NO_ACCESS_INFO,
     ) -> Iterator[int]:
-        """Write a key with a large container, a piece at each step, which gives the piece's size.
+        """Write a large container one piece per step, yielding each piece's size.
 
         The value must not change before the last step; keys added meanwhile come after it.
         """
-        assert self._waiting is None, "one key at a time is written in pieces"
+        assert self._deferred is None, "one key at a time is written in pieces"
         kind, elements = _encoded_elements(value, self._string, for_valkey=self._for_valkey)
         elements_at_once = _PIECE_NODES if isinstance(value, Stream) else _PIECE_ELEMENTS
         head = self._head(database, key, kind, expiry_ms, usage)
         self._parts.append(head)
-        self._waiting = []
+        self._deferred = []
         yield len(head)
         while piece := b"".join(islice(elements, elements_at_once)):
             self._parts.append(piece)
             yield len(piece)
-        self._parts += self._waiting
-        self._waiting = None
+        self._parts += self._deferred
+        self._deferred = None
 
     def _head(
         self, database: int, key: bytes, kind: bytes, expiry_ms: int | None, usage: AccessInfo
     ) -> bytes:
-        """All of an entry that stands before the value."""
+        """Encode everything that precedes an entry's value."""
         head = kind + encode_string(key)
         if usage.frequency is not None:
             head = _FREQUENCY + bytes((usage.frequency,)) + head
@@ -162,14 +160,14 @@ class RdbWriter:
         return head
 
     def end(self) -> None:
-        """The end mark and the checksum."""
+        """Write the EOF opcode and the checksum."""
         self._parts.append(_END)
         covered = self.take()
         self._parts = [covered, self._checksum.to_bytes(8, "little")]
         self._with_checksum = False
 
     def take(self) -> bytes:
-        """What was written since the last time."""
+        """Return and clear the buffered output."""
         data = b"".join(self._parts)
         self._parts = []
         if self._with_checksum:
@@ -178,7 +176,7 @@ class RdbWriter:
 
 
 def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
-    """The RDB version that a reader must know for what there is now; one that does not refuses it at once."""
+    """Return the lowest RDB version that can hold the dataset. Older readers reject it up front."""
     if not has_expiring_fields(keyspace):
         return rdb.RDB_VERSION
     return rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS
@@ -187,7 +185,7 @@ def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
 def has_expiring_fields(keyspace: Keyspace) -> bool:
     """Whether a field of any hash has a time to live."""
     for database in keyspace.databases:
-        for key in database.expiring_hashes:  # or was, and what has become of it has to be looked at
+        for key in database.expiring_hashes:  # may list keys that have changed since
             value = database.stored(key)
             if isinstance(value, ExpiringHash) and value.expiries.at:
                 return True
@@ -197,7 +195,7 @@ def has_expiring_fields(keyspace: Keyspace) -> bool:
 def encode_value(
     value: Value, string: StringEncoder = encode_string, *, for_valkey: bool = False
 ) -> tuple[bytes, bytes]:
-    """The object type's byte and the value's RDB form."""
+    """Return a value's type byte and RDB encoding."""
     if isinstance(value, bytes | bytearray):
         return _STRING, string(value)
     kind, elements = _encoded_elements(value, string, for_valkey=for_valkey)
@@ -207,9 +205,9 @@ def encode_value(
 def _encoded_elements(
     value: Value, string: StringEncoder, *, for_valkey: bool
 ) -> tuple[bytes, Iterator[bytes]]:
-    """A container's object type, and its RDB form in small parts.
+    """Return a container's type byte and its encoding in small pieces.
 
-    Sorted sets go from the greatest score down, an order in which Redis inserts each at its list's head.
+    Sorted sets are written in descending order, so Redis inserts each member at the head of its skip list.
     """
     kind: bytes
     elements: Iterator[bytes]
@@ -235,17 +233,17 @@ def _encoded_elements(
 
 
 def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
-    """The earliest deadline, the size, then each field's deadline as 1 + what it is later (0: none)."""
+    """Encode the earliest expiry, the size, then the fields with 1 + their relative expiry (0: none)."""
     at = value.expiries.at
     earliest = min(at.values(), default=0)
     yield earliest.to_bytes(8, "little") + encode_length(len(value))
     for field, content in value.items():
-        deadline = encode_length(at[field] - earliest + 1 if field in at else 0)
-        yield deadline + string(field) + string(content)
+        expiry = encode_length(at[field] - earliest + 1 if field in at else 0)
+        yield expiry + string(field) + string(content)
 
 
 def _expiring_hash_for_valkey(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
-    """The size, then each field, its value and its deadline in 8 bytes (-1: none)."""
+    """Encode the size, then each field, value and eight-byte expiry (-1: none)."""
     at = value.expiries.at
     yield encode_length(len(value))
     for field, content in value.items():
@@ -253,7 +251,7 @@ def _expiring_hash_for_valkey(value: ExpiringHash, string: StringEncoder) -> Ite
 
 
 _EXPIRING_HASH = bytes((rdb.EXPIRING_HASH,))
-_VALKEY_EXPIRING_HASH = bytes((rdb.VALKEY_EXPIRING_HASH - rdb.VALKEYS,))
+_VALKEY_EXPIRING_HASH = bytes((rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET,))
 _STRING, _LIST, _SET, _HASH, _SORTED_SET, _STREAM = (
     bytes((kind,)) for kind in (rdb.STRING, rdb.LIST, rdb.SET, rdb.HASH, rdb.SORTED_SET, rdb.STREAM_2)
 )

@@ -1,11 +1,10 @@
-"""Keys on their way to another Shoal node: many in one RESTORE-KEYS, whose words these are.
+"""The arguments of RESTORE-KEYS, which migrates many keys to another Shoal node in one command.
 
-MIGRATE moves a slot by the handful, and RESTORE costs a dispatch, a look-up of the slot and a checksum a
-key. Where both ends are Shoal one command carries them all. Its words are key, time to live and value of
-every key in turn, then `REPLACE` or `KEEP`, then a CRC-64 over all of these, eight bytes little-endian.
+RESTORE costs a dispatch, a slot lookup and a checksum per key. RESTORE-KEYS pays them once. Its arguments are
+key, TTL and value for each key, then `REPLACE` or `KEEP`, then a little-endian CRC-64 of all of these.
 
-The time to live is in milliseconds from now, 0 for none, since the clocks of two nodes differ. A value is a
-byte for its RDB object type and its RDB form, as in a DUMP payload; but a string's bytes just follow a mark.
+The TTL is in milliseconds, 0 for none. It is relative because the two clocks may differ. A value is an RDB
+object type and encoding, as in a DUMP payload. A string is only a marker followed by its bytes.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ RESTORE_KEYS = b"RESTORE-KEYS"
 SYNTAX_ERROR = "ERR syntax error"
 _REPLACE, _KEEP = b"REPLACE", b"KEEP"
 _STRING_MARK = b"s"
-"""No RDB object type, nor a byte that a parser would take for the beginning of a header."""
-_TAIL_WORDS = 2
+"""Neither an RDB object type nor the first byte of a RESP header."""
+_TRAILING_ARGUMENTS = 2
 
 
 class MovingKey(NamedTuple):
-    """A key, its time to live in milliseconds (0 for none), and its value."""
+    """A key to send. `ttl_ms` is 0 if it does not expire."""
 
     key: bytes
     ttl_ms: int
@@ -37,34 +36,31 @@ class MovingKey(NamedTuple):
 
 
 def pack(keys: Sequence[MovingKey], *, replace: bool) -> list[bytes]:
-    """The words of the command that carries these keys, its name first."""
-    words = [RESTORE_KEYS]
+    """Build the command, including its name."""
+    arguments = [RESTORE_KEYS]
     for key, ttl_ms, value in keys:
-        words += (
+        arguments += (
             key,
             b"%d" % ttl_ms,
             _STRING_MARK + value if type(value) is bytes else b"".join(encode_value(value)),
         )
-    words.append(_REPLACE if replace else _KEEP)
-    words.append(_checksum(words[1:]))
-    return words
+    arguments.append(_REPLACE if replace else _KEEP)
+    arguments.append(_checksum(arguments[1:]))
+    return arguments
 
 
 class Arriving(NamedTuple):
-    """What a command carries: values by key, the times to live of keys that have one, and who prevails."""
+    """A decoded command. `ttls_ms` lists only the keys that expire."""
 
     values: dict[bytes, Value]
     ttls_ms: dict[bytes, int]
     replace: bool
 
 
-def unpack(words: Sequence[bytes]) -> Arriving:
-    """What a command's words say (its name left out).
-
-    Raises CommandError for anything damaged; then none of the keys is to be stored.
-    """
-    *covered, checksum = words
-    if len(words) % 3 != _TAIL_WORDS or covered[-1] not in (_REPLACE, _KEEP):
+def unpack(arguments: Sequence[bytes]) -> Arriving:
+    """Decode the arguments after the command name. Raises CommandError if any is corrupt."""
+    *covered, checksum = arguments
+    if len(arguments) % 3 != _TRAILING_ARGUMENTS or covered[-1] not in (_REPLACE, _KEEP):
         raise CommandError(SYNTAX_ERROR)
     if checksum != _checksum(covered):
         raise CommandError(WRONG_CHECKSUM)
@@ -73,16 +69,16 @@ def unpack(words: Sequence[bytes]) -> Arriving:
         name: body[1:] if body[:1] == _STRING_MARK else read_value(body)
         for name, body in zip(names, bodies, strict=True)
     }
-    ttls_ms = {name: _lifetime(ttl) for name, ttl in zip(names, ttls, strict=True) if ttl != b"0"}
+    ttls_ms = {name: _parse_ttl(ttl) for name, ttl in zip(names, ttls, strict=True) if ttl != b"0"}
     return Arriving(values, ttls_ms, covered[-1] == _REPLACE)
 
 
-def _lifetime(word: bytes) -> int:
-    ttl_ms = require_integer(word)
+def _parse_ttl(argument: bytes) -> int:
+    ttl_ms = require_integer(argument)
     if ttl_ms <= 0:
         raise CommandError(INVALID_TTL)
     return ttl_ms
 
 
-def _checksum(words: Sequence[bytes]) -> bytes:
-    return crc64(b"".join(words)).to_bytes(8, "little")
+def _checksum(arguments: Sequence[bytes]) -> bytes:
+    return crc64(b"".join(arguments)).to_bytes(8, "little")

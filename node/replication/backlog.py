@@ -1,4 +1,4 @@
-"""The recent end of the replication stream, so that a replica that lost its link can go on from there."""
+"""The backlog: the end of the replication stream, kept for partial resyncs."""
 
 from __future__ import annotations
 
@@ -8,16 +8,13 @@ BLOCK_BYTES = 64 * 1024
 
 
 class Backlog:
-    """The last `size` bytes of the stream, and more while a replica still has to get it.
+    """The last `size` bytes of the replication stream, or more while a replica still needs them.
 
-    Offsets count the stream's bytes from 1.
+    Offsets count bytes from 1. All replicas in a full sync share the extra bytes, and a partial resync can
+    use them too.
 
-    Replicas that are being given a snapshot share what is held for them, however many they are, and whoever
-    lost its link meanwhile may go on from there too.
-
-    The bytes lie in blocks. One buffer would have to be copied as a whole now and then, when it has grown or
-    shrunk enough, and nobody would be served for as long as copying a gigabyte takes. A block is forgotten
-    once nothing in it is held any more, so that a block's worth more than `size` may be in memory.
+    The bytes are stored in blocks. A single buffer would sometimes be copied when it grows or shrinks, and
+    copying a gigabyte stalls the node. Only whole blocks are freed, so memory may exceed `size` by one block.
     """
 
     __slots__ = ("_blocks", "_kept_from", "_last", "_starts", "end_offset", "size")
@@ -32,10 +29,9 @@ class Backlog:
         self._starts = [end_offset + 1]
         """The offset of each block's first byte."""
         self._kept_from: int | None = None
-        """The first byte that somebody still has to get."""
+        """The lowest offset that a replica still needs."""
 
     def __len__(self) -> int:
-        """How many bytes are held."""
         return self.end_offset + 1 - self.first_offset
 
     @property
@@ -47,38 +43,36 @@ class Backlog:
         return max(first, self._starts[0])
 
     def append(self, data: bytes) -> None:
-        """Take the next bytes of the stream."""
         self._last += data
         self.end_offset += len(data)
         if len(self._last) >= BLOCK_BYTES:
             self._last = bytearray()
             self._blocks.append(self._last)
             self._starts.append(self.end_offset + 1)
-            self._forget()
+            self._trim()
 
-    def _forget(self) -> None:
-        """Drop the blocks of which nothing is held."""
+    def _trim(self) -> None:
+        """Free the blocks before `first_offset`."""
         surplus = bisect_right(self._starts, self.first_offset) - 1
         if surplus:
             del self._blocks[:surplus], self._starts[:surplus]
 
     def keep_from(self, offset: int | None) -> None:
-        """Forget nothing from this offset on, whatever the size; None: nobody needs that any more."""
+        """Retain everything from `offset` on, regardless of `size`. None lifts this."""
         self._kept_from = offset
-        self._forget()
+        self._trim()
 
     def holds(self, offset: int) -> bool:
-        """Whether everything from `offset` on is held; nothing at all is enough for the next byte to come."""
+        """Whether a replica can continue at `offset`, which may be the next byte to be written."""
         return self.first_offset <= offset <= self.end_offset + 1
 
-    def read_from(self, offset: int, most: int) -> bytes:
-        """The bytes from `offset` on, up to so many. Only for an offset it `holds`."""
+    def read_from(self, offset: int, max_bytes: int) -> bytes:
+        """Return up to `max_bytes` from `offset`. Requires `holds(offset)`."""
         begin = bisect_right(self._starts, offset) - 1
-        end = bisect_right(self._starts, offset + most - 1)
+        end = bisect_right(self._starts, offset + max_bytes - 1)
         skipped = offset - self._starts[begin]
-        return b"".join(self._blocks[begin:end])[skipped : skipped + most]
+        return b"".join(self._blocks[begin:end])[skipped : skipped + max_bytes]
 
     def resize(self, size: int) -> None:
-        """Keep `size` bytes from now on."""
         self.size = size
-        self._forget()
+        self._trim()

@@ -1,7 +1,6 @@
-"""The form in which commands are told on: arrays of bulk strings, SELECT where the database changes.
+"""Encodes propagated commands: arrays of bulk strings, with SELECT where the database changes.
 
-Replicas and the append-only file read the same bytes, rendered once; only where each reader is, and so
-whether it needs a SELECT first, is its own.
+Replicas and the AOF get the same bytes, rendered once. Only the leading SELECT differs between them.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from typing import TypeAlias
 from shoal.node.resp.writer import encode_command, encode_commands
 
 NO_DATABASE = -1
-"""Before the first SELECT: the next command, whatever its database, is preceded by one."""
+"""No database is selected, so the next command needs a SELECT."""
 
 PING = encode_command((b"PING",))
 GETACK = encode_command((b"REPLCONF", b"GETACK", b"*"))
@@ -21,36 +20,36 @@ _EXEC = encode_command((b"EXEC",))
 
 
 Operations: TypeAlias = Sequence[tuple[int, Sequence[bytes]]]
-"""What one command changed: (database, words) of each step."""
+"""The writes of one command, each as (database, argv)."""
 
 
 def render(operations: Operations) -> bytes:
-    """What one command changed, for a reader in its first step's database; many steps are a transaction."""
+    """Encode one command's writes, without a leading SELECT. Several become a transaction."""
     if len(operations) == 1:
         return encode_command(operations[0][1])
     parts, current = [_MULTI], operations[0][0]
-    for database, words in operations:
+    for database, argv in operations:
         if database != current:
             current = database
             parts.append(_select(database))
-        parts.append(encode_command(words))
+        parts.append(encode_command(argv))
     parts.append(_EXEC)
     return b"".join(parts)
 
 
 def render_each(operations: Operations) -> bytes:
-    """`render` for what many commands changed, a step each: they are no transaction."""
+    """Like `render`, but for independent writes: without MULTI and EXEC."""
     commands, current = [], operations[0][0]
-    for database, words in operations:
+    for database, argv in operations:
         if database != current:
             current = database
-            commands.append(_words_of_select(database))
-        commands.append(words)
+            commands.append(_select_argv(database))
+        commands.append(argv)
     return encode_commands(commands)
 
 
 class Reader:
-    """One reader of the stream, as far as its writer has to know it: the database it is in."""
+    """Tracks the database that the replication stream or the AOF has selected."""
 
     __slots__ = ("database",)
 
@@ -58,7 +57,7 @@ class Reader:
         self.database = NO_DATABASE
 
     def take(self, operations: Operations, rendered: bytes) -> bytes:
-        """The bytes for this reader: a SELECT before them if it is in another database."""
+        """Prepend a SELECT to `rendered` if it needs one."""
         first = operations[0][0]
         if first != self.database:
             rendered = _select(first) + rendered
@@ -67,17 +66,17 @@ class Reader:
 
 
 def _select(database: int) -> bytes:
-    return encode_command(_words_of_select(database))
+    return encode_command(_select_argv(database))
 
 
-def _words_of_select(database: int) -> Sequence[bytes]:
+def _select_argv(database: int) -> Sequence[bytes]:
     return b"SELECT", b"%d" % database
 
 
-def command_size(words: Sequence[bytes]) -> int:
-    """How many bytes of the stream a command takes: what `encode_command` gives, without making it."""
-    size = len(str(len(words))) + 3
-    for word in words:
-        length = len(word)
+def command_size(argv: Sequence[bytes]) -> int:
+    """Return `len(encode_command(argv))` without encoding."""
+    size = len(str(len(argv))) + 3
+    for argument in argv:
+        length = len(argument)
         size += length + (6 if length < 10 else 5 + len(str(length)))
     return size

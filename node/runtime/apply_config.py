@@ -52,7 +52,7 @@ def register_node_hooks(
         apply_oom_score()
     apply_bus()
 
-    config.on_change(["appendonly"], aof.follow_directive)
+    config.on_change(["appendonly"], aof.apply_config)
     config.on_change(["aof-disable-auto-gc"], aof.delete_history)
     config.on_change(["loglevel"], lambda: log.set_level(config.loglevel))
     config.on_change(["log-format", "log-timestamp-format"], apply_log_format)

@@ -20,11 +20,10 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.runtime.apply_config import refuse_tls, register_process_hooks
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
-from shoal.node.runtime.disk.aof_loading import LoadingFailed
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.config_files import RealFiles
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
-from shoal.node.runtime.disk.startup_loading import StartupLoading
 from shoal.node.runtime.host import RealHost
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
 from shoal.node.runtime.node import Node
@@ -111,10 +110,9 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     tune_collector()
     append_only = AppendOnlyFile(server, log, disk)
     node = Node(server, log, nodes_file, append_only)
-    loading = StartupLoading(server, log, append_only, saved)
     status = 1
     try:
-        status = trio.run(partial(node.run, sockets, loading, saved), strict_exception_groups=True)
+        status = trio.run(partial(node.run, sockets, saved), strict_exception_groups=True)
     except* CannotPersist:
         pass  # already logged; the writes that failed were never acknowledged
     except* (LoadingFailed, RdbError) as failures:

@@ -20,12 +20,12 @@ from shoal.cluster.view import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks
 from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile
-from shoal.node.runtime.disk.full_sync_files import SyncFiles
+from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
+from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_rdb
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-from shoal.node.runtime.disk.rdb_file import SnapshotFile
-from shoal.node.runtime.disk.rdb_saves import Snapshots
-from shoal.node.runtime.disk.startup_loading import StartupLoading
+from shoal.node.runtime.disk.rdb_saver import RdbSaver
+from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.listener import accept_forever
@@ -65,7 +65,7 @@ from shoal.node.server.effects import (
     ServerEffect,
     Shutdown,
 )
-from shoal.node.server.persistence.rdb_state import can_be_pictured
+from shoal.node.server.persistence.rdb_state import can_snapshot
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
@@ -88,8 +88,10 @@ class Node:
         self.log = log
         self.nodes_file = nodes_file
         self.append_only = append_only
-        self.snapshots = Snapshots(server, log, append_only.files.disk)
-        self.sync_files = SyncFiles(server, log, self.snapshots, append_only.files.disk, self._start_task)
+        self.snapshots = RdbSaver(server, log, append_only.directory.disk)
+        self.sync_files = DiskSyncIo(
+            server, log, self.snapshots, append_only.directory.disk, self._start_task
+        )
         self.shutdown = ShutdownSequence(server, log, self.snapshots, self.stop, self._start_task)
         self.cluster_driver = ClusterDriver(server, self.finish_turn)
         self.oom_score = OomScore(server.config, log)
@@ -100,7 +102,7 @@ class Node:
         self.config_saves: NodesFileSaves | None = None
         """None outside cluster mode."""
 
-    async def run(self, sockets: Sockets, loading: StartupLoading, saved: SavedConfig | None) -> int:
+    async def run(self, sockets: Sockets, saved: SavedConfig | None) -> int:
         """Load the dataset, then serve until shutdown. Return the exit status.
 
         Clients can connect during loading. Raises LoadingFailed or RdbError if the files are damaged.
@@ -122,7 +124,7 @@ class Node:
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
             self.log.notice("Server initialized")
             systemd.report(self.server.config.supervised, systemd.LOADING)
-            await loading.run()
+            await load_at_startup(self.server, self.log, self.append_only, saved)
             if self.nodes_file is not None:
                 self._join_cluster(saved, sockets.bus)
             elif self.server.config.replicaof is not None:
@@ -152,7 +154,7 @@ class Node:
     def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
         """Write nodes.conf through `saves`, and make it durable before any data file."""
         self.config_saves = saves
-        self.append_only.writer.sync_first = self.snapshots.sync_first = saves.sync_before_data
+        self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
 
     def finish_turn(self) -> None:
         """Finish a turn that started outside the reactor."""
@@ -196,15 +198,15 @@ class Node:
             case MigrateKeys():
                 self.migrations.begin(effect)
             case AppendToAof(data):
-                self.append_only.writer.append(data)
+                self.append_only.appender.append(data)
             case FsyncAof():
-                self.append_only.writer.sync()
+                self.append_only.appender.sync()
             case RewriteAof(waiting):
                 self.append_only.begin_rewrite(waiting)
             case LoadSnapshot():
-                self._reload(partial(self.snapshots.load_again, effect))
+                self._reload(partial(reload_rdb, self.server, self.log, self.snapshots, effect))
             case LoadAof(waiting):
-                self._reload(partial(self.append_only.load_again, waiting))
+                self._reload(partial(reload_aof, self.server, self.log, self.append_only, waiting))
             case RestartAof():
                 self.append_only.restart()
             case SaveSnapshot(waiting):
@@ -214,7 +216,7 @@ class Node:
             case SaveForReplicas():
                 self.sync_files.save()
             case GiveUpSnapshot():
-                self.sync_files.give_up()
+                self.sync_files.abort()
             case ReadSnapshot():
                 self.sync_files.read(effect)
             case CloseSnapshot(snapshot):
@@ -254,9 +256,9 @@ class Node:
                 await trio.lowlevel.checkpoint()
                 self.reactor.turn([])
             self.shutdown.tick()
-            self.append_only.look()
+            self.append_only.tick()
             self.migrations.tick()
-            if self._deferred_saves and can_be_pictured(self.server):
+            if self._deferred_saves and can_snapshot(self.server):
                 self._save(self._deferred_saves.popleft())
             elif self.snapshots.is_due():
                 self._save(None)
@@ -273,7 +275,7 @@ class Node:
 
         A busy script rejects SAVE and BGSAVE, but a script can start after one of them in the same turn.
         """
-        if not can_be_pictured(self.server):
+        if not can_snapshot(self.server):
             if waiting is None:
                 self.server.rdb.save_scheduled = True
             else:

@@ -14,10 +14,10 @@ from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.effects import Shutdown
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.persistence.rdb_state import can_be_pictured
+from shoal.node.server.persistence.rdb_state import can_snapshot
 
 if TYPE_CHECKING:
-    from shoal.node.runtime.disk.rdb_saves import Snapshots
+    from shoal.node.runtime.disk.rdb_saver import RdbSaver
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.replication.replica import Replica
     from shoal.node.server.server import Server
@@ -43,7 +43,7 @@ class ShutdownSequence:
         self,
         server: Server,
         log: Log,
-        snapshots: Snapshots,
+        snapshots: RdbSaver,
         stop: Callable[[], None],
         start: Callable[[Callable[[], Awaitable[None]]], None],
     ) -> None:
@@ -102,7 +102,7 @@ class ShutdownSequence:
         if self._saving is None:
             return False
         self.log.warning("You insist... exiting now.")
-        self.snapshots.give_up()
+        self.snapshots.abort()
         self.stop()
         return True
 
@@ -115,7 +115,7 @@ class ShutdownSequence:
         if (
             self._signalled is not None
             and self._should_save(self._signalled)
-            and not can_be_pictured(self.server)
+            and not can_snapshot(self.server)
         ):
             return
         if self._signalled is not None:
@@ -134,7 +134,7 @@ class ShutdownSequence:
             self.server.blocked.end_wait(session, CommandError("ERR No shutdown in progress."))
             return
         if self._saving is not None:
-            self.snapshots.give_up()
+            self.snapshots.abort()
         self.log.notice("Shutdown manually aborted.")
         self._cancel()
         self.server.blocked.end_wait(session, OK)
@@ -163,7 +163,7 @@ class ShutdownSequence:
         self.log.notice("Saving the final RDB snapshot before exiting.")
         self._pending, self._saving = None, request
         server.pause.shutdown_until_ms = UNTIL_IT_ENDS
-        self.snapshots.give_up()
+        self.snapshots.abort()
         save = self.snapshots.begin(None, is_last=True)
 
         async def run() -> None:

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.runtime.disk.aof_appender import AppendOnlyLog, Clock, Increment, StartSoon
-from shoal.node.runtime.disk.aof_files import AppendOnlyFiles
-from shoal.node.runtime.disk.aof_loading import AppendOnlyLoading, LoadingFailed
-from shoal.node.runtime.disk.aof_rewrite import Rewrite
-from shoal.node.runtime.disk.background_file import BackgroundFile
+from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.runtime.disk.aof_appender import AofAppender, Clock, Increment, StartSoon
+from shoal.node.runtime.disk.aof_directory import AofDirectory
+from shoal.node.runtime.disk.aof_rewrite import AofRewrite
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.slices import load_in_slices
 from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.directive_types import DirectiveError
@@ -28,7 +24,6 @@ if TYPE_CHECKING:
 CANNOT_START = (
     "ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
 )
-CANNOT_LOAD = "ERR Error trying to load the AOF files, check server logs."
 CANNOT_TURN_ON = "Unable to turn on AOF. Check server logs."
 PATIENCE = 3
 """After so many rewrites that failed in a row, the next ones on our own account wait longer and longer."""
@@ -36,57 +31,59 @@ MAX_DELAY_MINUTES = 60
 
 
 class AppendOnlyFile:
-    """Everything the runtime does about it. `writer` appends; at most one rewrite runs."""
+    """Everything the runtime does about it. `appender` appends; at most one rewrite runs."""
 
     def __init__(
         self, server: Server, log: Log, disk: Disk | None = None, clock: Clock = time.monotonic
     ) -> None:
         self.server = server
         self.log = log
-        self.files = AppendOnlyFiles(server.config, disk or Disk())
-        self.writer = AppendOnlyLog(server, log, self.files.disk, clock)
+        self.directory = AofDirectory(server.config, disk or Disk())
+        self.appender = AofAppender(server, log, self.directory.disk, clock)
         self._clock = clock
         self._start_soon: StartSoon = lambda task: None
-        self._rewrite: Rewrite | None = None
+        self._rewrite: AofRewrite | None = None
         self._may_rewrite_at = 0.0
         self._delay_minutes = 0
 
     def open_at_start(self) -> None:
         """After loading: go on with the last increment; a node without data makes an empty base. OSError."""
-        server, files = self.server, self.files
-        files.make_folder()
+        server, directory = self.server, self.directory
+        directory.make_folder()
         server.aof.record(AofMode.ON, recording=True)
-        if files.manifest.is_empty:
+        if directory.manifest.is_empty:
             server.aof.state = AofMode.WAITING
-            Rewrite(server, files, self.writer).run_now()
-            assert files.manifest.base is not None
-            self.log.notice(f"Creating AOF base file {files.manifest.base.name} on server start")
-            self.log.notice(f"Creating AOF incr file {files.manifest.increments[-1].name} on server start")
+            AofRewrite(server, directory, self.appender).run_now()
+            assert directory.manifest.base is not None
+            self.log.notice(f"Creating AOF base file {directory.manifest.base.name} on server start")
+            self.log.notice(
+                f"Creating AOF incr file {directory.manifest.increments[-1].name} on server start"
+            )
             return
-        manifest, word = files.manifest, "Opening"
+        manifest, word = directory.manifest, "Opening"
         if not manifest.increments:
-            manifest, word = manifest.with_increment(files.filename), "Creating"
+            manifest, word = manifest.with_increment(directory.filename), "Creating"
         name = manifest.increments[-1].name
-        fd = files.disk.open_to_append(files.path(name))
-        if manifest is not files.manifest:
-            files.save(manifest)
-        self.writer.switch(Increment(files.disk, fd, files.disk.size(files.path(name))))
+        fd = directory.disk.open_to_append(directory.path(name))
+        if manifest is not directory.manifest:
+            directory.save(manifest)
+        self.appender.switch(Increment(directory.disk, fd, directory.disk.size(directory.path(name))))
         self.log.notice(f"{word} AOF incr file {name} on server start")
         self.delete_history()
 
     def run_with(self, start_soon: StartSoon) -> None:
         """From now on there are tasks: fsync in the background, rewrites in slices."""
-        self._start_soon = self.writer.start_soon = start_soon
+        self._start_soon = self.appender.start_soon = start_soon
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """A few times a second: what is overdue."""
-        self.writer.look()
+        self.appender.tick()
         if self._rewrite is None and (self.server.aof.rewrite_scheduled or self._has_grown()):
             self.begin_rewrite(None)
 
     # --- on and off --------------------------------------------------------------------------------
 
-    def follow_directive(self) -> None:
+    def apply_config(self) -> None:
         """CONFIG SET appendonly. DirectiveError if it cannot be turned on."""
         is_on = self.server.aof.state is not AofMode.OFF
         if self.server.config.appendonly and not is_on:
@@ -103,7 +100,7 @@ class AppendOnlyFile:
                 "AOF was enabled but there is already an AOF rewriting in background."
                 " Stopping background AOF and starting a rewrite now."
             )
-            self._give_up()
+            self._abort_rewrite()
         if self._must_wait():
             aof.rewrite_scheduled = True
             self.log.warning(
@@ -117,44 +114,33 @@ class AppendOnlyFile:
     def _turn_off(self) -> None:
         aof = self.server.aof
         self._append_pending()
-        self.writer.finish()
-        self._give_up()
-        self.writer.switch(None)
-        self.writer.forget_unwritten()
+        self.appender.finish()
+        self._abort_rewrite()
+        self.appender.switch(None)
+        self.appender.forget_unwritten()
         aof.record(AofMode.OFF, recording=False)
         aof.rewrite_scheduled = False
         aof.write_error = aof.sync_error = None
 
     def restart(self) -> None:
         """All data were replaced by a primary's (`suspend`): write them into a new base."""
-        self._give_up()
-        self.writer.switch(None)
-        self.writer.forget_unwritten()
+        self._abort_rewrite()
+        self.appender.switch(None)
+        self.appender.forget_unwritten()
         if self._must_wait() or not self._begin():
             self.server.aof.rewrite_scheduled = True
 
-    async def load_again(self, waiting: Session) -> None:
-        """DEBUG LOADAOF: all data anew from the files, as a restart would have them."""
-        server, reply = self.server, CommandError(CANNOT_LOAD)
+    def flush(self) -> None:
+        """Write every change so far to the file, including those of the current turn."""
         self._append_pending()
-        self.writer.flush(force=True)
-        server.keyspace.flush()
-        server.keyspace.functions = ()
-        try:
-            loading = AppendOnlyLoading(server, self.files, self.log)
-            await load_in_slices(loading.run(), server)
-        except (LoadingFailed, OSError) as error:
-            self.log.warning(str(error))
-            server.blocked.end_wait(waiting, reply)
-        else:
-            server.blocked.end_wait(waiting, OK)
+        self.appender.flush(force=True)
 
     def finish(self) -> None:
         """The process ends: everything is written and durable."""
         if self.server.aof.state is not AofMode.OFF:
             self.log.notice("Calling fsync() on the AOF file.")
             self._append_pending()
-            self.writer.finish()
+            self.appender.finish()
 
     # --- rewriting ---------------------------------------------------------------------------------
 
@@ -180,30 +166,26 @@ class AppendOnlyFile:
     def _begin(self) -> bool:
         aof = self.server.aof
         aof.rewrite_scheduled = False
-        self._append_pending()
-        self.writer.flush(force=True)
+        self.flush()
         try:
             if aof.unwritten_bytes:  # they are part of the base, and would come again in the increment
                 raise OSError(0, f"{aof.unwritten_bytes} bytes could not be appended yet")
-            self.files.make_folder()
-            file = BackgroundFile(
-                self.files.disk,
-                self.files.temporary_base,
-                sync_as_it_grows=self.server.config.aof_rewrite_incremental_fsync,
-            )
-            rewrite = self._rewrite = Rewrite(self.server, self.files, self.writer, file)
+            self.directory.make_folder()
+            rewrite = AofRewrite(self.server, self.directory, self.appender)
+            process = rewrite.start()
         except OSError as error:
             self.log.warning(f"Can't rewrite append only file in background: {error}")
             aof.last_rewrite_ok = False
             aof.failed_rewrites += 1
             aof.rewrite_scheduled = aof.state is AofMode.WAITING
             return False
-        score_writer(self.server, file.writer_pid, self.log)
+        self._rewrite = rewrite
+        score_writer(self.server, process.pid, self.log)
         aof.rewrites += 1
         self.server.statistics.snapshots_begun += 1
-        self.server.statistics.last_writer_start_us = file.writer_start_us
+        self.server.statistics.last_writer_start_us = process.start_us
         aof.rewriting_since = steady_ms() // 1000
-        self.log.notice(f"Background append only file rewriting started by pid {file.writer_pid}")
+        self.log.notice(f"Background append only file rewriting started by pid {process.pid}")
         if hint := data_hint(self.server.keyspace, as_rdb=self.server.config.aof_use_rdb_preamble):
             self.log.notice(hint)
         self._start_soon(lambda: self._run(rewrite))
@@ -212,9 +194,9 @@ class AppendOnlyFile:
     def _append_pending(self) -> None:
         """What the turn changed so far belongs before what begins now."""
         if self.server.aof.pending:
-            self.writer.append(self.server.aof.take())
+            self.appender.append(self.server.aof.take())
 
-    async def _run(self, rewrite: Rewrite) -> None:
+    async def _run(self, rewrite: AofRewrite) -> None:
         try:
             if not await rewrite.run():
                 return
@@ -240,10 +222,10 @@ class AppendOnlyFile:
         self._end()
         self._drop_first_increment()
 
-    def _give_up(self) -> None:
+    def _abort_rewrite(self) -> None:
         if self._rewrite is not None:
             self.log.notice("Killing running AOF rewrite child")  # the words that tools wait for
-            self._rewrite.give_up()
+            self._rewrite.abort()
             self._end()
             self._drop_first_increment()
 
@@ -251,15 +233,14 @@ class AppendOnlyFile:
         """A first rewrite came to nothing: there is no set that what was appended belongs to."""
         aof = self.server.aof
         if aof.state is AofMode.WAITING:
-            self.writer.switch(None)
-            self.writer.forget_unwritten()
+            self.appender.switch(None)
+            self.appender.forget_unwritten()
             aof.pending.clear()
             aof.record(AofMode.WAITING, recording=False)
             aof.rewrite_scheduled = True
-            increment = self.files.temporary_increment
+            increment = self.directory.temporary_increment
             self.log.notice(f"Removing the temp incr aof file {increment.name}")
-            with suppress(OSError):  # the next rewrite empties it
-                self.files.disk.remove(increment)
+            self.directory.disk.discard(increment)  # if it stays, the next rewrite truncates it
 
     def _end(self) -> None:
         aof = self.server.aof
@@ -272,14 +253,14 @@ class AppendOnlyFile:
 
         So is what a machine that stopped before this left behind, at the next start.
         """
-        files = self.files
-        if self.server.config.aof_disable_auto_gc or not files.manifest.history:
+        directory = self.directory
+        if self.server.config.aof_disable_auto_gc or not directory.manifest.history:
             return
         try:
-            for file in files.manifest.history:
+            for file in directory.manifest.history:
                 self.log.notice(f"Removing the history file {file.name} in the background")
-                files.disk.remove(files.path(file.name))
-            files.save(files.manifest.without_history())
+                directory.disk.remove(directory.path(file.name))
+            directory.save(directory.manifest.without_history())
         except OSError as error:
             self.log.warning(f"Can't remove the history of the append-only file: {error}")
 

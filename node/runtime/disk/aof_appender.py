@@ -86,7 +86,7 @@ class Increment:
         self._disk.close(self.fd)
 
 
-class AppendOnlyLog:
+class AofAppender:
     """Carries out AppendToLog and SyncLog."""
 
     def __init__(self, server: Server, log: Log, disk: Disk, clock: Clock) -> None:
@@ -205,7 +205,7 @@ class AppendOnlyLog:
         is_busy = server.aof.rewriting_since is not None or server.rdb.in_progress_since is not None
         return is_busy and server.config.no_appendfsync_on_rewrite
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """A few times a second: try again what failed or was postponed, and begin the second's fsync."""
         self.flush()
         self._note_durable()

@@ -17,116 +17,124 @@ could belong to: it is temporary until step 4, and so is what it holds.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
 
-from shoal.node.persistence.aof_writer import AofSave
-from shoal.node.persistence.rdb_saver import RdbSave
-from shoal.node.runtime.disk.aof_appender import AppendOnlyLog, Increment
-from shoal.node.runtime.disk.background_file import BackgroundFile, Picture, fill_at_once
+from shoal.node.persistence.aof_manifest import ManifestEntry
+from shoal.node.persistence.aof_writer import AofWriter
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.runtime.disk.aof_appender import AofAppender, Increment
+from shoal.node.runtime.disk.aof_directory import AofDirectory
+from shoal.node.runtime.disk.file_writer import Writer
+from shoal.node.runtime.disk.slices import SLICE_BYTES
+from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.server.persistence.aof_state import AofMode, timestamp
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from shoal.node.runtime.disk.aof_files import AppendOnlyFiles
-    from shoal.node.server.server import Server
+from shoal.node.server.server import Server
 
 
-class Rewrite:
-    """One rewrite, begun now: for `run` to have the base written to the given file, or else for `run_now`.
+class AofRewrite:
+    """One rewrite. Call `start` and then `run`, or call `run_now`. Each may raise OSError."""
 
-    OSError if it cannot even begin; nothing is changed then.
-    """
+    _base: SnapshotFile
 
-    def __init__(
-        self, server: Server, files: AppendOnlyFiles, log: AppendOnlyLog, file: BackgroundFile | None = None
-    ) -> None:
+    def __init__(self, server: Server, directory: AofDirectory, appender: AofAppender) -> None:
         self._server = server
-        self._files = files
-        self._log = log
-        self._replaced = len(files.manifest.increments)
+        self._directory = directory
+        self._appender = appender
+        self._replaced_increments = len(directory.manifest.increments)
         self._is_first = server.aof.state is AofMode.WAITING
-        self._is_given_up = False
+        self._is_aborted = False
         self._suffix = "rdb" if server.config.aof_use_rdb_preamble else "aof"
-        self._file = file
-        self._picture = _picture(server)
+
+    def start(self) -> Writer:
+        """Take the snapshot, do step 1 and return the writer process. A failure changes nothing."""
+        self._base = SnapshotFile(
+            self._encoder(),
+            self._directory.disk,
+            self._directory.temporary_base,
+            incremental_fsync=self._server.config.aof_rewrite_incremental_fsync,
+        )
         try:
-            self._open_increment(server.aof.state)
+            self._open_increment(self._server.aof.state)
         except OSError:
-            self._close()
+            self._base.abandon()
             raise
+        return self._base.writer
+
+    async def run(self) -> bool:
+        """Do steps 2 to 4 in the background. Returns False if the rewrite was aborted."""
+        try:
+            await self._base.write(self._server.config)
+            if not self._is_aborted:
+                self._base.rename(self._directory.path(self._next_base.name))
+                self._replace_manifest()
+        except OSError:
+            if not self._is_aborted:
+                raise
+        finally:
+            self._base.abandon()  # does nothing after the rename
+        return not self._is_aborted
+
+    def abort(self) -> None:
+        """Stop immediately. The previous files remain valid."""
+        self._is_aborted = True
+        self._base.abandon()
+
+    def run_now(self) -> None:
+        """Do steps 1 to 4, blocking the node."""
+        directory, disk, encoder = self._directory, self._directory.disk, self._encoder()
+        temporary = directory.temporary_base(os.getpid())
+        try:
+            self._open_increment(self._server.aof.state)
+            fd = disk.create(temporary)
+            disk.write_and_rename(
+                fd, temporary, directory.path(self._next_base.name), encoder.slices(SLICE_BYTES)
+            )
+            disk.close(fd)
+        finally:
+            encoder.stop()
+        self._replace_manifest()
+
+    def _encoder(self) -> SnapshotEncoder:
+        keyspace, config = self._server.keyspace, self._server.config
+        if not config.aof_use_rdb_preamble:
+            annotation = timestamp(keyspace.now_ms // 1000) if config.aof_timestamp_enabled else b""
+            return SnapshotEncoder(keyspace, AofWriter(annotation))
+        auxiliary = {**self._server.replication.file_facts(), b"aof-base": b"1"}
+        return SnapshotEncoder.rdb(
+            keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
+        )
+
+    @property
+    def _next_base(self) -> ManifestEntry:
+        return self._directory.manifest.next_base(self._directory.filename, self._suffix)
 
     def _open_increment(self, state: AofMode) -> None:
         """Step 1. The base's moment and the increment's first command are the same turn."""
-        files, disk = self._files, self._files.disk
+        directory, disk = self._directory, self._directory.disk
         if state is AofMode.OFF:
             return
         if self._is_first:
-            fd = disk.create(files.temporary_increment)
+            fd = disk.create(directory.temporary_increment)
         else:
-            manifest = files.manifest.with_increment(files.filename)
-            fd = disk.create(files.path(manifest.increments[-1].name))
+            manifest = directory.manifest.with_increment(directory.filename)
+            fd = disk.create(directory.path(manifest.increments[-1].name))
             try:
-                files.save(manifest)
+                directory.save(manifest)
             except OSError:
                 disk.close(fd)
                 raise
-        self._log.switch(Increment(disk, fd))
+        self._appender.switch(Increment(disk, fd))
         self._server.aof.record(state, recording=True)
 
-    async def run(self) -> bool:
-        """Steps 2 to 4, other work going on meanwhile. False if given up; OSError if it failed."""
-        assert self._file is not None, "it was to be done at once"
-        try:
-            await self._file.fill(self._picture, self._server.config)
-            if not self._is_given_up:
-                self._install(self._file.path)
-        except OSError:
-            if not self._is_given_up:
-                raise
-        finally:
-            self._close()
-        return not self._is_given_up
-
-    def give_up(self) -> None:
-        """Stop at once. What was there before still counts."""
-        self._is_given_up = True
-        self._close()
-
-    def _close(self) -> None:
-        self._picture.stop()
-        if self._file is not None:
-            self._file.abandon()  # it has another name by now if it was of use
-
-    def run_now(self) -> None:
-        """Steps 2 to 4 at once, nothing else going on. OSError."""
-        path = self._files.temporary_base(os.getpid())
-        fill_at_once(self._picture, path, self._files.disk)
-        self._install(path)
-
-    def _install(self, written: Path) -> None:
-        """Steps 3 and 4."""
-        files, disk, log = self._files, self._files.disk, self._log
-        base = files.manifest.next_base(files.filename, self._suffix)
-        base_path = files.path(base.name)
-        manifest = files.manifest.with_base(base).with_rewritten(self._replaced)
-        disk.rename(written, base_path)
+    def _replace_manifest(self) -> None:
+        """Step 4."""
+        directory, aof, base = self._directory, self._server.aof, self._next_base
+        manifest = directory.manifest.with_base(base).with_rewritten(self._replaced_increments)
         if self._is_first:
-            manifest = manifest.with_increment(files.filename)
-            disk.rename(files.temporary_increment, files.path(manifest.increments[-1].name))
-        files.save(manifest)
+            manifest = manifest.with_increment(directory.filename)
+            directory.disk.rename(directory.temporary_increment, directory.path(manifest.increments[-1].name))
+        directory.save(manifest)
         if self._is_first:
-            self._server.aof.state = AofMode.ON
-        size = disk.size(base_path)
-        if self._server.aof.state is not AofMode.OFF and log.increment is not None:
-            self._server.aof.current_size = self._server.aof.base_size = size + log.increment.size
-
-
-def _picture(server: Server) -> Picture:
-    """The data of this moment, in the base's language."""
-    config = server.config
-    if not config.aof_use_rdb_preamble:
-        second = server.keyspace.now_ms // 1000
-        return AofSave(server.keyspace, timestamp(second) if config.aof_timestamp_enabled else b"")
-    facts = {**server.replication.file_facts(), b"aof-base": b"1"}
-    return RdbSave(server.keyspace, facts, checksum=config.rdbchecksum, compress=config.rdbcompression)
+            aof.state = AofMode.ON
+        size, increment = directory.disk.size(directory.path(base.name)), self._appender.increment
+        if aof.state is not AofMode.OFF and increment is not None:
+            aof.current_size = aof.base_size = size + increment.size

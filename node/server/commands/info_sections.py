@@ -236,7 +236,7 @@ def _walk(server: Server) -> Fields:
     What takes memory for it is not pages but single values, copied before a write changes them.
     """
     walk = next(iter(server.keyspace.snapshots), None)
-    told, total, copied = (walk.told, walk.total, walk.copied) if walk is not None else (0, 0, 0)
+    told, total, copied = (walk.keys_written, walk.total, walk.copied) if walk is not None else (0, 0, 0)
     return [
         ("current_cow_peak", copied),
         ("current_cow_size", copied),

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 
-def can_be_pictured(server: Server) -> bool:
+def can_snapshot(server: Server) -> bool:
     """Whether all data are as somebody could want them back: not half loaded, nor half of what a script does.
 
     In a replica's snapshot the half would be followed, in the stream, by the whole.

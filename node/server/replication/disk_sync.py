@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level, Note
 from shoal.node.replication.stream import NO_DATABASE
 from shoal.node.server.effects import CloseSnapshot, GiveUpSnapshot, SaveForReplicas
-from shoal.node.server.persistence.rdb_state import can_be_pictured
+from shoal.node.server.persistence.rdb_state import can_snapshot
 from shoal.node.server.replication.disk_transfer import SavedSnapshot
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class SyncsByDisk:
         """Whether replicas wait for a snapshot that could begin now."""
         server = self.server
         is_free = server.rdb.in_progress_since is None and server.aof.rewriting_since is None
-        return bool(self._waiting) and is_free and can_be_pictured(server)
+        return bool(self._waiting) and is_free and can_snapshot(server)
 
     def look(self, steady_ms: int) -> None:
         """Begin the next snapshot if it had to wait; let replicas know that we live."""

@@ -50,7 +50,7 @@ class FullSync:
     @property
     def keys_told(self) -> int:
         """How many keys are in it by now, those included that were about to be overwritten."""
-        return self._walk.told
+        return self._walk.keys_written
 
     def gather(self) -> None:
         """Take in what changes made it necessary to tell, though nothing can be sent now."""

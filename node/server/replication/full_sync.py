@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level, Note
 from shoal.node.persistence.rdb_writer import has_expiring_fields
 from shoal.node.replication.stream import NO_DATABASE
-from shoal.node.server.persistence.rdb_state import can_be_pictured
+from shoal.node.server.persistence.rdb_state import can_snapshot
 from shoal.node.server.replication.disk_sync import SyncsByDisk
 from shoal.node.server.replication.diskless_snapshot import FullSync
 from shoal.node.server.replication.diskless_transfer import Form, SharedSnapshot, share_of_turn
@@ -99,7 +99,7 @@ class FullSyncs:
 
     def _is_due(self, gathering: Gathering, steady_ms: int) -> bool:
         config = self.server.config
-        if not can_be_pictured(self.server):
+        if not can_snapshot(self.server):
             return False
         most = config.repl_diskless_sync_max_replicas
         return (

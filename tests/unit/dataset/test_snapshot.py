@@ -15,8 +15,8 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import (
     LARGE_VALUE_ELEMENTS,
-    MOST_KEYS_AHEAD,
-    MOST_KEYS_AT_ONCE,
+    MAX_KEYS_AHEAD,
+    MAX_KEYS_PER_BATCH,
     SnapshotIterator,
 )
 from shoal.node.dataset.types.hashes import HashValue, hash_of
@@ -221,7 +221,7 @@ def test_a_step_keeps_to_its_budget_even_in_one_huge_slot(key):
     walk, before = SnapshotIterator(keyspace, told), 0
     while len(told.keys) < 4500:
         walk.step(100)
-        assert 100 <= len(told.keys) - before < 100 + MOST_KEYS_AT_ONCE
+        assert 100 <= len(told.keys) - before < 100 + MAX_KEYS_PER_BATCH
         before = len(told.keys)
 
 
@@ -272,16 +272,16 @@ def test_a_large_value_is_told_over_several_steps_with_other_keys_between():
 
 
 def test_keys_that_change_before_their_turn_are_told_with_the_next_slice_but_never_too_many_at_once():
-    keyspace, keys = Keyspace(1), [b"key:%d" % number for number in range(2 * MOST_KEYS_AHEAD + 10)]
+    keyspace, keys = Keyspace(1), [b"key:%d" % number for number in range(2 * MAX_KEYS_AHEAD + 10)]
     for key in keys:
         keyspace.databases[0].set(key, b"old")
     told = Told()
     walk = SnapshotIterator(keyspace, told)
     for count, key in enumerate(keys, 1):
         keyspace.databases[0].set(key, b"new")
-        assert walk.told == count
+        assert walk.keys_written == count
         assert walk.copied >= count
-        assert count - len(told.keys) < MOST_KEYS_AHEAD
+        assert count - len(told.keys) < MAX_KEYS_AHEAD
     walk.step(0)
     assert told.keys == {(0, key): (b"old", None) for key in keys}
 

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.persistence.aof_manifest import FileKind, LogFile, Manifest, ManifestError, parse_manifest
+from shoal.node.persistence.aof_manifest import (
+    FileKind,
+    Manifest,
+    ManifestEntry,
+    ManifestError,
+    parse_manifest,
+)
 
 NAME = "appendonly.aof"
 
@@ -29,7 +35,7 @@ def test_a_rewrite_leaves_a_new_base_the_increments_since_and_a_history() -> Non
 
 def test_numbers_go_on_after_those_in_the_manifest() -> None:
     manifest = parse_manifest(b"# a comment\nfile a.5.incr.aof seq 5 type i later yes\n")
-    assert manifest.files == (LogFile("a.5.incr.aof", 5, FileKind.INCREMENT),)
+    assert manifest.files == (ManifestEntry("a.5.incr.aof", 5, FileKind.INCREMENT),)
     assert manifest.with_increment("a").increments[-1].name == "a.6.incr.aof"
 
 

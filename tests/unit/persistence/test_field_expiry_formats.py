@@ -9,7 +9,7 @@ import pytest
 from shoal.cluster.effects import Note
 from shoal.node import builtin_commands
 from shoal.node.persistence.dump_payload import dump, restore
-from shoal.node.persistence.rdb_reader import Entry, RdbReader
+from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.config import Config
 from shoal.node.server.effects import SaveForReplicas
@@ -71,7 +71,7 @@ class Primary:
 
 
 def fields_in(snapshot: bytes) -> dict[bytes, int]:
-    (entry,) = [event for event in RdbReader().feed(snapshot) if isinstance(event, Entry)]
+    (entry,) = [event for event in RdbReader().feed(snapshot) if isinstance(event, RdbEntry)]
     deadlines: dict[bytes, int] = entry.value.expiries.at
     return deadlines
 

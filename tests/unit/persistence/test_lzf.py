@@ -7,11 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.lzf import CAN_COMPRESS, compress, decompress, decompress_on_foot
+from shoal.node.persistence.lzf import CAN_COMPRESS, compress, decompress, decompress_in_python
 from shoal.node.persistence.rdb_primitives import encode_compressed
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 
-READERS = pytest.mark.parametrize("read", [decompress, decompress_on_foot])
+READERS = pytest.mark.parametrize("read", [decompress, decompress_in_python])
 needs_library = pytest.mark.skipif(not CAN_COMPRESS, reason="python-lzf is not installed")
 
 
@@ -61,13 +61,13 @@ def test_damaged_data_is_refused(read, data, size):
 @given(st.binary(max_size=200), st.integers(0, 5000))
 def test_any_bytes_give_the_announced_size_or_an_error(data, size):
     with suppress(RdbError):
-        assert len(decompress_on_foot(data, size)) == size
+        assert len(decompress_in_python(data, size)) == size
 
 
 @needs_library
 @given(st.binary(max_size=200), st.integers(0, 5000))
 def test_with_the_library_any_bytes_give_what_they_give_without(data, size):
-    assert outcome(decompress, data, size) == outcome(decompress_on_foot, data, size)
+    assert outcome(decompress, data, size) == outcome(decompress_in_python, data, size)
 
 
 def outcome(read, data, size):
@@ -83,10 +83,10 @@ def test_what_is_compressed_is_smaller_and_read_back_by_both_ways(text):
     packed = compress(text, len(text) - 4) if len(text) > 4 else None
     if packed is not None:
         assert len(packed) <= len(text) - 4
-        assert decompress(packed, len(text)) == decompress_on_foot(packed, len(text)) == text
+        assert decompress(packed, len(text)) == decompress_in_python(packed, len(text)) == text
     encoded = encode_compressed(text)
     assert len(encoded) <= len(text) + 5
-    assert Source(encoded).string() == text
+    assert RdbSource(encoded).string() == text
 
 
 @needs_library

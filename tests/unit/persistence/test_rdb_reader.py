@@ -11,7 +11,7 @@ from shoal.node.dataset.structures.listpack import assemble, encode_text
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_primitives import encode_string
-from shoal.node.persistence.rdb_reader import Auxiliary, EmptyKey, Entry, ExpectedSize, Function, RdbReader
+from shoal.node.persistence.rdb_reader import Auxiliary, EmptyKey, ExpectedSize, Function, RdbEntry, RdbReader
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, ROOT, VALKEY8_SERVER, needs
 from tests.unit.real_server import fill, real_server
 from tests.unit.samples import load, plain, plain_keyspace
@@ -87,7 +87,7 @@ def test_functions_facts_and_idle_times_of_a_real_file_are_told(tmp_path):
     assert Function(code) in events
     assert Auxiliary(b"redis-ver", b"7.0.15") in events
     assert ExpectedSize(0, 1, 0) in events
-    (entry,) = (event for event in events if isinstance(event, Entry))
+    (entry,) = (event for event in events if isinstance(event, RdbEntry))
     assert entry.idle_seconds in range(499, 520)
 
 
@@ -112,7 +112,7 @@ def test_files_of_old_servers_load(asset, key, expected):
 def test_the_damaged_files_of_redis_own_tests_are_refused_or_skipped():
     empty = events_of((ASSETS / "corrupt_empty_keys.rdb").read_bytes())
     assert sum(isinstance(event, EmptyKey) for event in empty) == 9
-    assert not any(isinstance(event, Entry) for event in empty)
+    assert not any(isinstance(event, RdbEntry) for event in empty)
     assert "ziplist" in refusal((ASSETS / "corrupt_ziplist.rdb").read_bytes())
 
 
@@ -161,9 +161,9 @@ def test_attributes_belong_to_the_next_key_only():
     )
     events = events_of(sealed(b"\xfe\x03" + second + third + b"\x00\x01d\x013"))
     assert events == [
-        Entry(3, b"b", b"1", 1_000_000, None, 7),
-        Entry(3, b"c", b"2", -5, 9, None),
-        Entry(3, b"d", b"3", None, None, None),
+        RdbEntry(3, b"b", b"1", 1_000_000, None, 7),
+        RdbEntry(3, b"c", b"2", -5, 9, None),
+        RdbEntry(3, b"d", b"3", None, None, None),
     ]
 
 
@@ -189,7 +189,7 @@ def test_what_redis_8_notes_about_a_key_is_passed_over():
     """That it is not to be evicted, and what a module says may be ignored."""
     metadata = b"\xf3\x02" + b"\x01abc" + b"\x02\x05\x00" + b"\x09def" + b"\x05\x02xy\x01\x07\x00"
     data = sealed(b"\xfc" + bytes(7) + b"\x7f" + b"\xf1" + metadata + b"\x00\x01k\x01v", 17)
-    assert events_of(data) == [Entry(0, b"k", b"v", 0x7F << 56, None, None)]
+    assert events_of(data) == [RdbEntry(0, b"k", b"v", 0x7F << 56, None, None)]
     assert plain_keyspace(load(data, chunk=1)) == {(0, b"k"): (b"v", 0x7F << 56)}
 
 
@@ -220,7 +220,7 @@ def test_every_form_of_a_hash_whose_fields_expire_is_read(version, body):
 
 def test_a_container_without_elements_is_told_as_such_and_takes_its_expiry_along():
     events = events_of(sealed(b"\xfc" + bytes(8) + b"\x01\x05empty\x00" + b"\x00\x01k\x01v"))
-    assert events == [EmptyKey(0, b"empty"), Entry(0, b"k", b"v", None, None, None)]
+    assert events == [EmptyKey(0, b"empty"), RdbEntry(0, b"k", b"v", None, None, None)]
 
 
 def test_a_large_value_is_kept_as_it_comes_and_not_read_anew():
@@ -322,7 +322,7 @@ def test_mutants_of_real_files_give_rdb_errors_or_keys(real_files, data):
     reader = RdbReader()
     with suppress(RdbError):
         for event in reader.feed(mutant):
-            assert not isinstance(event, Entry) or plain(event.value) is not None
+            assert not isinstance(event, RdbEntry) or plain(event.value) is not None
 
 
 @settings(max_examples=500)
@@ -338,7 +338,9 @@ def outcome(data: bytes, chunk: int) -> object:
     keys = []
     try:
         for start in range(0, len(data), chunk):
-            keys += [plain(e.value) for e in reader.feed(data[start : start + chunk]) if isinstance(e, Entry)]
+            keys += [
+                plain(e.value) for e in reader.feed(data[start : start + chunk]) if isinstance(e, RdbEntry)
+            ]
     except RdbError as error:
         return str(error)
     return keys, reader.finished, reader.surplus

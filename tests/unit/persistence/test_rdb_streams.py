@@ -11,7 +11,7 @@ from shoal.node.dataset.types.streams import Stream
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.rdb_primitives import encode_length, encode_string
-from shoal.node.persistence.rdb_source import Source
+from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader
 from shoal.node.persistence.rdb_writer import encode_value
 
@@ -69,7 +69,7 @@ def stream_data(kind: int = rdb.STREAM_2, **changes: Any) -> bytes:
 
 
 def read(kind: int, data: bytes) -> Stream:
-    source = Source(data)
+    source = RdbSource(data)
     stream = ValueReader(kind).read(source)
     assert isinstance(stream, Stream)
     assert source.position == len(data)
@@ -139,11 +139,11 @@ def test_a_stream_that_arrives_byte_by_byte_is_read() -> None:
     reader, received = ValueReader(rdb.STREAM_2), b""
     for place in range(len(data) - 1):
         received += data[place : place + 1]
-        source = Source(received)
+        source = RdbSource(received)
         with pytest.raises(NeedMore):
             reader.read(source)
         received = received[source.position :]
-    stream = reader.read(Source(received + data[-1:]))
+    stream = reader.read(RdbSource(received + data[-1:]))
     assert encode_value(stream)[1] == data
 
 
@@ -188,4 +188,4 @@ def test_damage_is_refused_by_name(changes: dict[str, Any], words: str) -> None:
 def test_an_announced_size_costs_nothing_until_it_arrives(size: int) -> None:
     for data in (encode_length(size), lengths(0, 0, 9, 0, 0, 0, 0, 0, 0) + encode_length(size)):
         with pytest.raises(NeedMore):
-            ValueReader(rdb.STREAM_2).read(Source(data))
+            ValueReader(rdb.STREAM_2).read(RdbSource(data))

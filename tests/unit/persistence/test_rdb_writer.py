@@ -16,9 +16,9 @@ from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import Entry, RdbReader, ShortStrings
-from shoal.node.persistence.rdb_saver import RdbSave
+from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader, ShortStrings
 from shoal.node.persistence.rdb_writer import RdbWriter
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
 from tests.unit.real_server import fill, real_server
 from tests.unit.samples import NOW_MS, load, plain_keyspace, save, values
@@ -67,7 +67,7 @@ def test_strings_of_every_length_are_written_whole_beside_keys_of_other_kinds(co
         while not walk.step(budget):
             pass
         writer.end()
-        assert walk.told == walk.total == len(keyspace)
+        assert walk.keys_written == walk.total == len(keyspace)
         assert plain_keyspace(load(writer.take())) == plain_keyspace(keyspace)
 
 
@@ -115,7 +115,7 @@ def test_a_real_server_loads_our_file_as_the_same_data(program, tmp_path):
     facts = {b"redis-ver": b"7.0.15", b"redis-bits": b"64", b"ctime": b"1700000000", b"used-mem": b"1"}
     function = b"#!lua name=mine\nredis.register_function('f', function() return 1 end)"
     keyspace.functions = (function,)
-    save = RdbSave(keyspace, facts, compress=True)
+    save = SnapshotEncoder.rdb(keyspace, facts, compress=True)
     with (tmp_path / "dump.rdb").open("wb") as file:
         while not save.done:
             file.write(save.step(10_000))
@@ -132,7 +132,7 @@ def test_a_save_holds_what_was_there_at_its_creation_and_only_the_slots_asked_fo
         keyspace.databases[number % 2].set(b"key %d" % number, b"before")
     slots = {key_slot(b"key %d" % number) for number in range(0, 100, 3)}
     expected = {key: value for key, value in plain_keyspace(keyspace).items() if key_slot(key[1]) in slots}
-    save = RdbSave(keyspace, {}, slots=slots)
+    save = SnapshotEncoder.rdb(keyspace, {}, slots=slots)
     data = save.step(1)
     keyspace.swap(0, 1)
     keyspace.databases[0].set(b"key 3", b"after")
@@ -157,8 +157,8 @@ def test_where_eviction_goes_by_it_a_save_tells_how_much_keys_were_used(policy):
     for key in (b"string", b"long list"):
         set_frequency(database, key, 77)
         set_idle_seconds(database, key, 3000)
-    save = RdbSave(keyspace, {})
-    entries = [event for event in RdbReader().feed(save.step(1 << 30)) if isinstance(event, Entry)]
+    save = SnapshotEncoder.rdb(keyspace, {})
+    entries = [event for event in RdbReader().feed(save.step(1 << 30)) if isinstance(event, RdbEntry)]
     told = {"allkeys-lru": (3000, None), "allkeys-lfu": (None, 77), "noeviction": (None, None)}[policy]
     assert [(entry.idle_seconds, entry.frequency) for entry in entries] == [told, told]
 
@@ -177,7 +177,7 @@ def test_redis_knows_how_much_keys_were_used_from_our_file_and_we_from_its(polic
     keyspace.set_lfu(LfuSettings(Random(1)) if policy.endswith("lfu") else None)
     keyspace.saves_access_info = True
     RdbLoader(keyspace).apply(RdbReader().feed((tmp_path / "dump.rdb").read_bytes()))
-    (tmp_path / "dump.rdb").write_bytes(RdbSave(keyspace, {}).step(1 << 30))
+    (tmp_path / "dump.rdb").write_bytes(SnapshotEncoder.rdb(keyspace, {}).step(1 << 30))
     with real_server(REDIS7_SERVER, tmp_path, *options) as client:
         assert told <= client.execute_command("OBJECT", word, "key") < told + 60
 
@@ -185,7 +185,7 @@ def test_redis_knows_how_much_keys_were_used_from_our_file_and_we_from_its(polic
 def test_a_save_given_up_is_forgotten():
     keyspace = Keyspace(1)
     keyspace.databases[0].set(b"key", b"before")
-    save = RdbSave(keyspace, {})
+    save = SnapshotEncoder.rdb(keyspace, {})
     save.stop()
     assert keyspace.snapshots == []
     assert save.step(1) == b""
@@ -202,7 +202,7 @@ def test_a_primary_drops_expired_keys_at_load_and_a_replica_keeps_them(keep_expi
     keyspace.now_ms = NOW_MS
     loader = RdbLoader(keyspace, keep_expired=keep_expired)
     expiries = {b"gone": NOW_MS, b"later": NOW_MS + 1, b"never": None}
-    loader.apply(Entry(0, key, b"v", expiry_ms, None, None) for key, expiry_ms in expiries.items())
+    loader.apply(RdbEntry(0, key, b"v", expiry_ms, None, None) for key, expiry_ms in expiries.items())
     assert {key for _, key in plain_keyspace(keyspace)} == expected
     assert loader.loaded == len(expected)
     assert len(loader.expired) == 3 - len(expected)
@@ -216,14 +216,14 @@ def test_facts_functions_and_idle_times_are_kept():
     keyspace.now_ms = keyspace.steady_ms = NOW_MS
     loader = RdbLoader(keyspace)
     loader.apply(RdbReader().feed(writer.take()))
-    loader.apply([Entry(0, b"k", b"v", None, 60, None)])
+    loader.apply([RdbEntry(0, b"k", b"v", None, 60, None)])
     assert loader.auxiliary == {b"repl-id": b"f" * 40, b"repl-offset": b"17"}
     assert keyspace.functions == (b"#!lua name=mine",)
     assert keyspace.databases[0].access_table(b"k")[b"k"] == NOW_MS - 60_000
 
 
 def test_a_database_we_have_not_and_a_key_met_twice_are_refused():
-    entry = Entry(0, b"k", b"v", None, None, None)
+    entry = RdbEntry(0, b"k", b"v", None, None, None)
     with pytest.raises(RdbError, match="twice"):
         RdbLoader(Keyspace(1)).apply([entry, entry])
     with pytest.raises(RdbError, match="database 1"):
@@ -262,7 +262,7 @@ def test_short_strings_are_loaded_many_at_a_time_as_they_are_one_by_one(is_watch
         for keyspace, keys in new.items():
             keyspace.on_new_key = lambda index, key, keys=keys: keys.append(key)
             walks.append(SnapshotIterator(keyspace, RdbWriter()))
-    RdbLoader(one_by_one).apply(Entry(0, key, value, None, None, None) for key, value in values.items())
+    RdbLoader(one_by_one).apply(RdbEntry(0, key, value, None, None, None) for key, value in values.items())
     loader = RdbLoader(together)
     loader.apply([ShortStrings(0, values)])
     assert loader.loaded == 500

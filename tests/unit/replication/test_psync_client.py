@@ -18,7 +18,7 @@ from shoal.node.replication.psync_client import (
     SnapshotPart,
     StreamPart,
 )
-from shoal.node.replication.transfer import MalformedTransferError, Transfer
+from shoal.node.replication.snapshot_framing import MalformedTransferError, SnapshotFraming
 from shoal.node.resp.writer import encode_command
 
 ID = "a" * 40
@@ -116,4 +116,4 @@ def test_a_refused_password_ends_the_connection() -> None:
 @pytest.mark.parametrize("line", [b"", b"$", b"$-1", b"$EOF:short", b"$1x", b"-ERR no", b"$" + b"9" * 30])
 def test_a_malformed_size_is_refused(line: bytes) -> None:
     with pytest.raises(MalformedTransferError):
-        Transfer(line)
+        SnapshotFraming(line)

@@ -10,8 +10,8 @@ from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.aof_writer import commands_for
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
-from shoal.node.persistence.rdb_saver import RdbSave
 from shoal.node.persistence.rdb_writer import RdbWriter
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import NOW_MS, Client, World, fields
 
@@ -198,7 +198,7 @@ def test_a_snapshot_keeps_times_to_live_and_goes_on_with_them(
 
 def test_a_snapshot_says_the_lowest_version_that_can_hold_it(client: Client, world: World) -> None:
     def version() -> bytes:
-        save = RdbSave(world.server.keyspace, {})
+        save = SnapshotEncoder.rdb(world.server.keyspace, {})
         data = save.step(1000)
         save.stop()
         return data[:9]

@@ -15,9 +15,9 @@ from shoal.node import builtin_commands
 from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.aof import AppendOnlyFile
-from shoal.node.runtime.disk.aof_loading import AppendOnlyLoading
+from shoal.node.runtime.disk.aof_loader import AofLoader
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.slices import load_at_once
+from shoal.node.runtime.disk.slices import Slices
 from shoal.node.runtime.node import Node
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
@@ -41,14 +41,14 @@ class AofNode:
         """Seconds, as the append-only file sees them."""
         self.append_only = AppendOnlyFile(self.server, log, disk, lambda: self.now)
         self.node = Node(self.server, log, None, self.append_only)
-        self.server.config.on_change(["appendonly"], self.append_only.follow_directive)
+        self.server.config.on_change(["appendonly"], self.append_only.apply_config)
         self.session = self.server.connect("127.0.0.1:1", "127.0.0.1:2")
         self.reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")
 
     def load(self) -> None:
         """Have the data that the files hold."""
         self.server.keyspace.flush()
-        load_at_once(AppendOnlyLoading(self.server, self.append_only.files, Log("", "nothing")).run())
+        load_at_once(AofLoader(self.server, self.append_only.directory, Log("", "nothing")).run())
 
     def start(self) -> None:
         """Load what is there, and go on with it."""
@@ -80,10 +80,10 @@ class AofNode:
             await trio.lowlevel.checkpoint()
         await trio.testing.wait_all_tasks_blocked()
 
-    def look(self, seconds: float = 0.1) -> None:
+    def tick(self, seconds: float = 0.1) -> None:
         """What a running node does a few times a second, so much later."""
         self.now += seconds
-        self.append_only.look()
+        self.append_only.tick()
         self.node.perform_effects()
 
     @property
@@ -97,3 +97,8 @@ def loaded(folder: Path, **directives: Any) -> AofNode:
     node = AofNode(folder, **directives)
     node.load()
     return node
+
+
+def load_at_once(loading: Slices[object]) -> None:
+    for _ in loading:
+        pass

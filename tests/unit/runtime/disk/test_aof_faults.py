@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from shoal.node.runtime.disk.aof_appender import CannotPersist
-from shoal.node.runtime.disk.aof_loading import LoadingFailed
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
@@ -55,13 +55,13 @@ class Story:
         node = self.node
         for _ in range(5):
             await node.rewrite_done()
-            node.look()
+            node.tick()
 
     async def write(self, times: int) -> None:
         for _ in range(times):
             replies = self._try_to_write()
             while isinstance(replies[-1], str):
-                self.node.look(1.0)  # the disk failed, and does not any more
+                self.node.tick(1.0)  # the disk failed, and does not any more
                 await trio.testing.wait_all_tasks_blocked()
                 replies = self._try_to_write()
             assert replies[-1] == [self.executed, self.executed]

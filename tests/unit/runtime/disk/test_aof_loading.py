@@ -9,7 +9,7 @@ import pytest
 from shoal.cli.file_checks import check_log
 from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.resp.writer import encode_command
-from shoal.node.runtime.disk.aof_loading import LoadingFailed
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from tests.unit.runtime.disk.aof_node import NOW_MS, AofNode, loaded
 
 FILL = b"x" * 190
@@ -33,7 +33,7 @@ def written(folder: Path, **directives: object) -> tuple[Path, list[tuple[int, s
     """An increment with all of COMMANDS, and after each turn its size and what the data are."""
     node = AofNode(folder, appendfsync="no", **directives)
     node.start()
-    increment = node.append_only.files.path("appendonly.aof.1.incr.aof")
+    increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
     states = [(0, node.digest)]
     for commands in COMMANDS:
         node.run_all(commands)
@@ -56,7 +56,7 @@ def test_cut_at_any_byte_it_holds_what_was_whole_and_goes_on_from_there(
         assert found.digest == max(state for state in states if state[0] <= size)[1], size
         assert increment.stat().st_size <= size
         assert data.startswith(increment.read_bytes())
-        assert found.server.aof.current_size == found.append_only.files.size()
+        assert found.server.aof.current_size == found.append_only.directory.size()
     assert loaded(tmp_path).digest == found.digest
 
 
@@ -89,7 +89,7 @@ def test_damage_is_refused_with_file_and_offset(tmp_path: Path) -> None:
 def test_a_base_that_is_damaged_or_cut_is_refused(tmp_path: Path) -> None:
     node = AofNode(tmp_path)
     node.start()
-    base = node.append_only.files.path("appendonly.aof.1.base.rdb")
+    base = node.append_only.directory.path("appendonly.aof.1.base.rdb")
     whole = base.read_bytes()
     for data in (whole[:-9], whole[:-1] + b"!", b"REDIS9999" + whole[9:]):
         base.write_bytes(data)
@@ -116,7 +116,7 @@ def test_what_a_rewrite_left_behind_when_the_machine_stopped_goes_with_the_next_
     tmp_path: Path, *, stays: bool
 ) -> None:
     AofNode(tmp_path).start()
-    files = AofNode(tmp_path).append_only.files
+    files = AofNode(tmp_path).append_only.directory
     old = files.path("appendonly.aof.0.base.rdb")
     old.write_bytes(b"all data as they were before")
     with files.manifest_path.open("a") as manifest:
@@ -155,7 +155,7 @@ def test_a_single_file_of_before_redis_7_is_taken_in_also_when_that_was_interrup
     node.start()
     assert node.run("INCR", "a") == 2
     assert not old.exists()
-    manifest = node.append_only.files.manifest_path
+    manifest = node.append_only.directory.manifest_path
     assert manifest.read_text().splitlines()[0] == "file appendonly.aof seq 1 type b"
     assert loaded(tmp_path).run("GET", "a") == "2"
     (tmp_path / "appendonlydir" / "appendonly.aof").rename(old)
@@ -181,7 +181,7 @@ def test_a_command_that_fails_while_loading_is_told_and_the_rest_is_loaded(tmp_p
     node = AofNode(tmp_path)
     node.start()
     node.run("SET", "a", "1")
-    increment = node.append_only.files.path("appendonly.aof.1.incr.aof")
+    increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
     with increment.open("ab") as file:
         file.write(encode_command([b"LPUSH", b"a", b"1"]) + encode_command([b"SET", b"b", b"2"]))
     found = loaded(tmp_path)

@@ -88,7 +88,7 @@ def test_no_replica_counts_for_a_write_that_a_restart_would_take_from_it(tmp_pat
     server.begin_turn(server.keyspace.now_ms + 100)
     assert node.reply() == none
     assert node.run(*wait, 0) is None
-    node.look()  # the disk has room again
+    node.tick()  # the disk has room again
     server.receive(replica.session, acknowledgement)
     assert node.reply() == one
     assert loaded(tmp_path).run("GET", "key") == "value"
@@ -132,12 +132,12 @@ async def test_a_late_fsync_holds_up_writes_for_two_seconds_and_no_longer(tmp_pa
     disk.may_end.set()
     node = AofNode(tmp_path, disk, appendfsync="everysec")
     node.start()
-    increment, aof = node.append_only.files.path("appendonly.aof.1.incr.aof"), node.server.aof
+    increment, aof = node.append_only.directory.path("appendonly.aof.1.incr.aof"), node.server.aof
     async with trio.open_nursery() as nursery:
         node.append_only.run_with(nursery.start_soon)
         disk.may_end.clear()
         node.run("SET", "a", "1")
-        node.look(1.5)
+        node.tick(1.5)
         await trio.testing.wait_all_tasks_blocked()
         assert aof.pending_fsyncs == 1
         node.now += 0.5
@@ -147,9 +147,9 @@ async def test_a_late_fsync_holds_up_writes_for_two_seconds_and_no_longer(tmp_pa
         node.now += 1.0
         size = increment.stat().st_size
         assert node.run("SET", "c", "1") == "OK"
-        node.look(1.9)
+        node.tick(1.9)
         assert (aof.unwritten_bytes > 0, increment.stat().st_size, aof.delayed_fsyncs) == (True, size, 0)
-        node.look(0.2)
+        node.tick(0.2)
         assert (aof.unwritten_bytes, increment.stat().st_size > size, aof.delayed_fsyncs) == (0, True, 1)
         disk.may_end.set()
     assert loaded(tmp_path).digest == node.digest
@@ -165,16 +165,16 @@ async def test_an_fsync_that_fails_stops_writes_until_one_succeeds_and_all_data_
         node.append_only.run_with(nursery.start_soon)
         node.run("SET", "a", "1")
         disk.at = len(disk.calls)
-        node.look(1.5)
+        node.tick(1.5)
         while node.server.aof.sync_error is None:
             await trio.lowlevel.checkpoint()
         assert node.run("SET", "b", "1") == "MISCONF Errors writing to the AOF file: Input/output error"
         assert node.run("GET", "a") == "1"
         while node.server.aof.sync_error is not None:
-            node.look(1.5)
+            node.tick(1.5)
             await trio.testing.wait_all_tasks_blocked()
         assert node.run("SET", "b", "1") == "OK"
-        node.look()
+        node.tick()
         assert node.server.aof.rewrites == 1
         await node.rewrite_done()
     assert loaded(tmp_path).run("DBSIZE") == 2

@@ -29,7 +29,7 @@ async def node(tmp_path: Path) -> AsyncIterator[AofNode]:
 
 def names(node: AofNode) -> list[str]:
     """The files in the folder."""
-    return sorted(path.name for path in node.append_only.files.folder.iterdir())
+    return sorted(path.name for path in node.append_only.directory.folder.iterdir())
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
@@ -62,11 +62,11 @@ async def test_a_rewrite_waits_for_a_snapshot_a_transaction_and_a_script_that_is
     assert node.run_all([("MULTI",), ("BGREWRITEAOF",), ("EXEC",)])[-1] == [SCHEDULED]
     assert (aof.rewrite_scheduled, aof.rewrites) == (True, 0)
     node.server.rdb.in_progress_since = 1
-    node.look()
+    node.tick()
     assert node.run("BGREWRITEAOF") == SCHEDULED
     assert (aof.rewrite_scheduled, aof.rewrites) == (True, 0)
     node.server.rdb.in_progress_since = None
-    node.look()
+    node.tick()
     assert (aof.rewrite_scheduled, aof.rewrites) == (False, 1)
     await node.rewrite_done()
 
@@ -101,19 +101,19 @@ async def test_turning_it_off_ends_a_rewrite_and_on_again_begins_one(node: AofNo
 async def test_it_is_rewritten_once_it_has_grown_by_so_much(node: AofNode) -> None:
     node.run("CONFIG", "SET", "auto-aof-rewrite-min-size", 10_000, "auto-aof-rewrite-percentage", 50)
     node.run("SET", "key", b"x" * 9000)
-    node.look()
+    node.tick()
     assert node.server.aof.rewrites == 0
     node.run("SET", "key", b"x" * 9000)
-    node.look()
+    node.tick()
     assert node.server.aof.rewrites == 1
     await node.rewrite_done()
     node.run("SET", "key", b"x" * 4000)
-    node.look()
+    node.tick()
     assert node.server.aof.rewrites == 1, "13 kB is not half as much again as 9 kB, but more than the least"
 
 
 async def test_after_three_failures_it_waits_longer_and_longer(node: AofNode) -> None:
-    disk = node.append_only.files.disk
+    disk = node.append_only.directory.disk
     assert isinstance(disk, FaultyDisk)
     disk.fault = "ENOSPC"
     node.run("CONFIG", "SET", "auto-aof-rewrite-min-size", 1, "auto-aof-rewrite-percentage", 1)
@@ -121,11 +121,11 @@ async def test_after_three_failures_it_waits_longer_and_longer(node: AofNode) ->
     waits: list[int] = []
     for _ in range(12):
         disk.at, failures, waited = len(disk.calls) + 1, node.server.aof.failed_rewrites, 0
-        node.look()
+        node.tick()
         while node.server.aof.failed_rewrites == failures:
             waited += 1
             disk.at = len(disk.calls) + 1
-            node.look(30.0)
+            node.tick(30.0)
         waits.append(waited // 2)
     assert waits[:3] == [0, 0, 0]
     assert waits[3:] == [1, 2, 4, 8, 16, 32, *[MAX_DELAY_MINUTES] * 3]

@@ -14,9 +14,9 @@ import pytest
 
 from shoal.node.persistence.dump_payload import BAD_FORMAT, dump, restore, seal
 from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.rdb_reader import Entry, RdbReader
+from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader
 from shoal.node.resp.replies import CommandError
-from shoal.node.runtime.disk.aof_loading import LoadingFailed
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.disk import Disk
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
 from tests.unit.persistence.test_rdb_reader import sealed
@@ -44,7 +44,7 @@ def written(folder: Path, layout: str) -> tuple[Path, list[tuple[int, str]]]:
     """An increment of about 10 KB, and after each turn its size and what the data are."""
     node = AofNode(folder, appendfsync="no", **LAYOUTS[layout])
     node.start()
-    increment = node.append_only.files.path("appendonly.aof.1.incr.aof")
+    increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
     states = [(0, node.digest)]
     number = 0
     while states[-1][0] < 10_000:
@@ -217,5 +217,5 @@ def test_a_snapshot_that_is_a_mutant_is_refused_or_gives_sound_values(small_snap
             events += RdbReader().feed(data)
         sound += bool(events)
         for event in events:
-            assert not isinstance(event, Entry) or plain(event.value) is not None
+            assert not isinstance(event, RdbEntry) or plain(event.value) is not None
     assert 0 < sound < MUTANTS // 2

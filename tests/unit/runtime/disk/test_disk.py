@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from shoal.node.persistence.aof_manifest import Manifest
-from shoal.node.runtime.disk.aof_files import AppendOnlyFiles
+from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.server.config.config import Config
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 
@@ -28,7 +28,7 @@ def test_replace_prepares_the_file_before_writing_and_survives_a_power_loss(tmp_
 @pytest.mark.parametrize("call", CALLS[:-1])
 def test_a_failed_manifest_save_leaves_only_the_old_manifest(tmp_path: Path, call: str) -> None:
     disk = FaultyDisk(fault="ENOSPC")
-    files = AppendOnlyFiles(Config(dir=str(tmp_path)), disk)
+    files = AofDirectory(Config(dir=str(tmp_path)), disk)
     files.make_folder()
     old = Manifest().with_increment(files.filename)
     files.save(old)

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import trio
 
-from shoal.node.runtime.disk.rdb_file import load_rdb
-from shoal.node.runtime.disk.rdb_saves import Snapshots
-from shoal.node.runtime.disk.slices import load_at_once
+from shoal.node.runtime.disk.loading import load_rdb
+from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
+from tests.unit.runtime.disk.aof_node import load_at_once
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 from tests.unit.server.client import Client, World
 
@@ -26,7 +26,7 @@ class Saving:
         self.disk = FaultyDisk()
         self.world = World(dir=str(folder), save=((3600, 1),))
         self.client: Client = self.world.client()
-        self.snapshots = Snapshots(self.world.server, Log("", "nothing"), self.disk)
+        self.snapshots = RdbSaver(self.world.server, Log("", "nothing"), self.disk)
         self.client("SET", "key", "first")
         assert self.snapshots.save_now()
         self.client("SET", "key", "second")

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from shoal.cluster.effects import Note
-from shoal.node.runtime.disk.full_sync_files import SyncFiles
-from shoal.node.runtime.disk.rdb_saves import Snapshots
+from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
+from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.effects import (
@@ -58,8 +58,8 @@ class Primary:
         self.told: list[str] = []
         self.nursery = nursery
         log = Log("", "nothing")
-        self.snapshots = Snapshots(self.server, log, self.disk)
-        self.files = SyncFiles(self.server, log, self.snapshots, self.disk, self.start_turn)
+        self.snapshots = RdbSaver(self.server, log, self.disk)
+        self.files = DiskSyncIo(self.server, log, self.snapshots, self.disk, self.start_turn)
         self.client = self.world.client()
         for number in range(KEYS):
             self.client("SET", f"key:{number}", VALUE)
@@ -78,7 +78,7 @@ class Primary:
                     case SaveForReplicas():
                         self.files.save()
                     case GiveUpSnapshot():
-                        self.files.give_up()
+                        self.files.abort()
                     case ReadSnapshot():
                         self.files.read(effect)
                     case CloseSnapshot(snapshot):

@@ -265,13 +265,13 @@ def test_beside_clients_a_turn_makes_a_little_and_alone_it_makes_more() -> None:
     replica = Replica(primary)
     primary.turns(1, replica)
     [walk] = primary.server.keyspace.snapshots
-    told = [walk.told]
+    told = [walk.keys_written]
     for is_busy in (False, True):
         for _ in range(8):
             if is_busy:
                 primary.write(b"SET", b"new", b"v")
             primary.turns(1, replica)
-        told.append(walk.told)
+        told.append(walk.keys_written)
     idle, busy = (now - before for before, now in pairwise(told))
     assert idle > 3 * busy > 0
 
@@ -287,13 +287,13 @@ def test_a_turn_tells_as_many_keys_whether_clients_change_them_or_others(*, chan
     primary.turns(1, replica)
     primary.write(b"PING")
     primary.turns(1, replica)
-    before = walk.told
+    before = walk.keys_written
     for turn in range(10):
         for number in range(20):
             primary.write(b"SET", b"%b:%05d" % (changed, turn * 20 + number), b"v")
         primary.turns(1, replica)
     size = len(b"small:00000") + 50 + 3
-    assert walk.told - before == pytest.approx(10 * LEAST_BYTES_PER_TURN / size, rel=0.05)
+    assert walk.keys_written - before == pytest.approx(10 * LEAST_BYTES_PER_TURN / size, rel=0.05)
 
 
 def test_parts_are_sent_many_turns_worth_at_once_but_the_first_right_away() -> None:

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.runtime.disk.aof_loading import AppendOnlyLoading
+from shoal.node.runtime.disk.aof_loader import AofLoader
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.rdb_saves import Snapshots
+from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.effects import Shutdown
@@ -39,9 +39,9 @@ def load_with_script(folder: Path, *commands: tuple[bytes, ...]) -> AofNode:
     """A node whose append-only file holds these commands."""
     node = AofNode(folder)
     node.start()
-    increment = node.append_only.files.path("appendonly.aof.1.incr.aof")
+    increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
     increment.write_bytes(b"".join(encode_command(words) for words in commands))
-    node.append_only.files.load()
+    node.append_only.directory.load()
     let_time_pass(node.server)
     return node
 
@@ -53,7 +53,7 @@ def test_a_replayed_script_lets_clients_be_answered_and_the_load_goes_on_behind_
     script = [(b"MULTI",), EVAL, (b"INCR", b"count"), (b"EXEC",)] if in_transaction else [EVAL, EVAL]
     node = load_with_script(tmp_path, (b"SET", b"a", b"1"), *script, (b"SET", b"z", b"26"))
     server, other = node.server, Client(node.server, "127.0.0.1:9")
-    loading = AppendOnlyLoading(server, node.append_only.files, Log("", "nothing")).run()
+    loading = AofLoader(server, node.append_only.directory, Log("", "nothing")).run()
     turns = 0
     for keys in loading:
         if keys:
@@ -66,7 +66,7 @@ def test_a_replayed_script_lets_clients_be_answered_and_the_load_goes_on_behind_
     assert turns >= TAKES_FIVE_TURNS
     assert not server.loading
     assert other("MGET", "a", "count", "z") == ["1", "3" if in_transaction else "4", "26"]
-    assert node.append_only.files.path("appendonly.aof.1.incr.aof").stat().st_size == sum(
+    assert node.append_only.directory.path("appendonly.aof.1.incr.aof").stat().st_size == sum(
         len(encode_command(words)) for words in ((b"SET", b"a", b"1"), *script, (b"SET", b"z", b"26"))
     )
 
@@ -75,7 +75,7 @@ def test_a_replayed_script_that_fails_late_is_counted_as_failed(tmp_path: Path) 
     failing = (b"EVAL", b"for i = 1, 400000 do end return redis.call('nothing')", b"0")
     node = load_with_script(tmp_path, failing, (b"SET", b"z", b"26"))
     log = tmp_path / "log"
-    for keys in AppendOnlyLoading(node.server, node.append_only.files, Log(str(log), "notice")).run():
+    for keys in AofLoader(node.server, node.append_only.directory, Log(str(log), "notice")).run():
         if not keys:
             node.server.begin_turn(node.server.keyspace.now_ms + 1)
     assert "1 commands of appendonly.aof.1.incr.aof failed, the first at offset 0" in log.read_text()
@@ -147,7 +147,7 @@ def test_no_replica_is_given_half_of_a_script_and_then_all_of_it() -> None:
 
 def test_no_save_point_keeps_half_of_a_script(tmp_path: Path) -> None:
     world = World(dir=str(tmp_path), save=((0, 1),))
-    snapshots = Snapshots(world.server, Log("", "nothing"), Disk())
+    snapshots = RdbSaver(world.server, Log("", "nothing"), Disk())
     world.client()("SET", "a", 1)
     assert snapshots.is_due()
     let_time_pass(world.server)
@@ -175,7 +175,7 @@ def test_a_signal_to_end_waits_for_the_script_of_which_the_last_snapshot_would_h
 ) -> None:
     world = World(dir=str(tmp_path), save=((3600, 1),))
     log, begun = Log("", "nothing"), []
-    snapshots = Snapshots(world.server, log, Disk())
+    snapshots = RdbSaver(world.server, log, Disk())
     ending = ShutdownSequence(world.server, log, snapshots, stop=lambda: None, start=begun.append)
     let_time_pass(world.server)
     client = world.client()
@@ -187,4 +187,4 @@ def test_a_signal_to_end_waits_for_the_script_of_which_the_last_snapshot_would_h
         world.pass_time(1)
     ending.tick()
     assert begun
-    snapshots.give_up()
+    snapshots.abort()

@@ -10,7 +10,7 @@ import trio
 
 from shoal.node.persistence.lzf import CAN_COMPRESS
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.rdb_saves import GIVEN_UP, Snapshots
+from shoal.node.runtime.disk.rdb_saver import GIVEN_UP, RdbSaver
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
@@ -24,13 +24,13 @@ async def test_a_snapshot_given_up_leaves_the_next_alone_and_says_so_to_its_clie
         first("SET", number, b"x" * SLICE_BYTES)
     for client in (first, second):
         world.server.blocked.block(client.session, Blocked(BlockReason.RUNTIME))
-    snapshots = Snapshots(world.server, Log("", "nothing"), Disk())
+    snapshots = RdbSaver(world.server, Log("", "nothing"), Disk())
     async with trio.open_nursery() as nursery:
         early = snapshots.begin(first.session)
         assert early is not None
         nursery.start_soon(snapshots.run, early, first.session)
         await trio.lowlevel.checkpoint()
-        snapshots.give_up()
+        snapshots.abort()
         late = snapshots.begin(second.session)
         assert late is not None
         nursery.start_soon(snapshots.run, late, second.session)
@@ -44,10 +44,10 @@ async def test_a_snapshot_given_up_before_its_task_has_begun_harms_nobody(tmp_pa
     client = world.client()
     client("SET", "key", 1)
     world.server.blocked.block(client.session, Blocked(BlockReason.RUNTIME))
-    snapshots = Snapshots(world.server, Log("", "nothing"), Disk())
+    snapshots = RdbSaver(world.server, Log("", "nothing"), Disk())
     save = snapshots.begin(client.session)
     assert save is not None
-    snapshots.give_up()
+    snapshots.abort()
     assert not await snapshots.run(save, client.session)
     assert client.received() == [GIVEN_UP]
     assert os.listdir(tmp_path) == []
@@ -63,7 +63,7 @@ def test_a_file_is_compressed_or_not_as_rdbcompression_says(tmp_path: Path) -> N
     sizes = {}
     for word in ("yes", "no"):
         client("CONFIG", "SET", "rdbcompression", word)
-        snapshots = Snapshots(world.server, Log("", "nothing"), Disk())
+        snapshots = RdbSaver(world.server, Log("", "nothing"), Disk())
         assert snapshots.save_now()
         sizes[word] = snapshots.path.stat().st_size
     assert sizes["no"] > 6000

@@ -5,13 +5,12 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from shoal.node.persistence.aof_manifest import LogFile, ManifestError
+from shoal.node.persistence.aof_manifest import ManifestEntry, ManifestError
 from shoal.node.persistence.aof_reader import AofReader
 from shoal.node.persistence.errors import AofError, RdbError
 from shoal.node.persistence.rdb_format import SIGNATURES
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import RdbReader
-from shoal.node.runtime.disk.aof_files import AppendOnlyFiles
+from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.slices import Slices, bytes_to_load
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.persistence.aof_replay import AofReplay
@@ -24,31 +23,31 @@ class LoadingFailed(Exception):  # noqa: N818
     """The data on disk cannot be trusted as they are; the text says where and what can be done."""
 
 
-class AppendOnlyLoading:
+class AofLoader:
     """One start's loading of all files."""
 
-    def __init__(self, server: Server, files: AppendOnlyFiles, log: Log) -> None:
+    def __init__(self, server: Server, directory: AofDirectory, log: Log) -> None:
         self._server = server
-        self._files = files
+        self._directory = directory
         self._log = log
 
     def run(self) -> Slices[None]:
         """Load everything the manifest names. LoadingFailed if that is not what was written."""
         started = time.monotonic()
-        files, config = self._files, self._server.config
+        directory, config = self._directory, self._server.config
         try:
-            files.load()
-            if files.adopt_old_style():
+            directory.load()
+            if directory.adopt_old_style():
                 self._log.notice(
                     f"Successfully migrated an old-style AOF file ({config.appendfilename})"
                     f" into the AOF directory ({config.appenddirname})."
                 )
-            if files.manifest.is_empty:
+            if directory.manifest.is_empty:
                 return
-            self._server.aof.current_size = files.size()
+            self._server.aof.current_size = directory.size()
         except ManifestError as error:
             raise LoadingFailed(
-                f"FATAL AOF MANIFEST FILE ERROR: reading {files.manifest_path}, at line {error.line}"
+                f"FATAL AOF MANIFEST FILE ERROR: reading {directory.manifest_path}, at line {error.line}"
                 f" '{error.text}': {error}"
             ) from None
         except OSError as error:
@@ -61,11 +60,11 @@ class AppendOnlyLoading:
 
     def load_files(self) -> Slices[None]:
         """Load what the manifest at hand names into an empty keyspace. LoadingFailed, OSError."""
-        manifest, server = self._files.manifest, self._server
+        manifest, server = self._directory.manifest, self._server
         if manifest.base is not None:
-            server.aof.base_size = self._files.disk.size(self._files.path(manifest.base.name))
+            server.aof.base_size = self._directory.disk.size(self._directory.path(manifest.base.name))
         keyspace = server.keyspace
-        server.begin_loading(self._files.size())
+        server.begin_loading(self._directory.size())
         recording, server.aof.is_recording = server.aof.is_recording, False
         try:
             for file in manifest.files:
@@ -76,7 +75,7 @@ class AppendOnlyLoading:
         keyspace.changes = 0
         server.rdb.keys_loaded = len(keyspace)
 
-    def _load(self, file: LogFile, *, is_last: bool) -> Slices[None]:
+    def _load(self, file: ManifestEntry, *, is_last: bool) -> Slices[None]:
         started = time.monotonic()
         replay = AofReplay(self._server)
         whole, size = yield from self._replay(file.name, replay)
@@ -86,29 +85,28 @@ class AppendOnlyLoading:
             self._log.warning(
                 f"{replay.failed} commands of {file.name} failed, the first {replay.first_failure}"
             )
-        kind = "base" if file is self._files.manifest.base else "incr"
+        kind = "base" if file is self._directory.manifest.base else "incr"
         seconds = time.monotonic() - started
         self._log.notice(f"DB loaded from {kind} file {file.name}: {seconds:.3f} seconds")
 
     def _replay(self, name: str, replay: AofReplay) -> Slices[tuple[bool, int]]:
         """Run a file's commands; returns whether it ends where one ends, and its size."""
-        path = self._files.path(name)
+        path = self._directory.path(name)
+        config, keyspace = self._server.config, self._server.keyspace
         reader, rdb, size = AofReader(), None, 0
         try:
-            with self._files.disk.open_to_read(path) as file:
-                while chunk := file.read(bytes_to_load(self._server.config)):
+            with self._directory.disk.open_to_read(path) as file:
+                while chunk := file.read(bytes_to_load(config)):
                     if not size and chunk.startswith(SIGNATURES):
                         self._log.notice("Reading RDB base file on AOF loading...")
-                        rdb = self._begin_rdb()
+                        rdb = RdbLoader(keyspace, keep_expired=True, verify_checksum=config.rdbchecksum)
                     size += len(chunk)
                     self._server.note_loaded(len(chunk))
                     if rdb is not None:
-                        loaded = rdb[1].loaded
-                        chunk = self._feed_rdb(rdb, chunk)
-                        yield rdb[1].loaded - loaded
-                        if not rdb[0].finished:
+                        yield rdb.feed(chunk)
+                        if not rdb.reader.finished:
                             continue
-                        rdb = None
+                        chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         replay.begin_at(reader.offset)
                     commands = reader.feed(chunk)
@@ -129,17 +127,6 @@ class AppendOnlyLoading:
             self._log.warning(f"Revert incomplete MULTI/EXEC transaction in AOF file {name}")
         return not (reader.unfinished_bytes or replay.in_transaction), size
 
-    def _begin_rdb(self) -> tuple[RdbReader, RdbLoader]:
-        server = self._server
-        reader = RdbReader(verify_checksum=server.config.rdbchecksum)
-        return reader, RdbLoader(server.keyspace, keep_expired=True)
-
-    def _feed_rdb(self, rdb: tuple[RdbReader, RdbLoader], chunk: bytes) -> bytes:
-        """Load a part of a snapshot; what follows it comes back."""
-        reader, loader = rdb
-        loader.apply(reader.feed(chunk))
-        return reader.surplus
-
     def _cut(self, name: str, whole_until: int, size: int, *, is_last: bool) -> None:
         """The file ends in the middle of something: drop that, if it can only be what a crash cut off.
 
@@ -147,7 +134,7 @@ class AppendOnlyLoading:
         is half there had happened, or `appendfsync` allowed that it be lost. Only the file that was being
         written can end so; in an earlier one it is damage.
         """
-        path = self._files.path(name)
+        path = self._directory.path(name)
         if not is_last:
             raise LoadingFailed(
                 f"Fatal error: the truncated file is not the last file: {path} ends at {size},"
@@ -162,7 +149,7 @@ class AppendOnlyLoading:
         self._log.warning(f"!!! Warning: short read while loading the AOF file {name}!!!")
         self._log.warning(f"!!! Truncating the AOF {name} at offset {whole_until} !!!")
         try:
-            self._files.disk.truncate(path, whole_until)
+            self._directory.disk.truncate(path, whole_until)
         except OSError as error:
             raise LoadingFailed(f"Error truncating the AOF file {path}: {error}") from None
         self._server.aof.current_size -= size - whole_until

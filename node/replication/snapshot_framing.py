@@ -1,7 +1,7 @@
-"""A snapshot on the wire: a length before it, or a mark behind it that cannot occur in it by chance.
+"""Finds the end of a snapshot on the primary link.
 
-Source: the PSYNC protocol: `$<bytes>\\r\\n` and so many bytes, or `$EOF:<40 characters>\\r\\n`, the data
-and the same 40 characters again, for a primary that does not know the size when it begins.
+Source: the PSYNC protocol. The header line is `$<size>`, or `$EOF:<40 characters>` if the primary does not
+know the size yet. In the second form, the same 40 random characters follow the data.
 """
 
 from __future__ import annotations
@@ -11,23 +11,23 @@ _EOF_PREFIX = b"$EOF:"
 
 
 class MalformedTransferError(Exception):
-    """The line before the snapshot is none of the two forms."""
+    """The snapshot's header line is invalid."""
 
 
-class Transfer:
-    """Cuts the snapshot out of the bytes of a link."""
+class SnapshotFraming:
+    """Separates one snapshot from the bytes that follow it."""
 
     __slots__ = ("_mark", "_missing", "_tail", "finished", "surplus", "uses_mark")
 
     def __init__(self, line: bytes) -> None:
-        """`line` is the one before the data, without its end. Raises MalformedTransferError."""
+        """Parse the header line, given without CRLF. Raises MalformedTransferError."""
         self.uses_mark = line.startswith(_EOF_PREFIX)
         self._mark = line.removeprefix(_EOF_PREFIX)
         self._missing = 0
         self._tail = b""
         self.finished = False
         self.surplus = b""
-        """Once finished: what came behind the snapshot."""
+        """The input that followed the snapshot."""
         if self.uses_mark:
             if len(self._mark) != EOF_MARK_SIZE:
                 raise MalformedTransferError(f"an end mark of {len(self._mark)} bytes")
@@ -37,7 +37,7 @@ class Transfer:
             raise MalformedTransferError(f"{line[:60]!r} instead of the snapshot's size")
 
     def feed(self, data: bytes) -> bytes:
-        """The part of the snapshot that is certain by now."""
+        """Return the bytes that are now known to belong to the snapshot."""
         return self._feed_to_mark(data) if self.uses_mark else self._feed_to_size(data)
 
     def _feed_to_size(self, data: bytes) -> bytes:
@@ -49,7 +49,7 @@ class Transfer:
         return wanted
 
     def _feed_to_mark(self, data: bytes) -> bytes:
-        """Hold back as many bytes as may be the beginning of the mark."""
+        """Hold back the last bytes, which may be the start of the mark."""
         data = self._tail + data
         place = data.find(self._mark)
         if place >= 0:

@@ -9,7 +9,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.server.config.config import Config
 
 
-class AppendOnlyFiles:
+class AofDirectory:
     """The folder, and the manifest as it stands in it.
 
     A set of files is changed by making what is new first, then replacing the manifest, then deleting what is

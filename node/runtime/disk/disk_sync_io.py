@@ -10,8 +10,8 @@ import trio
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
-    from shoal.node.runtime.disk.rdb_file import SnapshotFile
-    from shoal.node.runtime.disk.rdb_saves import Snapshots
+    from shoal.node.runtime.disk.rdb_saver import RdbSaver
+    from shoal.node.runtime.disk.snapshot_file import SnapshotFile
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.effects import ReadSnapshot
     from shoal.node.server.replication.disk_sync import SyncsByDisk
@@ -37,11 +37,11 @@ class _OpenFile:
             self.file.close()
 
 
-class SyncFiles:
+class DiskSyncIo:
     """Carries out what `SyncsByDisk` asks for, and tells it what became of it."""
 
     def __init__(
-        self, server: Server, log: Log, snapshots: Snapshots, disk: Disk, start_turn: StartTurn
+        self, server: Server, log: Log, snapshots: RdbSaver, disk: Disk, start_turn: StartTurn
     ) -> None:
         self._server = server
         self._log = log
@@ -72,7 +72,7 @@ class SyncFiles:
         elif not snapshot.replicas:
             self._syncs.saved_for_nobody()
         else:
-            self._send(save.path, snapshot)
+            self._send(self._snapshots.target, snapshot)
 
     def _send(self, path: Path, snapshot: SavedSnapshot) -> None:
         try:
@@ -84,10 +84,10 @@ class SyncFiles:
             self._files[snapshot] = _OpenFile(path, file)
             self._syncs.saved(snapshot, size)
 
-    def give_up(self) -> None:
+    def abort(self) -> None:
         """Nobody wants the snapshot any more that is being written for replicas."""
         if self._snapshots.is_writing(self._saving):
-            self._snapshots.give_up()
+            self._snapshots.abort()
 
     def read(self, asked: ReadSnapshot) -> None:
         """Begin to read a part."""

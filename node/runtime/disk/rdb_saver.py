@@ -10,21 +10,18 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import RdbReader
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.runtime.disk.rdb_file import SnapshotFile, load_rdb, save_at_once
-from shoal.node.runtime.disk.slices import load_in_slices
+from shoal.node.runtime.disk.slices import SLICE_BYTES
+from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.clock import steady_ms, unix_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.portability import data_hint
-from shoal.node.server.persistence.rdb_state import can_be_pictured
+from shoal.node.server.persistence.rdb_state import can_snapshot
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
     from shoal.node.runtime.process.log import Log
-    from shoal.node.server.effects import LoadSnapshot
     from shoal.node.server.server import Server
     from shoal.node.server.session import Session
 
@@ -33,7 +30,7 @@ RETRY_AFTER_SECONDS = 5
 """How long a save point waits after a snapshot failed."""
 
 
-class Snapshots:
+class RdbSaver:
     """Writes one snapshot at a time."""
 
     def __init__(self, server: Server, log: Log, disk: Disk) -> None:
@@ -42,6 +39,9 @@ class Snapshots:
         self._disk = disk
         self._running: SnapshotFile | None = None
         """The one that is being written in slices."""
+        self.target = self.path
+        """The destination of the latest background save. CONFIG SET may have changed `path` since."""
+        self._changes_at_start = 0
         self._failed_at = 0
         """Seconds of the steady clock."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
@@ -63,24 +63,22 @@ class Snapshots:
             return None
         server = self.server
         self.server.rdb.in_progress_since = steady_ms() // 1000
-        facts = server.replication.snapshot_facts()
+        self.target, self._changes_at_start = self.path, server.keyspace.changes
         try:
             self._running = SnapshotFile(
-                server.keyspace,
-                facts,
-                self.path,
+                self._encoder(server.replication.snapshot_facts()),
                 self._disk,
-                server.config,
-                known_as=os.getpid() if is_last else None,
+                lambda writer_pid: self._temporary(os.getpid() if is_last else writer_pid),
+                incremental_fsync=server.config.rdb_save_incremental_fsync,
             )
         except OSError as error:
             self._failed(error)
             self._answer(waiting, CommandError(f"ERR {error}"))
             return None
-        file = self._running.file
-        score_writer(server, file.writer_pid, self.log)
-        server.statistics.last_writer_start_us = file.writer_start_us
-        self.log.notice(f"Background saving started by pid {file.writer_pid}")
+        writer = self._running.writer
+        score_writer(server, writer.pid, self.log)
+        server.statistics.last_writer_start_us = writer.start_us
+        self.log.notice(f"Background saving started by pid {writer.pid}")
         self._log_portability()
         return self._running
 
@@ -95,16 +93,16 @@ class Snapshots:
         """
         reply: Reply = CommandError(GIVEN_UP)
         try:
-            await save.write()
+            await save.write(self.server.config)
             if first := self.sync_first():
                 with suppress(OSError):
                     await trio.to_thread.run_sync(first)
             if self._running is save:
-                save.put_in_place()
-                await save.settle()
+                save.rename(self.target)
+                await trio.to_thread.run_sync(self._disk.sync_folder, self.target.parent)
             if self._running is save:
                 self._running, reply = None, OK
-                self._succeeded(save.changes_at_start, save.copied)
+                self._succeeded(self._changes_at_start, save.encoder.copied)
                 self.log.notice("Background saving terminated with success")
         except OSError as error:
             if self._running is save:
@@ -112,7 +110,7 @@ class Snapshots:
                 self._failed(error)
         finally:
             if self._running is save:
-                self.give_up()
+                self.abort()
         self._answer(waiting, reply)
         return reply is OK
 
@@ -124,56 +122,22 @@ class Snapshots:
         """Whether it is this one that is being written in slices."""
         return save is not None and self._running is save
 
-    def give_up(self) -> None:
+    def abort(self) -> None:
         """Abandon the snapshot that is being written in slices, if there is one: another takes its file."""
         if self._running is not None:
             self._running.abandon()
             self._running = None
             self.server.rdb.in_progress_since = None
 
-    async def load_again(self, asked: LoadSnapshot) -> None:
-        """DEBUG RELOAD: what the file holds instead of all there is, or beside it."""
-        server = self.server
-        reply: Reply = OK
-        try:
-            if asked.save and not self.save_now():
-                raise OSError("it could not be written")
-            if asked.flush:
-                server.keyspace.flush()
-                server.keyspace.functions = ()
-                await load_in_slices(load_rdb(server, self.path, keep_expired=False), server)
-            else:
-                self._load_beside(replace=asked.merge)
-            server.rdb.changes_saved = server.keyspace.changes
-        except (RdbError, CommandError, OSError) as error:
-            self.log.warning(f"Cannot load {self.path}: {error}")
-            reply = CommandError("ERR Error trying to load the RDB dump, check server logs")
-        finally:
-            server.end_loading()
-        self._answer(asked.waiting, reply)
-
-    def _load_beside(self, *, replace: bool) -> None:
-        """Add what the file holds to what there is, all or nothing."""
-        keyspace = self.server.keyspace
-        loaded = keyspace.empty_copy()
-        reader = RdbReader(verify_checksum=self.server.config.rdbchecksum)
-        RdbLoader(loaded).apply(reader.feed(self.path.read_bytes()))
-        if not reader.finished:
-            raise RdbError("the file is cut short")
-        if not replace and keyspace.shares_keys_with(loaded):
-            raise RdbError("a key of it is there already")
-        self.server.scripts.functions.restore(loaded.functions, flush=False, replace=replace)
-        keyspace.merge(loaded)
-
     def replace(self) -> None:
         """All data are gone: neither a snapshot under way nor, if we save, the last one brings them back."""
-        self.give_up()
+        self.abort()
         if self.server.config.save:
             self.save_now()
 
     def save_now(self) -> bool:
         """Write a snapshot without letting anything else run; False if that failed."""
-        self.give_up()
+        self.abort()
         server = self.server
         server.rdb.in_progress_since = steady_ms() // 1000
         changes, facts = server.keyspace.changes, server.replication.snapshot_facts()
@@ -181,13 +145,25 @@ class Snapshots:
             with suppress(OSError):
                 first()
         self._log_portability()
+        encoder = self._encoder(facts)
         try:
-            picture = save_at_once(server.keyspace, facts, self.path, self._disk, server.config)
+            self._disk.replace(self.path, encoder.slices(SLICE_BYTES), temporary=self._temporary(os.getpid()))
         except OSError as error:
             self._failed(error)
             return False
-        self._succeeded(changes, picture.copied)
+        finally:
+            encoder.stop()
+        self._succeeded(changes, encoder.copied)
         return True
+
+    def _encoder(self, auxiliary: dict[bytes, bytes]) -> SnapshotEncoder:
+        keyspace, config = self.server.keyspace, self.server.config
+        return SnapshotEncoder.rdb(
+            keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
+        )
+
+    def _temporary(self, pid: int) -> Path:
+        return self.path.with_name(f"temp-{pid}.rdb")
 
     def _succeeded(self, changes: int, copied: int) -> None:
         """This many changes are in the file; so many bytes were copied because they were to change."""
@@ -214,7 +190,7 @@ class Snapshots:
         state, server = self.server.rdb, self.server
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None
-        if not is_free or not can_be_pictured(server):
+        if not is_free or not can_snapshot(server):
             return False
         if now < self._failed_at + RETRY_AFTER_SECONDS:
             return False

@@ -1,0 +1,89 @@
+"""Turns a snapshot into bytes, a slice at a time: for SAVE, BGSAVE, an AOF base and a full sync."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.snapshot import SnapshotIterator
+from shoal.node.persistence.aof_writer import AofWriter
+from shoal.node.persistence.rdb_writer import RdbWriter, lowest_version
+
+
+class SnapshotEncoder:
+    """Encodes the dataset as it was when this object was created, whatever changes between steps.
+
+    Call `step` until `done`, or call `stop`: until then, the keyspace reports every change to the snapshot.
+    """
+
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        writer: RdbWriter | AofWriter,
+        *,
+        slots: Iterable[int] | None = None,
+        with_functions: bool = True,
+        end_mark: bytes = b"",
+    ) -> None:
+        self._writer = writer
+        self._end_mark = end_mark
+        if with_functions:
+            for code in keyspace.functions:
+                writer.function(code)
+        self._iterator = SnapshotIterator(keyspace, writer, slots)
+
+    @classmethod
+    def rdb(
+        cls,
+        keyspace: Keyspace,
+        auxiliary: Mapping[bytes, bytes],
+        *,
+        checksum: bool = True,
+        compress: bool = False,
+        for_valkey: bool | None = None,
+        slots: Iterable[int] | None = None,
+        with_functions: bool = True,
+        end_mark: bytes = b"",
+    ) -> SnapshotEncoder:
+        """Start a snapshot in RDB format, with `auxiliary` fields such as redis-ver in its header.
+
+        `for_valkey` defaults to the keyspace's setting. A diskless full sync uses the remaining options:
+        it may leave out keys or functions, and it appends `end_mark`.
+        """
+        if for_valkey is None:
+            for_valkey = keyspace.saves_for_valkey
+        writer = RdbWriter(checksum=checksum, compress=compress, for_valkey=for_valkey)
+        writer.header(auxiliary, lowest_version(keyspace, for_valkey=for_valkey))
+        return cls(keyspace, writer, slots=slots, with_functions=with_functions, end_mark=end_mark)
+
+    @property
+    def done(self) -> bool:
+        """Whether the snapshot is complete or was stopped."""
+        return self._iterator.done
+
+    @property
+    def keys_written(self) -> int:
+        return self._iterator.keys_written
+
+    @property
+    def copied(self) -> int:
+        """Bytes that were written early because their keys were about to change."""
+        return self._iterator.copied
+
+    def step(self, budget: int) -> bytes:
+        """Return about `budget` more bytes, plus the keys that were written early since the last step."""
+        if self.done:
+            return b""
+        if not self._iterator.step(budget):
+            return self._writer.take()
+        self._writer.end()
+        return self._writer.take() + self._end_mark
+
+    def slices(self, budget: int) -> Iterator[bytes]:
+        """Yield the result of every remaining step."""
+        while not self.done:
+            yield self.step(budget)
+
+    def stop(self) -> None:
+        """Detach from the keyspace. Does nothing if the snapshot is done."""
+        self._iterator.stop()

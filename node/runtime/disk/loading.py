@@ -1,0 +1,166 @@
+"""The data of the last run, loaded at the start while clients are already answered: LOADING, mostly.
+
+Whoever watches the node sees that it lives and how far it is (INFO); nothing else may be asked of it, neither
+its clients nor its cluster, before all data are there.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+
+from shoal.cluster.messages import NodeFlag
+from shoal.cluster.view import SavedConfig
+from shoal.node.persistence.errors import RdbError
+from shoal.node.persistence.rdb_loader import RdbLoader
+from shoal.node.replication.stream import render
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.aof_loader import AofLoader, LoadingFailed
+from shoal.node.runtime.disk.rdb_saver import RdbSaver
+from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
+from shoal.node.runtime.process.garbage_collector import freeze_existing_objects
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.config.config import Config
+from shoal.node.server.effects import LoadSnapshot
+from shoal.node.server.server import Server
+from shoal.node.server.session import Session
+
+
+async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
+    """Load the AOF if it is enabled, otherwise the snapshot. Raises LoadingFailed or RdbError."""
+    server.rdb.note_saved(server.keyspace)  # loaded data counts as saved
+    if server.config.appendonly:
+        await _load_in_slices(AofLoader(server, aof.directory, log).run(), server)
+        try:
+            aof.open_at_start()
+        except OSError as error:
+            raise LoadingFailed(f"Can't open the append-only file: {error}") from None
+    else:
+        is_replica = starts_as_replica(server.config, saved)
+        await _load_in_slices(_load_last_snapshot(server, log, is_replica=is_replica), server)
+    freeze_existing_objects()
+
+
+def _load_last_snapshot(server: Server, log: Log, *, is_replica: bool) -> Slices[None]:
+    """Load the snapshot of the last run, if there is one.
+
+    A replica keeps keys whose time has come until its primary's DEL. A primary drops them, and tells
+    replicas, which go on from the moment of the snapshot, of each.
+    """
+    path = Path(server.config.dbfilename)
+    if not server.config.dbfilename or not path.exists():
+        return
+    started = time.monotonic()
+    try:
+        loader = yield from load_rdb(server, path, keep_expired=is_replica)
+    except (RdbError, OSError) as error:
+        log.warning(f"Internal error in RDB reading: {error}")
+        log.warning("Terminating server after rdb file reading failure.")
+        raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
+    server.replication.resume(loader.auxiliary, is_replica=is_replica)
+    if server.replication.has_stream:
+        for index, key in loader.expired:
+            dropped = [(index, (b"DEL", key))]
+            server.replication.append(dropped, render(dropped))
+    expired = len(loader.expired)
+    server.rdb.note_loaded(loader.loaded, expired)
+    counts = f"keys loaded: {loader.loaded}, keys expired: {expired}"
+    if loader.empty_keys:
+        for key in loader.empty_keys:
+            log.notice(f"RDB: skipping empty key: {key.decode('utf-8', 'replace')}")
+        counts += f", empty keys skipped: {len(loader.empty_keys)}"
+    log.notice(f"Done loading RDB, {counts}.")
+    log.notice(f"DB loaded from disk: {time.monotonic() - started:.3f} seconds")
+
+
+def starts_as_replica(config: Config, saved: SavedConfig | None) -> bool:
+    """Whether this node will follow a primary, by what its cluster, or without one its directives, say."""
+    if not config.cluster_enabled:
+        return config.replicaof is not None
+    mine = NodeFlag.MYSELF | NodeFlag.REPLICA
+    return saved is not None and any(node.flags & mine == mine for node in saved.nodes)
+
+
+def load_rdb(server: Server, path: Path, *, keep_expired: bool) -> Slices[RdbLoader]:
+    """Load an RDB file and return the loader with its counts. Raises RdbError or OSError."""
+    config, keyspace = server.config, server.keyspace
+    loader = RdbLoader(keyspace, keep_expired=keep_expired, verify_checksum=config.rdbchecksum)
+    try:
+        with path.open("rb") as file:
+            server.begin_loading(os.fstat(file.fileno()).st_size)
+            while chunk := file.read(bytes_to_load(config)):
+                keys = loader.feed(chunk)
+                server.note_loaded(len(chunk))
+                yield keys
+    finally:
+        server.end_loading()
+    if not loader.reader.finished:
+        raise RdbError("the file is cut short")
+    keyspace.changes = 0
+    return loader
+
+
+async def _load_in_slices(loading: Slices[object], server: Server) -> None:
+    """Run a load to its end, letting other tasks run between slices.
+
+    The first `loading-process-events-interval-bytes` load without a break. So a client that connects to a
+    small server at startup gets a slightly late reply instead of LOADING. A slow script is the exception.
+    """
+    config = server.config
+    for keys in loading:
+        progress = server.rdb.loading
+        is_early = (
+            progress is not None and progress.loaded_bytes < config.loading_process_events_interval_bytes
+        )
+        if not is_early or config.key_load_delay > 0 or server.scripts.suspension.is_suspended:
+            await after_loading(config, keys)
+
+
+async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Session) -> None:
+    """DEBUG LOADAOF: replace the dataset with the AOF's, as a restart would."""
+    reply: Reply = OK
+    aof.flush()
+    server.keyspace.flush()
+    server.keyspace.functions = ()
+    try:
+        await _load_in_slices(AofLoader(server, aof.directory, log).run(), server)
+    except (LoadingFailed, OSError) as error:
+        log.warning(str(error))
+        reply = CommandError("ERR Error trying to load the AOF files, check server logs.")
+    server.blocked.end_wait(waiting, reply)
+
+
+async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSnapshot) -> None:
+    """DEBUG RELOAD: replace the dataset with the RDB file's, or merge the file into it."""
+    reply: Reply = OK
+    try:
+        if request.save and not saver.save_now():
+            raise OSError("it could not be written")
+        if request.flush:
+            server.keyspace.flush()
+            server.keyspace.functions = ()
+            await _load_in_slices(load_rdb(server, saver.path, keep_expired=False), server)
+        else:
+            _merge_rdb(server, saver.path, replace=request.merge)
+        server.rdb.changes_saved = server.keyspace.changes
+    except (RdbError, CommandError, OSError) as error:
+        log.warning(f"Cannot load {saver.path}: {error}")
+        reply = CommandError("ERR Error trying to load the RDB dump, check server logs")
+    finally:
+        server.end_loading()
+    server.blocked.end_wait(request.waiting, reply)
+
+
+def _merge_rdb(server: Server, path: Path, *, replace: bool) -> None:
+    """Add the file's contents to the dataset, all or nothing."""
+    loaded = server.keyspace.empty_twin()
+    loader = RdbLoader(loaded, verify_checksum=server.config.rdbchecksum)
+    loader.feed(path.read_bytes())
+    if not loader.reader.finished:
+        raise RdbError("the file is cut short")
+    if not replace and server.keyspace.shares_keys_with(loaded):
+        raise RdbError("a key of it is there already")
+    server.scripts.functions.restore(loaded.functions, flush=False, replace=replace)
+    server.keyspace.merge(loaded)

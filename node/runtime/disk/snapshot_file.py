@@ -1,0 +1,81 @@
+"""Writes a snapshot to a temporary file in the background, for BGSAVE and BGREWRITEAOF."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.slices import between_slices, slice_bytes
+from shoal.node.server.config.config import Config
+
+SYNC_EVERY_BYTES = 4 * 1024 * 1024
+"""The fsync interval with `rdb-save-incremental-fsync` or `aof-rewrite-incremental-fsync`."""
+
+
+class SnapshotFile:
+    """Passes an encoder's slices to a writer process. Call `write`, then `rename`.
+
+    `path_of` gives the temporary path for the writer's pid. Every step may raise OSError, the constructor
+    included. The encoder and the process are then stopped, and the temporary file is removed.
+    """
+
+    def __init__(
+        self, encoder: SnapshotEncoder, disk: Disk, path_of: Callable[[int], Path], *, incremental_fsync: bool
+    ) -> None:
+        self.encoder = encoder
+        self._disk = disk
+        self._has_started = False
+        with ExitStack() as on_failure:
+            on_failure.callback(encoder.stop)
+            self.writer = disk.start_writer(SYNC_EVERY_BYTES if incremental_fsync else 0)
+            on_failure.callback(self.writer.dismiss)
+            self.temporary = path_of(self.writer.pid)
+            self._fd = disk.create(self.temporary)
+            on_failure.pop_all()
+        self.writer.take(self._fd)
+
+    async def write(self, config: Config) -> None:
+        """Write the whole snapshot and fsync it. Other tasks run between slices."""
+        with self._abandon_on_error():
+            if self._fd < 0:
+                raise OSError("it was given up")  # abandoned before this task first ran
+            writer, self._has_started = self.writer, True
+            try:
+                while not self.encoder.done:
+                    writer.write(self.encoder.step(slice_bytes(config)))
+                    await writer.accepted()
+                    await between_slices(config, writer.has_failed)
+                await writer.durable()
+            finally:
+                self._close()
+
+    def rename(self, path: Path) -> None:
+        """Give the complete file its final name. The caller must fsync the folder."""
+        with self._abandon_on_error():
+            self._disk.rename(self.temporary, path)
+
+    def abandon(self) -> None:
+        """Stop writing and remove the temporary file. A file that was renamed stays."""
+        self.encoder.stop()
+        self._close()
+        self._disk.discard(self.temporary)
+
+    @contextmanager
+    def _abandon_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError:
+            self.abandon()
+            raise
+
+    def _close(self) -> None:
+        if self._has_started:
+            self.writer.kill()
+        else:
+            self.writer.dismiss()
+        if self._fd >= 0:
+            self._disk.close(self._fd)
+            self._fd = -1
