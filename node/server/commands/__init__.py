@@ -1,0 +1,11 @@
+"""The commands that need a client or the server. Commands that only use keys are in `node/commands`.
+
+Each module is named after its command or command group. Start with `connection.py`. Large groups are split:
+
+- CLUSTER: `cluster.py` (queries), `cluster_members.py`, `cluster_slots.py`.
+- INFO: `info.py`, `info_sections.py`, `info_constants.py`.
+- CLIENT: `client.py`, `tracking.py`. ACL: `acl.py`, `acl_log.py`. COMMAND: `command.py`, `command_docs.py`.
+
+A handler parses its arguments, calls a part of the server and builds the reply. This is the top layer of
+`node.server`: it may import everything else there, but nothing from `node.runtime`.
+"""

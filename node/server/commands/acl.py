@@ -1,4 +1,4 @@
-"""ACL: the users of a server, and what they may do."""
+"""ACL: manages users and their permissions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _CANNOT_SAVE = (
 )
 _PER_USER = "O(N). Where N is the number of configured users."
 
-container("ACL", group="server", since="6.0.0", summary="Holds the commands about users and their rights.")
+container("ACL", group="server", since="6.0.0", summary="Groups the subcommands that manage users and their permissions.")
 help_command("ACL", since="6.0.0")
 
 # --- users ---------------------------------------------------------------------------------------------
@@ -41,7 +41,7 @@ help_command("ACL", since="6.0.0")
     group="server",
     since="6.0.0",
     complexity="O(N). Where N is the number of rules provided.",
-    summary="Makes a user, or changes one, by rules.",
+    summary="Applies rules to a user, creating the user if necessary.",
     history=(("6.2.0", "Rules about channels."), ("7.0.0", "Selectors, and reading apart from writing.")),
     arguments=(Arg("username"), Arg("rule", optional=True, multiple=True)),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
@@ -58,7 +58,7 @@ def acl_setuser(session: Session, name: bytes, *rules: bytes) -> Reply:
     group="server",
     since="6.0.0",
     complexity="O(1) amortized time considering the typical user.",
-    summary="Deletes users, and closes their connections.",
+    summary="Deletes users and disconnects their clients.",
     arguments=(Arg("username", multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
@@ -75,7 +75,7 @@ def acl_deluser(session: Session, *names: bytes) -> Reply:
     group="server",
     since="6.0.0",
     complexity="O(N). Where N is the number of password, command and pattern rules that the user has.",
-    summary="Shows the rules of a user.",
+    summary="Returns a user's flags, password hashes and permissions.",
     history=(
         ("6.2.0", "Shows channels."),
         ("7.0.0", "Shows selectors, and keys and channels as the rules about them."),
@@ -109,7 +109,7 @@ def _permissions(selector: Selector) -> dict[bytes, Reply]:
     group="server",
     since="6.0.0",
     complexity=_PER_USER,
-    summary="Names all users.",
+    summary="Returns the names of all users.",
 )
 def acl_users(session: Session) -> Reply:
     return sorted(session.server.acl.users)
@@ -122,7 +122,7 @@ def acl_users(session: Session) -> Reply:
     group="server",
     since="6.0.0",
     complexity=_PER_USER,
-    summary="Shows all users, each as a line of an ACL file.",
+    summary="Returns every user as a line of an ACL file.",
 )
 def acl_list(session: Session) -> Reply:
     return [*session.server.acl.lines]
@@ -135,7 +135,7 @@ def acl_list(session: Session) -> Reply:
     group="server",
     since="6.0.0",
     complexity="O(1)",
-    summary="Names the user of this connection.",
+    summary="Returns the name of this connection's user.",
 )
 def acl_whoami(session: Session) -> Reply:
     return session.user.name
@@ -148,20 +148,20 @@ def acl_whoami(session: Session) -> Reply:
     group="server",
     since="7.0.0",
     complexity="O(1).",
-    summary="Tells whether a user may run a command, without running it.",
+    summary="Checks whether a user may run a command, without running it.",
     arguments=(Arg("username"), Arg("command"), Arg("arg", optional=True, multiple=True)),
 )
 def acl_dryrun(session: Session, name: bytes, *line: bytes) -> Reply:
-    words = list(line)
+    argv = list(line)
     acl, table = session.server.acl, session.server.dispatcher.table
     user = acl.users.get(name)
     if user is None:
         raise CommandError(b"ERR User '%b' not found" % name)
-    if not table.knows(words) and not (len(words) == 1 and words[0].lower() in table.subcommands):
-        raise CommandError(b"ERR Command '%b' not found" % words[0])
-    spec = table.find(words).spec
-    refused = acl.denial(user, spec, words)
-    return OK if refused is None else refused.text(user, spec, words)
+    if not table.knows(argv) and not (len(argv) == 1 and argv[0].lower() in table.subcommands):
+        raise CommandError(b"ERR Command '%b' not found" % argv[0])
+    spec = table.find(argv).spec
+    refused = acl.denial(user, spec, argv)
+    return OK if refused is None else refused.text(user, spec, argv)
 
 
 # --- commands and passwords ----------------------------------------------------------------------------
@@ -174,7 +174,7 @@ def acl_dryrun(session: Session, name: bytes, *line: bytes) -> Reply:
     group="server",
     since="6.0.0",
     complexity="O(1) since the categories and commands are a fixed set.",
-    summary="Lists the categories of commands, or the commands of one.",
+    summary="Returns all command categories, or the commands in one.",
     arguments=(Arg("categoryname", optional=True),),
 )
 def acl_cat(session: Session, *category: bytes) -> Reply:
@@ -196,7 +196,7 @@ def acl_cat(session: Session, *category: bytes) -> Reply:
     group="server",
     since="6.0.0",
     complexity="O(1)",
-    summary="Makes up a password that cannot be guessed.",
+    summary="Returns a cryptographically random password.",
     arguments=(Arg("bits", "integer", optional=True),),
 )
 def acl_genpass(session: Session, *size: bytes) -> Reply:
@@ -225,7 +225,7 @@ def acl_genpass(session: Session, *size: bytes) -> Reply:
     group="server",
     since="6.0.0",
     complexity=_PER_USER,
-    summary="Replaces all users by those of the ACL file, and closes their connections.",
+    summary="Replaces all users with those in the ACL file.",
 )
 def acl_load(session: Session) -> Reply:
     _require_file(session)
@@ -243,7 +243,7 @@ def acl_load(session: Session) -> Reply:
     group="server",
     since="6.0.0",
     complexity=_PER_USER,
-    summary="Writes all users into the ACL file.",
+    summary="Writes all users to the ACL file.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
 def acl_save(session: Session) -> Reply:
@@ -263,7 +263,7 @@ def _require_file(session: Session) -> None:
 
 
 def bad_arguments(subcommand: str) -> CommandError:
-    """The refusal of a subcommand that takes fewer words than it was given."""
+    """Return the error for a subcommand with too many arguments."""
     return CommandError(
         f"ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try ACL HELP."
     )

@@ -1,4 +1,4 @@
-"""ACL LOG: what users were denied."""
+"""ACL LOG: lists recent denials."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.node.server.acl.log import LogEntry
 from shoal.node.server.commands.acl import bad_arguments
 from shoal.node.server.session import Session
 
-LOG_SHOWN = 10
+DEFAULT_COUNT = 10
 
 
 @command(
@@ -20,21 +20,21 @@ LOG_SHOWN = 10
     group="server",
     since="6.0.0",
     complexity="O(N) with N being the number of entries shown.",
-    summary="Shows what users were denied lately, or forgets it.",
+    summary="Returns or clears the log of denied commands and failed logins.",
     arguments=(one_of("operation", Arg("count", "integer"), token("RESET"), optional=True),),
 )
-def acl_log(session: Session, *what: bytes) -> Reply:
+def acl_log(session: Session, *args: bytes) -> Reply:
     log = session.server.acl.log
-    if len(what) > 1:
+    if len(args) > 1:
         raise bad_arguments("LOG")
-    if what and what[0].lower() == b"reset":
+    if args and args[0].lower() == b"reset":
         log.entries.clear()
         return OK
-    count = require_integer(what[0]) if what else LOG_SHOWN
-    return [_shown(entry, session.now_ms) for entry in list(log.entries)[: max(count, 0)]]
+    count = require_integer(args[0]) if args else DEFAULT_COUNT
+    return [_describe(entry, session.now_ms) for entry in list(log.entries)[: max(count, 0)]]
 
 
-def _shown(entry: LogEntry, now_ms: int) -> Reply:
+def _describe(entry: LogEntry, now_ms: int) -> Reply:
     return {
         b"count": entry.count,
         b"reason": entry.reason.name.lower().encode(),

@@ -1,4 +1,4 @@
-"""CLIENT: who is connected, what they are called, and what is done to them."""
+"""CLIENT: inspects, names, pauses and closes connections."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _YES_OR_NO = (token("YES"), token("NO"))
 _ON_OFF = one_of("enabled", token("ON"), token("OFF"))
 
 container(
-    "CLIENT", group="connection", since="2.4.0", summary="Looks at, names, holds up or ends connections."
+    "CLIENT", group="connection", since="2.4.0", summary="Groups the subcommands that inspect and control connections."
 )
 help_command("CLIENT", since="5.0.0")
 
@@ -39,7 +39,7 @@ help_command("CLIENT", since="5.0.0")
     group="connection",
     since="5.0.0",
     complexity="O(1)",
-    summary="Answers the id of this connection.",
+    summary="Returns this connection's ID.",
 )
 def client_id(session: Session) -> Reply:
     return session.id
@@ -52,7 +52,7 @@ def client_id(session: Session) -> Reply:
     group="connection",
     since="6.2.0",
     complexity="O(1)",
-    summary="Describes this connection.",
+    summary="Returns this connection's line of CLIENT LIST.",
     tips=("nondeterministic_output",),
 )
 def client_info(session: Session) -> Reply:
@@ -66,7 +66,7 @@ def client_info(session: Session) -> Reply:
     group="connection",
     since="2.4.0",
     complexity="O(N) where N is the number of client connections",
-    summary="Describes every connection, or those of a type, or those of some ids, a line each.",
+    summary="Returns one line per client, optionally filtered by type or ID.",
     arguments=(
         Arg(
             "client-type",
@@ -92,20 +92,20 @@ def client_info(session: Session) -> Reply:
     tips=("nondeterministic_output",),
 )
 def client_list(session: Session, *options: bytes) -> Reply:
-    sessions = [one for one in all_clients(session.server) if not one.closing or one is session]
+    sessions = [client for client in all_clients(session.server) if not client.closing or client is session]
     if options:
-        word = options[0].lower()
-        if word == b"type" and len(options) == 2:
+        keyword = options[0].lower()
+        if keyword == b"type" and len(options) == 2:
             wanted = checked_type(options[1])
-            sessions = [one for one in sessions if type_of(one) == wanted]
-        elif word == b"id" and len(options) > 1:
-            by_id = {one.id: one for one in sessions}
+            sessions = [client for client in sessions if type_of(client) == wanted]
+        elif keyword == b"id" and len(options) > 1:
+            by_id = {client.id: client for client in sessions}
             wanted_ids = [_client_id(text) for text in options[1:]]
             sessions = [by_id[number] for number in wanted_ids if number in by_id]
         else:
             raise CommandError(SYNTAX_ERROR)
     asking = (b"CLIENT", b"LIST", *options)
-    lines = [describe(one, *(asking if one is session else ())) for one in sessions]
+    lines = [describe(client, *(asking if client is session else ())) for client in sessions]
     return Verbatim(b"".join(line + b"\n" for line in lines))
 
 
@@ -123,7 +123,7 @@ def _client_id(text: bytes) -> int:
     group="connection",
     since="2.4.0",
     complexity="O(N) where N is the number of client connections",
-    summary="Closes connections, by address or by any mix of filters.",
+    summary="Closes the connections that match an address or a set of filters.",
     arguments=(
         one_of(
             "filter",
@@ -172,12 +172,12 @@ def _client_id(text: bytes) -> int:
         ("7.4.0", "Added the `MAXAGE` filter."),
     ),
 )
-def client_kill(session: Session, *words: bytes) -> Reply:
-    is_old_style = len(words) == 1
-    filters = (b"ADDR", words[0], b"SKIPME", b"no") if is_old_style else words
+def client_kill(session: Session, *args: bytes) -> Reply:
+    is_old_style = len(args) == 1
+    filters = (b"ADDR", args[0], b"SKIPME", b"no") if is_old_style else args
     wanted = parse_kill_filter(filters, session.server.acl.users)
     primary_link = session.server.replication.primary_link
-    victims = [one for one in all_clients(session.server) if wanted.matches(one, session)]
+    victims = [client for client in all_clients(session.server) if wanted.matches(client, session)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()
@@ -199,7 +199,7 @@ def client_kill(session: Session, *words: bytes) -> Reply:
     group="connection",
     since="2.6.9",
     complexity="O(1)",
-    summary="Answers the name of this connection.",
+    summary="Returns this connection's name.",
 )
 def client_getname(session: Session) -> Reply:
     return session.name or None
@@ -228,18 +228,18 @@ def client_setname(session: Session, name: bytes) -> Reply:
     group="connection",
     since="7.2.0",
     complexity="O(1)",
-    summary="Tells which client library speaks, and its version.",
+    summary="Records the name or version of this connection's client library.",
     arguments=(one_of("attr", Arg("libname", token="LIB-NAME"), Arg("libver", token="LIB-VER")),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
 def client_setinfo(session: Session, attribute: bytes, value: bytes) -> Reply:
-    word = attribute.lower()
-    if word not in (b"lib-name", b"lib-ver"):
+    keyword = attribute.lower()
+    if keyword not in (b"lib-name", b"lib-ver"):
         raise CommandError(f"ERR Unrecognized option '{attribute.decode('utf-8', 'replace')}'")
     if any(not 33 <= byte <= 126 for byte in value):
-        shown = word.decode()
+        shown = keyword.decode()
         raise CommandError(f"ERR {shown} cannot contain spaces, newlines or special characters.")
-    if word == b"lib-name":
+    if keyword == b"lib-name":
         session.lib_name = value
     else:
         session.lib_version = value
@@ -253,17 +253,17 @@ def client_setinfo(session: Session, attribute: bytes, value: bytes) -> Reply:
     group="connection",
     since="3.2.0",
     complexity="O(1)",
-    summary="Switches answers on or off, or skips the next one.",
+    summary="Turns replies on or off, or skips the next one.",
     arguments=(one_of("on_off_skip", token("ON"), token("OFF"), token("SKIP")),),
 )
 def client_reply(session: Session, mode: bytes) -> Reply:
-    word = mode.lower()
-    if word == b"on":
+    keyword = mode.lower()
+    if keyword == b"on":
         session.reply_mode = ReplyMode.ON
         return OK
-    if word == b"off":
+    if keyword == b"off":
         session.reply_mode = ReplyMode.OFF
-    elif word == b"skip":
+    elif keyword == b"skip":
         if session.reply_mode is ReplyMode.ON:
             session.reply_mode = ReplyMode.SKIP_NEXT
     else:
@@ -278,7 +278,7 @@ def client_reply(session: Session, mode: bytes) -> Reply:
     group="connection",
     since="2.9.50",
     complexity="O(1)",
-    summary="Holds back every client's commands, or only writes, for so many milliseconds.",
+    summary="Pauses all commands, or only writes, for a number of milliseconds.",
     arguments=(
         Arg("timeout", "integer"),
         one_of("mode", token("WRITE"), token("ALL"), optional=True, since="6.2.0"),
@@ -286,12 +286,12 @@ def client_reply(session: Session, mode: bytes) -> Reply:
     history=(("6.2.0", "`CLIENT PAUSE WRITE` mode added along with the `mode` option."),),
 )
 def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
-    word = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
-    if word not in (b"write", b"all"):
+    keyword = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
+    if keyword not in (b"write", b"all"):
         raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
     milliseconds = parse_timeout_ms(timeout, session.now_ms)
     pause = session.server.pause
-    pause.extend(session.steady_ms + milliseconds, only_writes=word == b"write", steady_ms=session.steady_ms)
+    pause.extend(session.steady_ms + milliseconds, only_writes=keyword == b"write", steady_ms=session.steady_ms)
     return OK
 
 
@@ -302,7 +302,7 @@ def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
     group="connection",
     since="6.2.0",
     complexity="O(N) Where N is the number of paused clients",
-    summary="Ends CLIENT PAUSE.",
+    summary="Ends a pause that CLIENT PAUSE started.",
 )
 def client_unpause(session: Session) -> Reply:
     session.server.pause.operator_until_ms = 0
@@ -317,7 +317,7 @@ def client_unpause(session: Session) -> Reply:
     group="connection",
     since="7.0.0",
     complexity="O(1)",
-    summary="Exempts this connection from eviction of clients.",
+    summary="Sets whether this connection is exempt from client eviction.",
     arguments=(_ON_OFF,),
 )
 def client_no_evict(session: Session, switch: bytes) -> Reply:
@@ -332,7 +332,7 @@ def client_no_evict(session: Session, switch: bytes) -> Reply:
     group="connection",
     since="7.2.0",
     complexity="O(1)",
-    summary="Keeps this connection's reads from counting as accesses.",
+    summary="Sets whether this connection leaves the last access of keys unchanged.",
     arguments=(_ON_OFF,),
 )
 def client_no_touch(session: Session, switch: bytes) -> Reply:
@@ -341,10 +341,10 @@ def client_no_touch(session: Session, switch: bytes) -> Reply:
 
 
 def _is_on(switch: bytes) -> bool:
-    word = switch.lower()
-    if word not in (b"on", b"off"):
+    keyword = switch.lower()
+    if keyword not in (b"on", b"off"):
         raise CommandError(SYNTAX_ERROR)
-    return word == b"on"
+    return keyword == b"on"
 
 
 @command(
@@ -354,7 +354,7 @@ def _is_on(switch: bytes) -> bool:
     group="connection",
     since="5.0.0",
     complexity="O(log N) where N is the number of client connections",
-    summary="Ends another connection's wait, as if its time were up or with an error.",
+    summary="Ends another client's blocking command with a timeout or an error.",
     arguments=(
         Arg("client-id", "integer"),
         one_of("timeout_error", token("TIMEOUT"), token("ERROR"), optional=True),
@@ -364,13 +364,13 @@ def client_unblock(session: Session, client: bytes, *how: bytes) -> Reply:
     number = parse_integer(client)
     if number is None:
         raise CommandError("ERR value is not an integer or out of range")
-    word = how[0].lower() if len(how) == 1 else b"" if how else b"timeout"
-    if word not in (b"timeout", b"error"):
+    keyword = how[0].lower() if len(how) == 1 else b"" if how else b"timeout"
+    if keyword not in (b"timeout", b"error"):
         raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     target = session.server.sessions.get(number)
     if target is None or target.blocked is None or target.blocked.on_timeout is None:
         return 0
-    if word == b"error":
+    if keyword == b"error":
         if target.last_entry is not None:
             target.last_entry.failed_calls += 1
         session.server.blocked.end_wait_in_vain(target, CommandError(UNBLOCKED))

@@ -1,4 +1,4 @@
-"""CLUSTER as clients ask it: what the cluster looks like, which slot a key is in, READONLY and ASKING."""
+"""The cluster commands that clients use: topology, key slots, READONLY and ASKING."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ container(
     "CLUSTER",
     group="cluster",
     since="3.0.0",
-    summary="Asks about the cluster this node belongs to, or changes it.",
+    summary="Groups the subcommands that inspect and change the cluster.",
 )
 help_command("CLUSTER", since="5.0.0")
 
 
 def cluster_of(session: Session) -> ClusterMode:
-    """The cluster side of the session's server, or the error of a server that has none."""
+    """Return the server's cluster mode, or raise CommandError if it is disabled."""
     if session.server.cluster is None:
         raise CommandError(DISABLED)
     return session.server.cluster
 
 
-# --- what the cluster looks like -----------------------------------------------------------------------
+# --- topology ------------------------------------------------------------------------------------------
 
 
 @command(
@@ -44,7 +44,7 @@ def cluster_of(session: Session) -> ClusterMode:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Reports the cluster's state, epochs and message counts.",
+    summary="Returns the cluster's state, epochs and message counts.",
     tips=("nondeterministic_output",),
 )
 def cluster_info(session: Session) -> Reply:
@@ -60,7 +60,7 @@ def cluster_info(session: Session) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the total number of Cluster nodes",
-    summary="Lists every node this one knows, a line each, as nodes.conf does.",
+    summary="Returns one line per known node, in the format of nodes.conf.",
     tips=("nondeterministic_output",),
 )
 def cluster_nodes(session: Session) -> Reply:
@@ -74,7 +74,7 @@ def cluster_nodes(session: Session) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the total number of Cluster nodes",
-    summary="Maps ranges of slots to the nodes that serve them.",
+    summary="Returns each slot range with the nodes that serve it.",
     tips=("nondeterministic_output",),
     deprecated_since="7.0.0",
     replaced_by="`CLUSTER SHARDS`",
@@ -92,7 +92,7 @@ def cluster_slots(session: Session) -> Reply:
     group="cluster",
     since="7.0.0",
     complexity="O(N) where N is the total number of cluster nodes",
-    summary="Lists the shards: their slots and their nodes.",
+    summary="Returns each shard with its slots and nodes.",
     tips=("nondeterministic_output",),
 )
 def cluster_shards(session: Session) -> Reply:
@@ -107,7 +107,7 @@ def cluster_shards(session: Session) -> Reply:
     group="cluster",
     since="7.0.0",
     complexity="O(N) where N is the total number of Cluster nodes",
-    summary="Lists the bus connections to and from other nodes.",
+    summary="Returns this node's links on the cluster bus.",
     tips=("nondeterministic_output",),
 )
 def cluster_links(session: Session) -> Reply:
@@ -122,7 +122,7 @@ def cluster_links(session: Session) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Answers this node's id.",
+    summary="Returns this node's ID.",
 )
 def cluster_myid(session: Session) -> Reply:
     return cluster_of(session).view.myself.id.encode()
@@ -135,7 +135,7 @@ def cluster_myid(session: Session) -> Reply:
     group="cluster",
     since="7.2.0",
     complexity="O(1)",
-    summary="Answers the id of this node's shard.",
+    summary="Returns the ID of this node's shard.",
     tips=("nondeterministic_output",),
 )
 def cluster_myshardid(session: Session) -> Reply:
@@ -149,7 +149,7 @@ def cluster_myshardid(session: Session) -> Reply:
     group="cluster",
     since="5.0.0",
     complexity="O(N) where N is the number of replicas.",
-    summary="Lists the replicas of a primary.",
+    summary="Returns the replicas of a primary.",
     arguments=(Arg("node-id"),),
     tips=("nondeterministic_output",),
 )
@@ -168,7 +168,7 @@ def cluster_replicas(session: Session, node_id: bytes) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the number of replicas.",
-    summary="Lists the replicas of a primary.",
+    summary="Returns the replicas of a primary.",
     arguments=(Arg("node-id"),),
     tips=("nondeterministic_output",),
     deprecated_since="5.0.0",
@@ -185,7 +185,7 @@ def cluster_slaves(session: Session, node_id: bytes) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the number of failure reports",
-    summary="Counts the nodes that hold a node to be failing.",
+    summary="Returns how many nodes currently report a node as failing.",
     arguments=(Arg("node-id"),),
     tips=("nondeterministic_output",),
 )
@@ -211,7 +211,7 @@ def _known_node(session: Session, node_id: bytes) -> Node:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the number of bytes in the key",
-    summary="Answers the hash slot of a key.",
+    summary="Returns the slot that a key hashes to.",
     arguments=(Arg("key"),),
 )
 def cluster_keyslot(session: Session, key: bytes) -> Reply:
@@ -225,7 +225,7 @@ def cluster_keyslot(session: Session, key: bytes) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Counts the keys this node holds in a slot.",
+    summary="Returns how many keys this node holds in a slot.",
     arguments=(Arg("slot", "integer"),),
 )
 def cluster_countkeysinslot(session: Session, slot: bytes) -> Reply:
@@ -243,24 +243,24 @@ def cluster_countkeysinslot(session: Session, slot: bytes) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the number of requested keys",
-    summary="Lists some of the keys this node holds in a slot.",
+    summary="Returns up to a given number of this node's keys in a slot.",
     arguments=(Arg("slot", "integer"), Arg("count", "integer")),
     tips=("nondeterministic_output",),
 )
 def cluster_getkeysinslot(session: Session, slot: bytes, count: bytes) -> Reply:
     cluster = cluster_of(session)
-    number, most = require_integer(slot), require_integer(count)
-    if not 0 <= number < SLOT_COUNT or most < 0:
+    number, limit = require_integer(slot), require_integer(count)
+    if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
-    # A scan, since walking a dict from its start passes over every key that a migration took away before.
-    _cursor, keys = session.keyspace.databases[0].tables[number].scan(0, most)
-    del keys[most:]
+    # Iterating a dict from its start would step over every entry that the migration has already deleted.
+    _cursor, keys = session.keyspace.databases[0].tables[number].scan(0, limit)
+    del keys[limit:]
     if number in cluster.view.migrating:
         note_listed(session, number, keys)
     return keys
 
 
-# --- the session's part in routing ---------------------------------------------------------------------
+# --- routing flags of a connection ---------------------------------------------------------------------
 
 
 @command(
@@ -286,7 +286,7 @@ def readonly(session: Session) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Ends what READONLY began.",
+    summary="Cancels READONLY, so that a replica redirects this connection's reads.",
     acl={"connection"},
 )
 def readwrite(session: Session) -> Reply:

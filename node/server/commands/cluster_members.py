@@ -1,4 +1,4 @@
-"""CLUSTER as operators use it to change who is a member, who follows whom, and the epochs."""
+"""The CLUSTER subcommands that change membership, roles and epochs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Introduces this node to another, and so their clusters to each other.",
+    summary="Introduces this node to another, which merges their clusters.",
     arguments=(
         Arg("ip"),
         Arg("port", "integer"),
@@ -57,7 +57,7 @@ def cluster_meet(session: Session, ip: bytes, port: bytes, *bus_port: bytes) -> 
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Removes a node from this one's view, and keeps gossip from bringing it back for a while.",
+    summary="Removes a node from this node's view and ignores gossip about it for a while.",
     arguments=(Arg("node-id"),),
 )
 def cluster_forget(session: Session, node_id: bytes) -> Reply:
@@ -105,15 +105,15 @@ def cluster_failover(session: Session, *options: bytes) -> Reply:
     since="3.0.0",
     complexity="O(N) where N is the number of known nodes. The command may execute a FLUSHALL "
     "as a side effect.",
-    summary="Makes this node forget its cluster; HARD also gives it a new identity.",
+    summary="Makes this node forget its cluster and, with HARD, take a new ID.",
     arguments=(one_of("hard_soft", token("HARD"), token("SOFT"), optional=True),),
 )
 def cluster_reset(session: Session, *options: bytes) -> Reply:
     cluster = cluster_of(session)
-    words = tuple(option.lower() for option in options)
-    if words not in ((), (b"hard",), (b"soft",)):
+    args = tuple(option.lower() for option in options)
+    if args not in ((), (b"hard",), (b"soft",)):
         raise CommandError("ERR syntax error")
-    return cluster.request(Reset(hard=words == (b"hard",)))
+    return cluster.request(Reset(hard=args == (b"hard",)))
 
 
 @command(

@@ -1,4 +1,4 @@
-"""CLUSTER as operators use it to give slots to nodes and move them."""
+"""The CLUSTER subcommands that assign and move slots."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slo
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the total number of hash slot arguments",
-    summary="Gives this node slots that nobody owns.",
+    summary="Assigns unowned slots to this node.",
     arguments=(Arg("slot", "integer", multiple=True),),
 )
 def cluster_addslots(session: Session, *slots: bytes) -> Reply:
@@ -48,7 +48,7 @@ def cluster_addslots(session: Session, *slots: bytes) -> Reply:
     group="cluster",
     since="7.0.0",
     complexity="O(N) where N is the total number of the slots between the start slot and end slot arguments.",
-    summary="Gives this node ranges of slots that nobody owns.",
+    summary="Assigns ranges of unowned slots to this node.",
     arguments=(_RANGE,),
 )
 def cluster_addslotsrange(session: Session, *bounds: bytes) -> Reply:
@@ -63,7 +63,7 @@ def cluster_addslotsrange(session: Session, *bounds: bytes) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(N) where N is the total number of hash slot arguments",
-    summary="Makes this node forget who owns some slots.",
+    summary="Marks slots as unowned in this node's view.",
     arguments=(Arg("slot", "integer", multiple=True),),
 )
 def cluster_delslots(session: Session, *slots: bytes) -> Reply:
@@ -77,7 +77,7 @@ def cluster_delslots(session: Session, *slots: bytes) -> Reply:
     group="cluster",
     since="7.0.0",
     complexity="O(N) where N is the total number of the slots between the start slot and end slot arguments.",
-    summary="Makes this node forget who owns some ranges of slots.",
+    summary="Marks ranges of slots as unowned in this node's view.",
     arguments=(_RANGE,),
 )
 def cluster_delslotsrange(session: Session, *bounds: bytes) -> Reply:
@@ -92,7 +92,7 @@ def cluster_delslotsrange(session: Session, *bounds: bytes) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Makes this node forget who owns its slots; it must hold no key.",
+    summary="Releases all of this node's slots, provided that it holds no keys.",
 )
 def cluster_flushslots(session: Session) -> Reply:
     return cluster_of(session).request(FlushSlots())
@@ -105,7 +105,7 @@ def cluster_flushslots(session: Session) -> Reply:
     group="cluster",
     since="3.0.0",
     complexity="O(1)",
-    summary="Opens a slot for migration, closes it, or says who owns it.",
+    summary="Opens a slot for migration, closes it, or assigns it to a node.",
     arguments=(
         Arg("slot", "integer"),
         one_of(
@@ -127,7 +127,7 @@ def cluster_setslot(session: Session, slot: bytes, action: bytes, *rest: bytes) 
 
 
 def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
-    """What is asked for. `TIMEOUT ms`, which Valkey has, limits a wait that there is none of here."""
+    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored, because SETSLOT never waits here."""
     if len(rest) >= 2 and rest[-2].lower() == b"timeout":
         require_integer(rest[-1])
         rest = rest[:-2]

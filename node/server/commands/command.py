@@ -1,4 +1,4 @@
-"""COMMAND: what commands there are and how they are called, for clients and for people."""
+"""COMMAND: describes the available commands and their arguments."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _PER_ARGUMENT = "O(N) where N is the number of arguments to the command"
     group="server",
     since="2.8.13",
     complexity=_PER_TABLE,
-    summary="Describes every command for programs.",
+    summary="Returns the arity, flags and key positions of every command.",
     acl={"connection"},
     tips=_UNORDERED,
 )
@@ -41,7 +41,7 @@ def all_commands(session: Session) -> Reply:
     group="server",
     since="2.8.13",
     complexity="O(1)",
-    summary="Tells how many commands there are.",
+    summary="Returns how many commands the server has.",
     acl={"connection"},
 )
 def command_count(session: Session) -> Reply:
@@ -55,7 +55,7 @@ def command_count(session: Session) -> Reply:
     group="server",
     since="2.8.13",
     complexity=_PER_COMMAND,
-    summary="Describes these commands for programs, or all of them.",
+    summary="Returns the arity, flags and key positions of the given commands, or of all.",
     history=(("7.0.0", "Allowed to be called with no argument to get info on all commands."),),
     arguments=(Arg("command-name", optional=True, multiple=True),),
     acl={"connection"},
@@ -75,7 +75,7 @@ def command_info_(session: Session, *names: bytes) -> Reply:
     group="server",
     since="7.0.0",
     complexity=_PER_COMMAND,
-    summary="Describes these commands for people, or all of them.",
+    summary="Returns the documentation of the given commands, or of all.",
     arguments=(Arg("command-name", optional=True, multiple=True),),
     acl={"connection"},
     tips=_UNORDERED,
@@ -133,12 +133,12 @@ def command_list(session: Session, *options: bytes) -> Reply:
     group="server",
     since="2.8.13",
     complexity=_PER_ARGUMENT,
-    summary="Tells which words of a command line are keys.",
+    summary="Returns the keys among a command's arguments.",
     acl={"connection"},
     arguments=(Arg("command"), Arg("arg", optional=True, multiple=True)),
 )
-def command_getkeys(session: Session, *words: bytes) -> Reply:
-    return [key for key, _ in _keys(words)]
+def command_getkeys(session: Session, *argv: bytes) -> Reply:
+    return [key for key, _ in _keys(argv)]
 
 
 @command(
@@ -148,12 +148,12 @@ def command_getkeys(session: Session, *words: bytes) -> Reply:
     group="server",
     since="7.0.0",
     complexity=_PER_ARGUMENT,
-    summary="Tells which words of a command line are keys, and what the command does with each.",
+    summary="Returns the keys among a command's arguments, and how it uses each.",
     acl={"connection"},
     arguments=(Arg("command"), Arg("arg", optional=True, multiple=True)),
 )
-def command_getkeysandflags(session: Session, *words: bytes) -> Reply:
-    return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(words)]
+def command_getkeysandflags(session: Session, *argv: bytes) -> Reply:
+    return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(argv)]
 
 
 def _find(name: bytes) -> CommandSpec | None:
@@ -169,18 +169,18 @@ def _with_subcommands() -> Iterator[CommandSpec]:
         yield from spec.subcommands.values()
 
 
-def _keys(words: tuple[bytes, ...]) -> list[tuple[bytes, KeyUse]]:
-    """The keys of a command line, with their use; CommandError if it is no proper one."""
-    spec = COMMANDS.get(words[0].lower())
-    if spec is not None and spec.subcommands and len(words) > 1:
-        spec = spec.subcommands.get(words[1].lower())
+def _keys(argv: tuple[bytes, ...]) -> list[tuple[bytes, KeyUse]]:
+    """Return a command's keys with their uses. Raises CommandError if the command is invalid."""
+    spec = COMMANDS.get(argv[0].lower())
+    if spec is not None and spec.subcommands and len(argv) > 1:
+        spec = spec.subcommands.get(argv[1].lower())
     if spec is None:
         raise CommandError("ERR Invalid command specified")
     if all(key.use & KeyUse.NOT_KEY for key in spec.keys):
         raise CommandError("ERR The command has no key arguments")
-    if not spec.min_args <= len(words) <= spec.max_args:
+    if not spec.min_args <= len(argv) <= spec.max_args:
         raise CommandError("ERR Invalid number of arguments specified for command")
-    found = [(words[position], use) for position, use in spec.key_uses(words)]
+    found = [(argv[position], use) for position, use in spec.key_uses(argv)]
     if not found and not spec.flags & Flag.NO_MANDATORY_KEYS:
         raise CommandError("ERR Invalid arguments specified for command")
     return found

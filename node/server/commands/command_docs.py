@@ -1,4 +1,4 @@
-"""What COMMAND says of a command: its declaration, as the replies that clients and redis-cli expect.
+"""Renders a command's declaration as the replies of COMMAND INFO and COMMAND DOCS.
 
 Source: Redis's pages on COMMAND, COMMAND DOCS, key specifications and command tips.
 """
@@ -11,7 +11,7 @@ from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeyS
 from shoal.node.resp.replies import Reply, SetReply, Status
 
 _HIDDEN_FLAGS = Flag.MAY_REPLICATE
-"""Flags that steer the server but are told to nobody."""
+"""Internal flags that COMMAND does not report."""
 
 _FLAG_ORDER = (
     Flag.WRITE,
@@ -119,8 +119,8 @@ def command_docs(spec: CommandSpec) -> dict[bytes, Reply]:
     return docs
 
 
-def _names(words: Sequence[str]) -> SetReply:
-    return SetReply([Status(word.encode()) for word in words])
+def _names(names: Sequence[str]) -> SetReply:
+    return SetReply([Status(name.encode()) for name in names])
 
 
 def _key_spec(key: KeySpec) -> Reply:

@@ -1,4 +1,4 @@
-"""COMMANDLOG, Valkey's: the commands that took long, were long or had long answers."""
+"""Valkey's COMMANDLOG: slow commands, large requests and large replies."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.server.commands.slowlog import parse_count, shown_entries
+from shoal.node.server.commands.slowlog import parse_count, describe_entries
 from shoal.node.server.monitoring.slowlog import Slowlog
 from shoal.node.server.session import Session
 
 _ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
 _TYPE = one_of("type", token("SLOW"), token("LARGE-REQUEST"), token("LARGE-REPLY"))
 
-container("COMMANDLOG", group="server", since="8.1.0", summary="Holds the commands about the command logs.")
+container("COMMANDLOG", group="server", since="8.1.0", summary="Groups the subcommands that read and clear the command logs.")
 help_command("COMMANDLOG", since="8.1.0")
 
 
@@ -31,13 +31,13 @@ def _log(session: Session, name: bytes) -> Slowlog:
     group="server",
     since="8.1.0",
     complexity="O(N) where N is the number of entries returned",
-    summary="Returns the latest entries of a command log, newest first; -1 for all.",
+    summary="Returns the latest entries of a command log, newest first.",
     arguments=(Arg("count", "integer"), _TYPE),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
 )
 def commandlog_get(session: Session, count: bytes, name: bytes) -> Reply:
-    most = parse_count(count)
-    return shown_entries(_log(session, name), most)
+    limit = parse_count(count)
+    return describe_entries(_log(session, name), limit)
 
 
 @command(

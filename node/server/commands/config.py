@@ -1,4 +1,4 @@
-"""CONFIG: see and change the configuration of a running node."""
+"""CONFIG: reads and changes directives. The hooks in `node/server/apply_config.py` apply a change."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.node.commands.spec import Arg, Flag, block
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
-from shoal.node.server.config.config_file import words_of
+from shoal.node.server.config.config_file import split_line
 from shoal.node.server.config.config_rewrite import hints_about, rewritten
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
@@ -21,7 +21,7 @@ container(
     "CONFIG",
     group="server",
     since="2.0.0",
-    summary="Holds the commands about the configuration of the server.",
+    summary="Groups the subcommands that read, change and save the configuration.",
 )
 help_command("CONFIG", since="5.0.0")
 
@@ -47,8 +47,8 @@ def config_get(session: Session, *patterns: bytes) -> Reply:
                 found.setdefault(name, pattern)
             continue
         matches = compile_glob(pattern.lower())
-        for name, parameter in DIRECTIVES.items():
-            if not parameter.hidden and matches(name.encode()):
+        for name, directive in DIRECTIVES.items():
+            if not directive.hidden and matches(name.encode()):
                 found.setdefault(name, name.encode())
     return {spelled: _bytes(config.shown(name)) for name, spelled in found.items()}
 
@@ -60,19 +60,19 @@ def config_get(session: Session, *patterns: bytes) -> Reply:
     group="server",
     since="2.0.0",
     complexity="O(N) when N is the number of configuration parameters provided",
-    summary="Changes one or more directives while the server runs: all of them or none.",
+    summary="Changes one or more directives atomically.",
     history=(("7.0.0", "Added the ability to set multiple parameters in one call."),),
     arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def config_set(session: Session, *words: bytes) -> Reply:
-    if len(words) % 2:
+def config_set(session: Session, *args: bytes) -> Reply:
+    if len(args) % 2:
         raise CommandError("ERR syntax error")
-    names = [name.decode("utf-8", "replace") for name in words[::2]]
+    names = [name.decode("utf-8", "replace") for name in args[::2]]
     _refuse_unchangeable(session, names)
     changes: list[tuple[str, list[str]]] = []
     try:
-        for name, value in zip(names, words[1::2], strict=True):
+        for name, value in zip(names, args[1::2], strict=True):
             changes.append((name.lower(), _split_value(name.lower(), value)))
         session.server.config.change(changes)
     except ChangeError as error:
@@ -81,30 +81,30 @@ def config_set(session: Session, *words: bytes) -> Reply:
 
 
 def _refuse_unchangeable(session: Session, names: list[str]) -> None:
-    """Raise for the first directive that is unknown, may not change or comes twice."""
+    """Raise CommandError for the first directive that is unknown, unchangeable or repeated."""
     seen: set[str] = set()
     for name in names:
-        parameter = DIRECTIVES.get(name.lower())
-        if parameter is None:
+        directive = DIRECTIVES.get(name.lower())
+        if directive is None:
             raise CommandError(f"ERR Unknown option or number of arguments for CONFIG SET - '{name}'")
-        if not parameter.mutable:
+        if not directive.mutable:
             raise _refusal(name, "can't set immutable config")
-        if parameter.protected and not session.may_use(session.server.config.enable_protected_configs):
+        if directive.protected and not session.may_use(session.server.config.enable_protected_configs):
             raise _refusal(name, "can't set protected config")
         is_loading = session.server.loading or session.server.gates.async_loading
-        if is_loading and parameter.refused_while_loading:
+        if is_loading and directive.refused_while_loading:
             raise CommandError("LOADING Redis is loading the dataset in memory")
-        if parameter.name in seen:
+        if directive.name in seen:
             raise _refusal(name, "duplicate parameter")
-        seen.add(parameter.name)
+        seen.add(directive.name)
 
 
 def _split_value(name: str, value: bytes) -> list[str]:
     text = value.decode("utf-8", "surrogateescape")
-    if not DIRECTIVES[name].several or not text:
+    if not DIRECTIVES[name].is_variadic or not text:
         return [text]
     try:
-        return words_of(text)
+        return split_line(text)
     except DirectiveError:
         raise ChangeError(name, "Invalid argument") from None
 
@@ -120,7 +120,7 @@ def _refusal(name: str, reason: str) -> CommandError:
     group="server",
     since="2.0.0",
     complexity="O(1)",
-    summary="Sets the counters that INFO reports back to zero.",
+    summary="Resets the counters that INFO reports.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
 def config_resetstat(session: Session) -> Reply:
@@ -143,7 +143,7 @@ def config_rewrite(session: Session) -> Reply:
 
 
 def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
-    """Put the configuration as it is now into its file."""
+    """Write the running configuration to its file."""
     config = server.config
     if config.file is None:
         raise CommandError("ERR The server is running without a config file")

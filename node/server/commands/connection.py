@@ -1,4 +1,4 @@
-"""Commands about the connection itself: who is there, in which protocol, in which database."""
+"""Commands about the connection itself: authentication, protocol version and selected database."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _HANDSHAKE = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUT
     group="connection",
     since="1.0.0",
     complexity="O(1)",
-    summary="Answers PONG, or the message it was given.",
+    summary="Returns PONG, or the given message.",
     arguments=(Arg("message", optional=True),),
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
 )
@@ -35,7 +35,7 @@ def ping(session: Session, *message: bytes) -> Reply:
     if len(message) > 1:
         raise CommandError("ERR wrong number of arguments for 'ping' command")
     if session.subscriptions is not None and session.resp == 2:
-        return [b"pong", message[0] if message else b""]  # where a reply has to look like a message
+        return [b"pong", message[0] if message else b""]  # a RESP2 subscriber expects arrays
     return message[0] if message else PONG
 
 
@@ -46,7 +46,7 @@ def ping(session: Session, *message: bytes) -> Reply:
     group="connection",
     since="1.0.0",
     complexity="O(1)",
-    summary="Answers with its argument.",
+    summary="Returns its argument.",
     arguments=(Arg("message"),),
 )
 def echo(session: Session, message: bytes) -> Reply:
@@ -60,7 +60,7 @@ def echo(session: Session, message: bytes) -> Reply:
     group="connection",
     since="1.0.0",
     complexity="O(1)",
-    summary="Chooses the database of this connection.",
+    summary="Switches this connection to another database.",
     arguments=(Arg("index", "integer"),),
 )
 def select(session: Session, index: bytes) -> Reply:
@@ -79,17 +79,17 @@ def select(session: Session, index: bytes) -> Reply:
     group="connection",
     since="1.0.0",
     complexity="O(N) where N is the number of passwords defined for the user",
-    summary="Authenticates the connection.",
+    summary="Logs this connection in with a password and an optional user name.",
     arguments=(Arg("username", optional=True, since="6.0.0"), Arg("password")),
     history=(("6.0.0", "Added ACL style (username and password)."),),
 )
-def auth(session: Session, *words: bytes) -> Reply:
-    if len(words) > 2:
+def auth(session: Session, *args: bytes) -> Reply:
+    if len(args) > 2:
         raise CommandError("ERR syntax error")
     acl = session.server.acl
-    if len(words) == 1 and acl.default.needs_no_password:
+    if len(args) == 1 and acl.default.needs_no_password:
         raise CommandError(NO_PASSWORD_SET)
-    user, password = (DEFAULT, words[0]) if len(words) == 1 else words
+    user, password = (DEFAULT, args[0]) if len(args) == 1 else args
     acl.authenticate(session, user, password, b"AUTH")
     return OK
 
@@ -101,7 +101,7 @@ def auth(session: Session, *words: bytes) -> Reply:
     group="connection",
     since="6.0.0",
     complexity="O(1)",
-    summary="Agrees on the protocol version, and may authenticate and name the connection on the way.",
+    summary="Sets the protocol version, and optionally logs in and names the connection.",
     arguments=(
         block(
             "arguments",
@@ -119,16 +119,16 @@ def auth(session: Session, *words: bytes) -> Reply:
         ),
     ),
 )
-def hello(session: Session, *words: bytes) -> Reply:
+def hello(session: Session, *args: bytes) -> Reply:
     resp = session.resp
-    if words:
-        version = parse_integer(words[0])
+    if args:
+        version = parse_integer(args[0])
         if version is None:
             raise CommandError("ERR Protocol version is not an integer or out of range")
         if version not in (2, 3):
             raise CommandError("NOPROTO unsupported protocol version")
         resp = version
-    name = _hello_options(session, words[1:])
+    name = _hello_options(session, args[1:])
     if not session.authenticated:
         raise CommandError(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> "
@@ -150,28 +150,28 @@ def hello(session: Session, *words: bytes) -> Reply:
     }
 
 
-def _hello_options(session: Session, words: tuple[bytes, ...]) -> bytes | None:
-    """AUTH and SETNAME; the last of each counts. Authenticates if all options are valid; returns the name."""
+def _hello_options(session: Session, args: tuple[bytes, ...]) -> bytes | None:
+    """Parse AUTH and SETNAME, then authenticate. Return the name. The last of each option wins."""
     name: bytes | None = None
     login: tuple[bytes, bytes] | None = None
     position = 0
-    while position < len(words):
-        word, rest = words[position].lower(), words[position + 1 :]
-        if word == b"auth" and len(rest) >= 2:
+    while position < len(args):
+        keyword, rest = args[position].lower(), args[position + 1 :]
+        if keyword == b"auth" and len(rest) >= 2:
             login = rest[0], rest[1]
             position += 3
-        elif word == b"setname" and rest:
+        elif keyword == b"setname" and rest:
             name = checked_name(rest[0])
             position += 2
         else:
-            raise CommandError(b"ERR Syntax error in HELLO option '%b'" % quoted(words[position]))
+            raise CommandError(b"ERR Syntax error in HELLO option '%b'" % quoted(args[position]))
     if login is not None:
         session.server.acl.authenticate(session, *login, b"HELLO")
     return name
 
 
 def checked_name(name: bytes) -> bytes:
-    """A client name, which CLIENT LIST prints and so must not hold a space or a control character."""
+    """Validate a client name. Spaces and control characters would break the format of CLIENT LIST."""
     if any(not 33 <= byte <= 126 for byte in name):
         raise CommandError("ERR Client names cannot contain spaces, newlines or special characters.")
     return name
@@ -184,7 +184,7 @@ def checked_name(name: bytes) -> bytes:
     group="connection",
     since="1.0.0",
     complexity="O(1)",
-    summary="Closes the connection.",
+    summary="Disconnects this client after sending its pending replies.",
     deprecated_since="7.2.0",
     replaced_by="just closing the connection",
 )
@@ -200,7 +200,7 @@ def quit_(session: Session, *ignored: bytes) -> Reply:
     group="connection",
     since="6.2.0",
     complexity="O(1)",
-    summary="Puts the connection back into the state of a new one.",
+    summary="Restores this connection's initial state.",
 )
 def reset(session: Session) -> Reply:
     session.reset()

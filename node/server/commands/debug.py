@@ -1,4 +1,4 @@
-"""DEBUG: for tests, of this server and of its clients. Refused unless `enable-debug-command` allows it."""
+"""DEBUG: inspection and fault injection for tests. Requires `enable-debug-command`."""
 
 from __future__ import annotations
 
@@ -57,24 +57,24 @@ Subcommand = Callable[..., Reply]
     group="server",
     since="1.0.0",
     complexity="Depends on subcommand.",
-    summary="Looks into a server and makes it misbehave, for tests.",
+    summary="Groups the subcommands that inspect the server and inject faults for tests.",
     internal=True,
 )
-def debug(session: Session, name: bytes, *words: bytes) -> Reply:
+def debug(session: Session, name: bytes, *args: bytes) -> Reply:
     session.require_permission("DEBUG", session.server.config.enable_debug_command)
     found = _SUBCOMMANDS.get(name.lower())
-    if found is None or not found[1] <= len(words) <= found[2]:
+    if found is None or not found[1] <= len(args) <= found[2]:
         raise CommandError(
             b"ERR unknown subcommand or wrong number of arguments for '%b'. Try DEBUG HELP." % quoted(name)
         )
-    return found[0](session, *words)
+    return found[0](session, *args)
 
 
 def _sleep(session: Session, seconds: bytes) -> Reply:
     length = max(parse_float(seconds) or 0.0, 0.0)
     session.server.host.sleep(length)
     if not session.is_script:
-        session.keyspace.now_ms += int(length * 1000)  # the turn goes on at the time it is by now
+        session.keyspace.now_ms += int(length * 1000)  # the rest of the turn sees the new time
         session.keyspace.steady_ms += int(length * 1000)
     return OK
 
@@ -100,7 +100,7 @@ def _disable_deny_scripts(session: Session, switch: bytes) -> Reply:
 
 
 def _drop_cluster_packets(session: Session, kind: bytes) -> Reply:
-    """Lose every packet of one type on arrival, as a network might; -1 ends it."""
+    """Drop all incoming packets of one type. -1 stops dropping."""
     number = require_integer(kind)
     if session.server.cluster is not None:
         session.server.cluster.dropped_message_type = number if number >= 0 else None
@@ -108,12 +108,12 @@ def _drop_cluster_packets(session: Session, kind: bytes) -> Reply:
 
 
 def _rewrite_whole_config(session: Session) -> Reply:
-    """CONFIG REWRITE with every directive, so that a restart shows whether each is read as it is written."""
+    """Rewrite every directive, so that a restart tests whether each can be read back."""
     return rewrite_config(session.server, with_defaults=True)
 
 
 def _check_dataset(session: Session) -> Reply:
-    """Look at every key for what should never be. Clients wait meanwhile, as for DEBUG DIGEST."""
+    """Check the invariants of every key. Like DEBUG DIGEST, this blocks the server."""
     try:
         check_dataset(session.keyspace)
     except InvariantError as error:
@@ -130,7 +130,7 @@ def _digest_value(session: Session, *keys: bytes) -> Reply:
 
 
 def _object(session: Session, key: bytes) -> Reply:
-    value = session.db.tables[key_slot(key)].get(key)  # whether its time has come or not
+    value = session.db.tables[key_slot(key)].get(key)  # includes expired keys
     if value is None:
         raise CommandError("ERR no such key")
     idle = idle_seconds(session.db, key)
@@ -150,7 +150,7 @@ def _populate(session: Session, count: bytes, prefix: bytes = b"key", size: byte
             text = b"value:%d" % number
             session.db.set(key, text[:length].ljust(length, b"\0") if length else text)
             session.db.changed(key, "set")
-    session.propagated = []  # every server is populated by itself, as in Redis
+    session.propagated = []  # not propagated, as in Redis
     return OK
 
 
@@ -172,7 +172,7 @@ def _error(session: Session, message: bytes) -> Reply:
 
 
 def _change_replication_id(session: Session) -> Reply:
-    """Replicas that come back after this need everything anew."""
+    """Force a full sync for replicas that reconnect."""
     history = session.server.replication.history
     history.replid = session.rng.randbytes(20).hex()
     history.second_replid = NO_REPLID
@@ -180,21 +180,21 @@ def _change_replication_id(session: Session) -> Reply:
 
 
 def _reload(session: Session, *options: bytes) -> Reply:
-    """Turn all data into a snapshot and back in memory, as a restart would; with options, by the file.
+    """Save and reload the dataset: in memory, or through the snapshot file if any option is given.
 
-    NOSAVE takes the file as it is, NOFLUSH adds to the data there are, and MERGE lets it replace some.
+    NOSAVE loads the existing file, NOFLUSH keeps the current keys, and MERGE lets the file overwrite them.
     """
-    words = {option.lower() for option in options}
-    if not words <= {b"nosave", b"noflush", b"merge"}:
+    args = {option.lower() for option in options}
+    if not args <= {b"nosave", b"noflush", b"merge"}:
         raise CommandError("ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options.")
-    if words:
+    if args:
         _wait_for_loading(session)
         session.server.effects.append(
             LoadSnapshot(
                 session,
-                save=b"nosave" not in words,
-                flush=b"noflush" not in words,
-                merge=b"merge" in words,
+                save=b"nosave" not in args,
+                flush=b"noflush" not in args,
+                merge=b"merge" in args,
             )
         )
         return NO_REPLY
@@ -202,8 +202,8 @@ def _reload(session: Session, *options: bytes) -> Reply:
     keyspace = session.keyspace
     writer = RdbWriter()
     writer.header({})
-    walk = SnapshotIterator(keyspace, writer)
-    while not walk.step(_RELOAD_SLICE):
+    snapshot = SnapshotIterator(keyspace, writer)
+    while not snapshot.step(_RELOAD_SLICE):
         pass
     writer.end()
     fresh = keyspace.empty_copy()
@@ -215,19 +215,19 @@ def _reload(session: Session, *options: bytes) -> Reply:
 
 
 def _wait_for_loading(session: Session) -> None:
-    """Let a client wait for a loading it asked for. One at a time: two would mix their data."""
+    """Block the client until its reload ends. Concurrent loads are rejected: they would mix their data."""
     if session.server.loading:
         raise CommandError("LOADING Redis is loading the dataset in memory")
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
 
 
-def _load_append_only(session: Session) -> Reply:
+def _load_aof(session: Session) -> Reply:
     _wait_for_loading(session)
     session.server.effects.append(LoadAof(session))
     return NO_REPLY
 
 
-def _append_only_flush_sleep(session: Session, microseconds: bytes) -> Reply:
+def _aof_flush_sleep(session: Session, microseconds: bytes) -> Reply:
     session.server.aof.flush_sleep_seconds = require_integer(microseconds) / 1_000_000
     return OK
 
@@ -237,22 +237,22 @@ def _skip_checksums(session: Session, switch: bytes) -> Reply:
     return OK
 
 
-def _replicate(session: Session, *words: bytes) -> Reply:
-    """Tell replicas of a command that did not run here, be there such a command or not."""
+def _replicate(session: Session, *args: bytes) -> Reply:
+    """Send a command to the replicas without running or validating it."""
     replication = session.server.replication
     if replication.has_stream:
-        operations = [(session.db.index, words)]
+        operations = [(session.db.index, args)]
         replication.append(operations, render(operations))
     return OK
 
 
-def _accept(session: Session, *words: bytes) -> Reply:
-    """For switches of Redis's internals that have no counterpart here, so that its tests can run."""
+def _accept(session: Session, *args: bytes) -> Reply:
+    """Ignore a switch for Redis's internals, so that its test suite can run."""
     return OK
 
 
 def _stringmatch_len(session: Session, length: bytes, pattern: bytes) -> Reply:
-    """Match a pattern against so many a's: a matcher that backtracks is seen to hang."""
+    """Match a pattern against `length` letters, to expose exponential backtracking."""
     return int(glob_match(pattern, b"a" * _positive(length)))
 
 
@@ -298,7 +298,7 @@ def _help(session: Session) -> Reply:
 
 _MANY = 1 << 31
 _SUBCOMMANDS: dict[bytes, tuple[Subcommand, int, int, str]] = {
-    b"aof-flush-sleep": (_append_only_flush_sleep, 1, 1, " <microseconds>"),
+    b"aof-flush-sleep": (_aof_flush_sleep, 1, 1, " <microseconds>"),
     b"change-repl-id": (_change_replication_id, 0, 0, ""),
     b"check-dataset": (_check_dataset, 0, 0, " (an error if any data are corrupted in memory)"),
     b"config-rewrite-force-all": (_rewrite_whole_config, 0, 0, ""),
@@ -307,7 +307,7 @@ _SUBCOMMANDS: dict[bytes, tuple[Subcommand, int, int, str]] = {
     b"drop-cluster-packet-filter": (_drop_cluster_packets, 1, 1, " <packet type, -1 for none>"),
     b"error": (_error, 1, 1, " <message>"),
     b"help": (_help, 0, 0, ""),
-    b"loadaof": (_load_append_only, 0, 0, ""),
+    b"loadaof": (_load_aof, 0, 0, ""),
     b"log": (_log, 1, 1, " <message>"),
     b"object": (_object, 1, 1, " <key>"),
     b"pause-cron": (_pause_cron, 1, 1, " <0|1>"),
@@ -324,4 +324,4 @@ _SUBCOMMANDS: dict[bytes, tuple[Subcommand, int, int, str]] = {
     b"sleep": (_sleep, 1, 1, " <seconds>"),
     b"stringmatch-len": (_stringmatch_len, 2, 2, " <length> <pattern>"),
 }
-"""By name: what it does, the least and most arguments, and how these are written."""
+"""By name: the handler, the minimum and maximum number of arguments, and the usage text."""

@@ -33,10 +33,10 @@ _ARGUMENTS = (
     complexity="Depends on the function that is executed.",
     keys=(counted_keys(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE, count_at=2),),
     arguments=_ARGUMENTS,
-    summary="Runs a function of a library.",
+    summary="Runs a library function.",
 )
-def fcall(session: Session, name: bytes, key_count: bytes, *words: bytes) -> Reply:
-    return _call(session, name, key_count, words, False)
+def fcall(session: Session, name: bytes, key_count: bytes, *args: bytes) -> Reply:
+    return _call(session, name, key_count, args, False)
 
 
 @command(
@@ -48,14 +48,14 @@ def fcall(session: Session, name: bytes, key_count: bytes, *words: bytes) -> Rep
     complexity="Depends on the function that is executed.",
     keys=(counted_keys(KeyUse.RO | KeyUse.ACCESS, count_at=2),),
     arguments=_ARGUMENTS,
-    summary="Runs a function of a library that must change nothing.",
+    summary="Runs a library function that does not write.",
 )
-def fcall_ro(session: Session, name: bytes, key_count: bytes, *words: bytes) -> Reply:
-    return _call(session, name, key_count, words, True)
+def fcall_ro(session: Session, name: bytes, key_count: bytes, *args: bytes) -> Reply:
+    return _call(session, name, key_count, args, True)
 
 
 def _call(
-    session: Session, name: bytes, key_count: bytes, words: tuple[bytes, ...], read_only: bool
+    session: Session, name: bytes, key_count: bytes, args: tuple[bytes, ...], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     function = scripts.functions.find(name)
@@ -64,14 +64,14 @@ def _call(
     keys = parse_integer(key_count)
     if keys is None:
         raise CommandError("ERR Bad number of keys provided")
-    if keys > len(words):
+    if keys > len(args):
         raise CommandError("ERR Number of keys can't be greater than number of args")
     if keys < 0:
         raise CommandError("ERR Number of keys can't be negative")
-    return scripts.run(session, function, keys, words, read_only)
+    return scripts.run(session, function, keys, args, read_only)
 
 
-container("FUNCTION", group="scripting", since="7.0.0", summary="The libraries of functions.")
+container("FUNCTION", group="scripting", since="7.0.0", summary="Groups the subcommands that manage function libraries.")
 help_command("FUNCTION", since="7.0.0")
 
 
@@ -84,10 +84,10 @@ help_command("FUNCTION", since="7.0.0")
     complexity="O(1) (considering compilation time is redundant)",
     tips=_EVERYWHERE,
     arguments=(token("REPLACE", optional=True), Arg("function-code")),
-    summary="Adds a library, or replaces it.",
+    summary="Adds or replaces a function library.",
 )
-def function_load(session: Session, *words: bytes) -> Reply:
-    *options, code = words
+def function_load(session: Session, *args: bytes) -> Reply:
+    *options, code = args
     for option in options:
         if option.lower() != b"replace":
             raise CommandError(b"ERR Unknown option given: " + option)
@@ -144,21 +144,21 @@ def function_flush(session: Session, *mode: bytes) -> Reply:
         Arg("library-name-pattern", token="LIBRARYNAME", optional=True),
         token("WITHCODE", optional=True),
     ),
-    summary="The libraries and what is in them.",
+    summary="Returns the libraries and their functions.",
 )
 def function_list(session: Session, *options: bytes) -> Reply:
     pattern: bytes | None = None
     with_code = False
-    words = iter(options)
-    for word in words:
-        if word.lower() == b"withcode" and not with_code:
+    args = iter(options)
+    for keyword in args:
+        if keyword.lower() == b"withcode" and not with_code:
             with_code = True
-        elif word.lower() == b"libraryname" and pattern is None:
-            pattern = next(words, None)
+        elif keyword.lower() == b"libraryname" and pattern is None:
+            pattern = next(args, None)
             if pattern is None:
                 raise CommandError("ERR library name argument was not given")
         else:
-            raise CommandError(b"ERR Unknown argument " + word)
+            raise CommandError(b"ERR Unknown argument " + keyword)
     return [
         _describe(library, with_code=with_code)
         for library in session.server.scripts.functions.libraries.values()
@@ -175,10 +175,10 @@ def _describe(library: Library, *, with_code: bool) -> Reply:
         }
         for function in library.functions.values()
     ]
-    told: dict[bytes, Reply] = {b"library_name": library.name, b"engine": b"LUA", b"functions": functions}
+    description: dict[bytes, Reply] = {b"library_name": library.name, b"engine": b"LUA", b"functions": functions}
     if with_code:
-        told[b"library_code"] = library.code
-    return told
+        description[b"library_code"] = library.code
+    return description
 
 
 @command(
@@ -189,7 +189,7 @@ def _describe(library: Library, *, with_code: bool) -> Reply:
     since="7.0.0",
     complexity="O(1)",
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
-    summary="What runs at the moment, and how many libraries and functions there are.",
+    summary="Returns the running function and the numbers of libraries and functions.",
 )
 def function_stats(session: Session) -> Reply:
     server = session.server
@@ -216,7 +216,7 @@ def function_stats(session: Session) -> Reply:
     since="7.0.0",
     complexity="O(1)",
     tips=("request_policy:all_shards", "response_policy:one_succeeded"),
-    summary="Ends the function that is running, unless it has changed something.",
+    summary="Stops the running function unless it has written.",
 )
 def function_kill(session: Session) -> Reply:
     session.server.scripts.kill(function=True)
@@ -230,7 +230,7 @@ def function_kill(session: Session) -> Reply:
     group="scripting",
     since="7.0.0",
     complexity="O(N) where N is the number of functions",
-    summary="All libraries as a payload for FUNCTION RESTORE.",
+    summary="Returns all libraries as a payload for FUNCTION RESTORE.",
 )
 def function_dump(session: Session) -> Reply:
     return dump_functions(session.keyspace.functions)
@@ -248,7 +248,7 @@ def function_dump(session: Session) -> Reply:
         Arg("serialized-value"),
         one_of("policy", token("FLUSH"), token("APPEND"), token("REPLACE"), optional=True),
     ),
-    summary="Adds the libraries of a payload.",
+    summary="Loads the libraries in a FUNCTION DUMP payload.",
 )
 def function_restore(session: Session, payload: bytes, *policy: bytes) -> Reply:
     if len(policy) > 1:

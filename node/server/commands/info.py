@@ -16,7 +16,7 @@ from shoal.node.server.session import Session
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Reports the state of the server, what it counted and how it is set up.",
+    summary="Returns the server's state and counters, by section.",
     history=(("7.0.0", "Added support for taking multiple section arguments."),),
     arguments=(Arg("section", optional=True, multiple=True),),
     acl={"dangerous"},
@@ -34,7 +34,7 @@ def info(session: Session, *sections: bytes) -> Reply:
     group="server",
     since="2.6.0",
     complexity="O(1)",
-    summary="Tells the server's time: unix seconds, and the microseconds within that second.",
+    summary="Returns the current Unix time as seconds and microseconds.",
     tips=("nondeterministic_output",),
 )
 def time(session: Session) -> Reply:

@@ -1,7 +1,4 @@
-"""INFO fields about what does not exist here, so that a dashboard which adds them up finds a number.
-
-Grouped by the reason why the value never changes.
-"""
+"""INFO fields that do not apply to Shoal. They have constant values because dashboards expect them."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ from typing import NamedTuple
 
 
 class Constants(NamedTuple):
-    """Fields of one section with one reason."""
+    """Fields of one section that are constant for the same reason."""
 
     section: str
     reason: str
@@ -23,11 +20,11 @@ CONSTANTS = (
         {"gcc_version": "0.0.0", "atomicvar_api": "none", "monotonic_clock": "POSIX clock_gettime"},
     ),
     Constants(
-        "clients", "query buffers have no fixed size to peak at", {"client_recent_max_input_buffer": 0}
+        "clients", "the peak of query buffers is not tracked", {"client_recent_max_input_buffer": 0}
     ),
     Constants(
         "memory",
-        "Python's allocator does not tell what it holds beside what is in use",
+        "Python's allocator reports only the memory in use",
         {
             "allocator_allocated": 0,
             "allocator_active": 0,
@@ -52,7 +49,7 @@ CONSTANTS = (
     ),
     Constants(
         "persistence",
-        "nothing forks; what writes copy into a rewrite is told only while it is under way",
+        "nothing forks; values copied during a rewrite are reported only while it runs",
         {
             "aof_last_cow_size": 0,
             "module_fork_last_cow_size": 0,
@@ -69,7 +66,7 @@ CONSTANTS = (
     ),
     Constants(
         "stats",
-        "nothing is evicted or moved about in memory",
+        "eviction is not timed, and there is no defragmentation",
         {
             "total_eviction_exceeded_time": 0,
             "current_eviction_exceeded_time": 0,
@@ -83,7 +80,7 @@ CONSTANTS = (
     ),
     Constants(
         "stats",
-        "a node is one thread, and its reply buffers do not have sizes to choose from",
+        "a node is one thread, and its reply buffers are not resized in steps",
         {
             "io_threaded_reads_processed": 0,
             "io_threaded_writes_processed": 0,
@@ -108,5 +105,4 @@ CONSTANTS = (
 
 
 def constant_fields(section: str) -> list[tuple[str, object]]:
-    """The constants of a section."""
     return [item for group in CONSTANTS if group.section == section for item in group.fields.items()]

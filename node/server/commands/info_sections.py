@@ -1,7 +1,7 @@
-"""INFO: the state of a server as lines of `field:value`, section by section.
+"""The sections of INFO, as lines of `field:value`.
 
-The names are Redis's, because dashboards and clients look for them. A field about something that does not
-exist here (jemalloc's arenas, forks, I/O threads) is a constant, see `info_constants`.
+The field names are Redis's, because dashboards and clients depend on them. Fields that do not apply to Shoal,
+such as jemalloc's arenas, forks and I/O threads, are in `info_constants.py`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 Fields = list[tuple[str, object]]
 
 EXPIRIES_SAMPLED = 1000
-"""From how many keys `avg_ttl` is estimated."""
+"""The sample size for `avg_ttl`."""
 
 
 def info_text(server: Server, wanted: Iterable[str]) -> str:
@@ -44,10 +44,10 @@ def info_text(server: Server, wanted: Iterable[str]) -> str:
 
 
 def chosen_sections(wanted: Iterable[str]) -> set[str]:
-    """The sections that the words after INFO mean together."""
+    """Expand the arguments of INFO into section names."""
     chosen: set[str] = set()
-    for word in wanted or ["default"]:
-        name = word.lower()
+    for keyword in wanted or ["default"]:
+        name = keyword.lower()
         if name == "default":
             chosen |= _DEFAULT
         elif name == "all":
@@ -92,7 +92,6 @@ def _server(server: Server) -> Fields:
 
 
 def _listeners(server: Server) -> Fields:
-    """Where clients may connect, a line each."""
     config = server.config
     listeners = []
     if config.port:
@@ -104,7 +103,7 @@ def _listeners(server: Server) -> Fields:
 
 
 def _shutdown(server: Server) -> Fields:
-    """How much longer a shutdown waits for replicas, while it does."""
+    """The time that a pending shutdown will still wait for replicas."""
     until_ms = server.pause.shutdown_until_ms
     left_ms = max(until_ms - server.keyspace.steady_ms, 0)
     return [("shutdown_in_milliseconds", left_ms)] if 0 < until_ms < UNTIL_IT_ENDS else []
@@ -136,7 +135,7 @@ def _clients_with_deadline(server: Server) -> int:
 
 
 def _script_memory(server: Server) -> Fields:
-    """Scripts and functions: what their interpreters hold, and what is kept of their sources."""
+    """The memory of the Lua interpreters and of the stored source code."""
     scripts = server.scripts
     libraries = scripts.functions.libraries
     in_eval, in_functions = scripts.memory_bytes, scripts.functions.memory_bytes
@@ -202,7 +201,7 @@ def _memory(server: Server) -> Fields:
 
 
 def _unsent_bytes(server: Server, *, to_replicas: bool) -> int:
-    """What waits to be sent to replicas, or to everybody else."""
+    """The unsent output of all replicas, or of all other clients."""
     sessions = server.sessions.values()
     return sum(session.out_bytes for session in sessions if session.is_replica_link == to_replicas)
 
@@ -212,8 +211,8 @@ def _persistence(server: Server) -> Fields:
     since = state.in_progress_since
     return [
         ("loading", int(server.loading)),
-        ("async_loading", int(_is_loading_beside(server))),
-        *_walk(server),
+        ("async_loading", int(_is_loading_async(server))),
+        *_snapshot_progress(server),
         ("rdb_changes_since_last_save", server.keyspace.changes - state.changes_saved),
         ("rdb_bgsave_in_progress", int(since is not None or bool(server.replication.full_syncs.under_way))),
         ("rdb_last_save_time", state.last_save_time),
@@ -224,16 +223,16 @@ def _persistence(server: Server) -> Fields:
         ("rdb_last_cow_size", state.last_save_copied),
         ("rdb_last_load_keys_expired", state.keys_expired),
         ("rdb_last_load_keys_loaded", state.keys_loaded),
-        *_append_only(server.aof, now),
+        *_aof(server.aof, now),
         ("module_fork_in_progress", 0),
         *_loading(state.loading, now),
     ]
 
 
-def _walk(server: Server) -> Fields:
-    """How far the snapshot is that is under way for longest, whoever it is for.
+def _snapshot_progress(server: Server) -> Fields:
+    """The progress of the oldest running snapshot.
 
-    What takes memory for it is not pages but single values, copied before a write changes them.
+    The copy-on-write fields count values that were copied before a write, since there are no forked pages.
     """
     walk = next(iter(server.keyspace.snapshots), None)
     told, total, copied = (walk.keys_written, walk.total, walk.copied) if walk is not None else (0, 0, 0)
@@ -248,7 +247,7 @@ def _walk(server: Server) -> Fields:
 
 
 def _loading(loading: Loading | None, now: int) -> Fields:
-    """How far the loading of all data is, and how long it will take at this pace."""
+    """The progress of loading, and the remaining time at the rate so far."""
     if loading is None:
         return []
     loaded, total, seconds = loading.loaded_bytes, loading.total_bytes, max(now - loading.since, 1)
@@ -262,7 +261,7 @@ def _loading(loading: Loading | None, now: int) -> Fields:
     ]
 
 
-def _append_only(aof: AofState, now: int) -> Fields:
+def _aof(aof: AofState, now: int) -> Fields:
     since, is_on = aof.rewriting_since, aof.state is not AofMode.OFF
     fields: Fields = [
         ("aof_enabled", int(is_on)),
@@ -287,8 +286,8 @@ def _append_only(aof: AofState, now: int) -> Fields:
     return fields
 
 
-def _is_loading_beside(server: Server) -> bool:
-    """Whether a primary's snapshot is on its way in, while what there was is still served."""
+def _is_loading_async(server: Server) -> bool:
+    """Whether a full sync is being received while the old dataset is still served."""
     primary_link = server.replication.primary_link
     return primary_link is not None and primary_link.incoming is not None and not server.loading
 
@@ -322,7 +321,7 @@ def _stats(server: Server) -> Fields:
         ("pubsub_patterns", len(server.pubsub.patterns)),
         ("pubsubshard_channels", len(server.pubsub.shard_channels)),
         ("latest_fork_usec", statistics.last_writer_start_us),
-        ("total_forks", statistics.snapshots_begun),  # what others fork for
+        ("total_forks", statistics.snapshots_begun),  # Redis forks once per snapshot
         ("migrate_cached_sockets", statistics.migrate_links),
         ("tracking_total_keys", server.tracking.keys),
         ("tracking_total_items", server.tracking.items),
@@ -401,14 +400,14 @@ def _keyspace(server: Server) -> Fields:
 
 
 def average_ttl_ms(database: Database) -> int:
-    """The mean time to live of the keys that have one, estimated from some of them."""
+    """Estimate the mean TTL of the keys that have one."""
     sample = list(islice(database.expires.values(), EXPIRIES_SAMPLED))
     now_ms = database.keyspace.now_ms
     return sum(max(at_ms - now_ms, 0) for at_ms in sample) // len(sample) if sample else 0
 
 
 def human_bytes(size: int) -> str:
-    """A size for people: `512B`, `1.50K`, `12.34M`."""
+    """Format a size: `512B`, `1.50K`, `12.34M`."""
     if size < 1024:
         return f"{size}B"
     scaled = size / 1024

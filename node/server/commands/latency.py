@@ -1,4 +1,4 @@
-"""LATENCY: spikes that were noticed, and how long each command takes."""
+"""LATENCY: recorded latency spikes and per-command histograms."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ container(
     "LATENCY",
     group="server",
     since="2.8.13",
-    summary="Holds the commands that find out why a server is slow.",
+    summary="Groups the subcommands that diagnose latency.",
 )
 help_command("LATENCY", since="2.8.13")
 
@@ -67,7 +67,7 @@ def latency_history(session: Session, event: bytes) -> Reply:
     group="server",
     since="2.8.13",
     complexity="O(1)",
-    summary="Forgets the spikes of these events, or of all.",
+    summary="Clears the recorded spikes of the given events, or of all.",
     arguments=(Arg("event", optional=True, multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:agg_sum"),
 )
@@ -82,7 +82,7 @@ def latency_reset(session: Session, *events: bytes) -> Reply:
     group="server",
     since="2.8.13",
     complexity="O(1)",
-    summary="Draws the recorded spikes of an event.",
+    summary="Returns a text chart of an event's recorded spikes.",
     arguments=(Arg("event"),),
     tips=_TIPS,
 )
@@ -90,11 +90,11 @@ def latency_graph(session: Session, event: bytes) -> Reply:
     found = session.server.latency.events.get(event.decode("utf-8", "replace"))
     if found is None:
         raise CommandError(b"ERR No samples available for event '%b'" % quoted(event))
-    return Verbatim(_drawn(event.decode("utf-8", "replace"), found, session.now_ms // 1000).encode())
+    return Verbatim(_draw(event.decode("utf-8", "replace"), found, session.now_ms // 1000).encode())
 
 
-def _drawn(name: str, event: LatencyEvent, now: int) -> str:
-    """A bar per spike, oldest left, its age below it."""
+def _draw(name: str, event: LatencyEvent, now: int) -> str:
+    """Draw one bar per spike, oldest first, with its age below it."""
     least = min(ms for _, ms in event.samples)
     greatest = max(ms for _, ms in event.samples)
     levels = _GRAPH_ROWS * len(_GRAPH_MARKS) - 1
@@ -133,7 +133,7 @@ def _age(seconds: int) -> str:
     group="server",
     since="2.8.13",
     complexity="O(1)",
-    summary="Reports in words what the recorded spikes mean.",
+    summary="Returns a plain-text diagnosis of the recorded spikes.",
     tips=_TIPS,
 )
 def latency_doctor(session: Session) -> Reply:
@@ -170,7 +170,7 @@ def _findings(server: Server) -> Iterator[str]:
     group="server",
     since="7.0.0",
     complexity="O(N) where N is the number of commands with latency information being retrieved.",
-    summary="Returns how the durations of commands are distributed.",
+    summary="Returns a histogram of durations for each command.",
     arguments=(Arg("command", optional=True, multiple=True),),
     tips=_TIPS,
 )

@@ -1,4 +1,4 @@
-"""MEMORY: how much of it is used, and by what."""
+"""MEMORY: reports on memory usage."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.node.server.eviction import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
-SAMPLES_BY_DEFAULT = 5
+DEFAULT_SAMPLES = 5
 MUCH_OVERHEAD = 2
 _REPORT_TIPS = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
 
@@ -23,7 +23,7 @@ container(
     "MEMORY",
     group="server",
     since="4.0.0",
-    summary="Holds the commands that find out where memory goes.",
+    summary="Groups the subcommands that diagnose memory usage.",
 )
 help_command("MEMORY", since="4.0.0")
 
@@ -35,12 +35,12 @@ help_command("MEMORY", since="4.0.0")
     group="server",
     since="4.0.0",
     complexity="O(N) where N is the number of samples.",
-    summary="Estimates how many bytes a key and its value take.",
+    summary="Returns the estimated size of a key and its value in bytes.",
     keys=(key_at(2, KeyUse.RO),),
     arguments=(key_arg(), Arg("count", "integer", token="SAMPLES", optional=True)),
 )
 def memory_usage(session: Session, key: bytes, *options: bytes) -> Reply:
-    samples = SAMPLES_BY_DEFAULT
+    samples = DEFAULT_SAMPLES
     for name, number in zip_longest(options[::2], options[1::2]):
         if name.lower() != b"samples" or number is None:
             raise CommandError("ERR syntax error")
@@ -60,7 +60,7 @@ def memory_usage(session: Session, key: bytes, *options: bytes) -> Reply:
     group="server",
     since="4.0.0",
     complexity="O(1)",
-    summary="Reports what memory is used for.",
+    summary="Returns a breakdown of the memory in use.",
     tips=_REPORT_TIPS,
 )
 def memory_stats(session: Session) -> Reply:
@@ -74,7 +74,7 @@ def memory_stats(session: Session) -> Reply:
         b"peak.allocated": peak,
         b"total.allocated": used,
         b"startup.allocated": EMPTY_SERVER_BYTES,
-        b"clients.normal": sum(one.out_bytes for one in server.sessions.values()),
+        b"clients.normal": sum(client.out_bytes for client in server.sessions.values()),
         b"overhead.total": overhead,
         b"keys.count": keys,
         b"keys.bytes-per-key": dataset // keys if keys else 0,
@@ -93,7 +93,7 @@ def memory_stats(session: Session) -> Reply:
     group="server",
     since="4.0.0",
     complexity="O(1)",
-    summary="Reports in words whether memory is used as it should be.",
+    summary="Returns a plain-text diagnosis of memory usage.",
     tips=_REPORT_TIPS,
 )
 def memory_doctor(session: Session) -> Reply:
@@ -109,7 +109,7 @@ def _findings(server: Server) -> Iterator[str]:
         yield "Half of this machine's memory is used, and no maxmemory is set."
     if facts.peak_resident_bytes > MUCH_OVERHEAD * facts.resident_bytes:
         yield "There was a time when much more memory was used than now."
-    waiting = sum(one.out_bytes for one in server.sessions.values())
+    waiting = sum(client.out_bytes for client in server.sessions.values())
     if waiting * 10 > facts.resident_bytes > 0:
         yield "Much memory holds answers that clients have not taken: CLIENT LIST shows which (omem)."
 
@@ -121,7 +121,7 @@ def _findings(server: Server) -> Iterator[str]:
     group="server",
     since="4.0.0",
     complexity="Depends on how much memory is allocated, could be slow",
-    summary="Says why there are no statistics of the allocator.",
+    summary="Returns a note that allocator statistics are unavailable.",
     tips=_REPORT_TIPS,
 )
 def memory_malloc_stats(session: Session) -> Reply:
@@ -135,7 +135,7 @@ def memory_malloc_stats(session: Session) -> Reply:
     group="server",
     since="4.0.0",
     complexity="Depends on how much memory is allocated, could be slow",
-    summary="Collects garbage and gives free memory back to the system, as far as that goes.",
+    summary="Collects garbage and releases free memory to the system where possible.",
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
 )
 def memory_purge(session: Session) -> Reply:

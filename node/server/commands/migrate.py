@@ -17,29 +17,29 @@ from shoal.node.server.session import Session
 
 DEFAULT_TIMEOUT_MS = 1000
 _USE = KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE
-_WORDS_AFTER = {b"AUTH": 1, b"AUTH2": 2}
+_OPERANDS = {b"AUTH": 1, b"AUTH2": 2}
 SYNTAX_ERROR = "ERR syntax error"
 
 
 def _named_key(argv: Sequence[bytes]) -> list[int]:
-    """The one key, or the empty word that stands in its place if there is no KEYS."""
-    return [] if _keys_word(argv) else [3]
+    """Return the position of the single key argument, unless KEYS is given."""
+    return [] if _keys_position(argv) else [3]
 
 
 def _positions_after_keys(argv: Sequence[bytes]) -> list[int]:
-    """The keys behind KEYS; none if there is one before it as well, which is refused."""
-    position = _keys_word(argv)
+    """Return the positions after KEYS. There are none if a single key is given too, which is an error."""
+    position = _keys_position(argv)
     return list(range(position + 1, len(argv))) if position and not argv[3] else []
 
 
-def _keys_word(argv: Sequence[bytes]) -> int:
-    """Where the first KEYS stands that is no password and no user and has keys behind it; 0 without one."""
+def _keys_position(argv: Sequence[bytes]) -> int:
+    """Return the position of a KEYS option that has keys, or 0. Skips user names and passwords."""
     position = 6
     while position < len(argv) - 1:
-        word = argv[position].upper()
-        if word == b"KEYS":
+        keyword = argv[position].upper()
+        if keyword == b"KEYS":
             return position
-        position += 1 + _WORDS_AFTER.get(word, 0)
+        position += 1 + _OPERANDS.get(keyword, 0)
     return 0
 
 
@@ -109,16 +109,16 @@ def migrate(
     timeout_ms = require_integer(timeout)
     slot = key_slot(keys[0])
     database = session.db
-    there = (
+    existing = (
         database.peek_all(slot, keys)
-        if session.is_clustered  # where all keys of one command are in one slot
+        if session.is_clustered  # all keys of a command are in one slot
         else [(key, value) for key in keys if (value := database.peek(key)) is not None]
     )
-    if not there:
+    if not existing:
         return Status(b"NOKEY")
-    moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in there])
+    moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
     may_take_more = not (copy or session.restricted)
-    goes_on = may_take_more and is_emptying(session, slot, keys, target_host, target_port)
+    migrates_ahead = may_take_more and is_emptying(session, slot, keys, target_host, target_port)
     request = MigrateKeys(
         session=session,
         host=target_host,
@@ -126,7 +126,7 @@ def migrate(
         database=target_database,
         timeout_ms=timeout_ms if timeout_ms > 0 else DEFAULT_TIMEOUT_MS,
         keys=moving,
-        along=keys_along(session, slot, keys) if goes_on else (),
+        along=keys_along(session, slot, keys) if migrates_ahead else (),
         copy=copy,
         replace=replace,
         credentials=credentials,
@@ -146,18 +146,18 @@ def _parse_options(
     keys = [key]
     position = 0
     while position < len(options):
-        word, rest = options[position].lower(), options[position + 1 :]
-        if word == b"copy":
+        keyword, rest = options[position].lower(), options[position + 1 :]
+        if keyword == b"copy":
             copy = True
-        elif word == b"replace":
+        elif keyword == b"replace":
             replace = True
-        elif word == b"auth" and rest:
+        elif keyword == b"auth" and rest:
             credentials = rest[:1]
             position += 1
-        elif word == b"auth2" and len(rest) > 1:
+        elif keyword == b"auth2" and len(rest) > 1:
             credentials = rest[:2]
             position += 2
-        elif word == b"keys":
+        elif keyword == b"keys":
             if key:
                 raise CommandError(
                     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"

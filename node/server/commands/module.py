@@ -1,4 +1,4 @@
-"""MODULE: the plug-ins there are. `load-commands` names them, and none comes or goes while a node runs."""
+"""MODULE: lists plug-ins. They are loaded at startup and cannot be loaded or unloaded later."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _ADMIN = Flag.ADMIN | Flag.NOSCRIPT
 _CHANGES = _ADMIN | Flag.NO_ASYNC_LOADING
 _NOT_LOADED = "ERR Error loading the extension. Please check the server logs."
 _NO_VERSION = 1
-"""A plug-in has none; a module without one does not exist."""
+"""Plug-ins have no version, but the reply needs one."""
 
-container("MODULE", group="server", since="4.0.0", summary="Holds the commands about modules.")
+container("MODULE", group="server", since="4.0.0", summary="Groups the subcommands that concern modules and plug-ins.")
 help_command("MODULE", since="5.0.0")
 
 
 def loaded_modules() -> list[Reply]:
-    """The plug-ins whose commands are served, as MODULE LIST and HELLO show them."""
+    """Describe the loaded plug-ins for MODULE LIST and HELLO."""
     return [
         {b"name": name.encode(), b"ver": _NO_VERSION, b"path": path.encode(), b"args": []}
         for name, path in PLUG_INS.items()
@@ -34,7 +34,7 @@ def loaded_modules() -> list[Reply]:
     group="server",
     since="4.0.0",
     complexity="O(N) where N is the number of loaded modules.",
-    summary="Lists the plug-ins whose commands are served.",
+    summary="Returns the loaded plug-ins.",
     tips=("nondeterministic_output_order",),
 )
 def module_list(session: Session) -> Reply:
@@ -48,10 +48,10 @@ def module_list(session: Session) -> Reply:
     group="server",
     since="4.0.0",
     complexity="O(1)",
-    summary="Refuses to load a module that is compiled for Redis.",
+    summary="Returns an error, because modules compiled for Redis cannot be loaded.",
     arguments=(Arg("path"), Arg("arg", optional=True, multiple=True)),
 )
-def module_load(session: Session, path: bytes, *words: bytes) -> Reply:
+def module_load(session: Session, path: bytes, *args: bytes) -> Reply:
     return _refuse_to_load(session, path)
 
 
@@ -62,7 +62,7 @@ def module_load(session: Session, path: bytes, *words: bytes) -> Reply:
     group="server",
     since="7.0.0",
     complexity="O(1)",
-    summary="Refuses to load a module that is compiled for Redis, with its configuration.",
+    summary="Returns an error, because modules compiled for Redis cannot be loaded.",
     arguments=(
         Arg("path"),
         Arg(
@@ -77,7 +77,7 @@ def module_load(session: Session, path: bytes, *words: bytes) -> Reply:
         Arg("args", "block", token="ARGS", optional=True, multiple=True, arguments=(Arg("arg"),)),
     ),
 )
-def module_loadex(session: Session, path: bytes, *words: bytes) -> Reply:
+def module_loadex(session: Session, path: bytes, *args: bytes) -> Reply:
     return _refuse_to_load(session, path)
 
 
@@ -88,19 +88,19 @@ def module_loadex(session: Session, path: bytes, *words: bytes) -> Reply:
     group="server",
     since="4.0.0",
     complexity="O(1)",
-    summary="Refuses to unload a module; a plug-in stays as long as the node runs.",
+    summary="Returns an error, because plug-ins cannot be unloaded.",
     arguments=(Arg("name"),),
 )
 def module_unload(session: Session, name: bytes) -> Reply:
     session.require_permission("MODULE", session.server.config.enable_module_command)
-    is_there = name.decode("utf-8", "replace") in PLUG_INS
-    why = "operation not possible." if is_there else "no such module with that name"
+    is_loaded = name.decode("utf-8", "replace") in PLUG_INS
+    why = "operation not possible." if is_loaded else "no such module with that name"
     raise CommandError(f"ERR Error unloading module: {why}")
 
 
 def _refuse_to_load(session: Session, path: bytes) -> Reply:
     session.require_permission("MODULE", session.server.config.enable_module_command)
-    told = path.decode("utf-8", "backslashreplace")
-    why = f"Module {told} is not loaded: name a Python module by the directive load-commands instead"
+    name = path.decode("utf-8", "backslashreplace")
+    why = f"Module {name} is not loaded: name a Python module by the directive load-commands instead"
     session.server.effects.append(Note(Level.WARNING, why))
     raise CommandError(_NOT_LOADED)

@@ -25,7 +25,7 @@ REWRITING = (
     group="server",
     since="1.0.0",
     complexity="O(N) where N is the total number of keys in all databases",
-    summary="Writes a snapshot to disk and answers when it is there.",
+    summary="Writes a snapshot and replies once it is on disk.",
 )
 def save(session: Session) -> Reply:
     if session.server.rdb.in_progress_since is not None:
@@ -42,7 +42,7 @@ def save(session: Session) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Begins to write a snapshot to disk, in slices between other commands.",
+    summary="Starts writing a snapshot in the background.",
     arguments=(token("SCHEDULE", optional=True, since="3.2.2"),),
     history=(("3.2.2", "Added the `SCHEDULE` option."),),
 )
@@ -68,7 +68,7 @@ def bgsave(session: Session, *options: bytes) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Begins to rewrite the append-only file, in slices between other commands.",
+    summary="Starts rewriting the AOF in the background.",
 )
 def bgrewriteaof(session: Session) -> Reply:
     server = session.server
@@ -76,7 +76,7 @@ def bgrewriteaof(session: Session) -> Reply:
         raise CommandError(REWRITE_IN_PROGRESS)
     if server.rdb.in_progress_since is not None or session.in_exec:
         server.aof.rewrite_scheduled = True
-        server.aof.failed_rewrites = 0  # who asks by hand need not wait
+        server.aof.failed_rewrites = 0  # an explicit request skips the back-off
         return REWRITE_SCHEDULED
     server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     server.effects.append(RewriteAof(session))
@@ -90,7 +90,7 @@ def bgrewriteaof(session: Session) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Tells when the last snapshot was written, in unix seconds.",
+    summary="Returns the Unix time at which the last snapshot was saved.",
     acl={"admin", "dangerous"},
     tips=("nondeterministic_output",),
 )

@@ -1,4 +1,4 @@
-"""SUBSCRIBE and its kin, PUBLISH, and PUBSUB, which tells who listens."""
+"""The Pub/Sub commands: subscribing, publishing and PUBSUB."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.pubsub import Kind, Listeners
 from shoal.node.server.session import Session
 
-_LISTENING = Flag.PUBSUB | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
+_SUBSCRIBING = Flag.PUBSUB | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _PUBLISHING = Flag.PUBSUB | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.MAY_REPLICATE
-_LOOKING = Flag.PUBSUB | Flag.LOADING | Flag.STALE
+_INSPECTING = Flag.PUBSUB | Flag.LOADING | Flag.STALE
 
-# --- listening -----------------------------------------------------------------------------------------
+# --- subscribing ---------------------------------------------------------------------------------------
 
 
 @command(
     "SUBSCRIBE",
     arity=-2,
-    flags=_LISTENING,
+    flags=_SUBSCRIBING,
     group="pubsub",
     since="2.0.0",
     complexity="O(N) where N is the number of channels to subscribe to.",
-    summary="Listens to channels.",
+    summary="Subscribes to channels.",
     channels=ChannelSpec(several=True),
     arguments=(Arg("channel", multiple=True),),
 )
@@ -35,11 +35,11 @@ def subscribe(session: Session, *channels: bytes) -> Reply:
 @command(
     "UNSUBSCRIBE",
     arity=-1,
-    flags=_LISTENING,
+    flags=_SUBSCRIBING,
     group="pubsub",
     since="2.0.0",
     complexity="O(N) where N is the number of channels to leave.",
-    summary="Listens no more to these channels, or to any.",
+    summary="Unsubscribes from the given channels, or from all.",
     arguments=(Arg("channel", optional=True, multiple=True),),
 )
 def unsubscribe(session: Session, *channels: bytes) -> Reply:
@@ -49,11 +49,11 @@ def unsubscribe(session: Session, *channels: bytes) -> Reply:
 @command(
     "PSUBSCRIBE",
     arity=-2,
-    flags=_LISTENING,
+    flags=_SUBSCRIBING,
     group="pubsub",
     since="2.0.0",
     complexity="O(N) where N is the number of patterns to subscribe to.",
-    summary="Listens to every channel whose name matches a pattern.",
+    summary="Subscribes to channel patterns.",
     channels=ChannelSpec(several=True, are_patterns=True),
     arguments=(Arg("pattern", "block", multiple=True, arguments=(Arg("pattern", "pattern"),)),),
 )
@@ -64,11 +64,11 @@ def psubscribe(session: Session, *patterns: bytes) -> Reply:
 @command(
     "PUNSUBSCRIBE",
     arity=-1,
-    flags=_LISTENING,
+    flags=_SUBSCRIBING,
     group="pubsub",
     since="2.0.0",
     complexity="O(N) where N is the number of patterns to leave.",
-    summary="Listens no more to channels that match these patterns, or any.",
+    summary="Unsubscribes from the given patterns, or from all.",
     arguments=(Arg("pattern", "pattern", optional=True, multiple=True),),
 )
 def punsubscribe(session: Session, *patterns: bytes) -> Reply:
@@ -78,11 +78,11 @@ def punsubscribe(session: Session, *patterns: bytes) -> Reply:
 @command(
     "SSUBSCRIBE",
     arity=-2,
-    flags=_LISTENING,
+    flags=_SUBSCRIBING,
     group="pubsub",
     since="7.0.0",
     complexity="O(N) where N is the number of shard channels to subscribe to.",
-    summary="Listens to channels of this shard.",
+    summary="Subscribes to shard channels.",
     keys=all_keys(KeyUse.NOT_KEY),
     channels=ChannelSpec(several=True),
     arguments=(Arg("shardchannel", multiple=True),),
@@ -96,11 +96,11 @@ def ssubscribe(session: Session, *channels: bytes) -> Reply:
 @command(
     "SUNSUBSCRIBE",
     arity=-1,
-    flags=_LISTENING,
+    flags=_SUBSCRIBING,
     group="pubsub",
     since="7.0.0",
     complexity="O(N) where N is the number of shard channels to leave.",
-    summary="Listens no more to these channels of this shard, or to any.",
+    summary="Unsubscribes from the given shard channels, or from all.",
     keys=all_keys(KeyUse.NOT_KEY),
     arguments=(Arg("shardchannel", optional=True, multiple=True),),
 )
@@ -118,13 +118,13 @@ def sunsubscribe(session: Session, *channels: bytes) -> Reply:
     group="pubsub",
     since="2.0.0",
     complexity="O(N+M) where N is the number of clients that listen to the channel, M of all patterns.",
-    summary="Sends a message to everybody who listens to a channel, on every node.",
+    summary="Sends a message to a channel's subscribers on every node.",
     channels=ChannelSpec(),
     arguments=(Arg("channel"), Arg("message")),
 )
 def publish(session: Session, channel: bytes, message: bytes) -> Reply:
     receivers = session.server.pubsub.publish(channel, message)
-    _carry_on(session, channel, message, sharded=False)
+    _forward(session, channel, message, sharded=False)
     return receivers
 
 
@@ -135,19 +135,19 @@ def publish(session: Session, channel: bytes, message: bytes) -> Reply:
     group="pubsub",
     since="7.0.0",
     complexity="O(N) where N is the number of clients that listen to the shard channel.",
-    summary="Sends a message to everybody who listens to a channel of this shard, on its every node.",
+    summary="Sends a message to a shard channel's subscribers on every node of the shard.",
     keys=one_key(KeyUse.NOT_KEY),
     channels=ChannelSpec(),
     arguments=(Arg("shardchannel"), Arg("message")),
 )
 def spublish(session: Session, channel: bytes, message: bytes) -> Reply:
     receivers = session.server.pubsub.publish_sharded(channel, message)
-    _carry_on(session, channel, message, sharded=True)
+    _forward(session, channel, message, sharded=True)
     return receivers
 
 
-def _carry_on(session: Session, channel: bytes, message: bytes, *, sharded: bool) -> None:
-    """To the other nodes: over the bus in a cluster, with the stream to replicas elsewhere."""
+def _forward(session: Session, channel: bytes, message: bytes, *, sharded: bool) -> None:
+    """Forward a message over the cluster bus or, without a cluster, in the replication stream."""
     cluster = session.server.cluster
     if cluster is None:
         session.propagate_as_typed()
@@ -157,18 +157,18 @@ def _carry_on(session: Session, channel: bytes, message: bytes, *, sharded: bool
 
 # --- PUBSUB --------------------------------------------------------------------------------------------
 
-container("PUBSUB", group="pubsub", since="2.8.0", summary="Tells who listens to what on this node.")
+container("PUBSUB", group="pubsub", since="2.8.0", summary="Groups the subcommands that inspect this node's subscriptions.")
 help_command("PUBSUB", since="6.2.0")
 
 
 @command(
     "PUBSUB|CHANNELS",
     arity=-2,
-    flags=_LOOKING,
+    flags=_INSPECTING,
     group="pubsub",
     since="2.8.0",
     complexity="O(N) where N is the number of channels somebody listens to",
-    summary="Lists the channels that somebody listens to.",
+    summary="Returns the channels that have subscribers.",
     arguments=(Arg("pattern", "pattern", optional=True),),
 )
 def pubsub_channels(session: Session, *pattern: bytes) -> Reply:
@@ -178,11 +178,11 @@ def pubsub_channels(session: Session, *pattern: bytes) -> Reply:
 @command(
     "PUBSUB|SHARDCHANNELS",
     arity=-2,
-    flags=_LOOKING,
+    flags=_INSPECTING,
     group="pubsub",
     since="7.0.0",
     complexity="O(N) where N is the number of shard channels somebody listens to",
-    summary="Lists the shard channels that somebody listens to.",
+    summary="Returns the shard channels that have subscribers.",
     arguments=(Arg("pattern", "pattern", optional=True),),
 )
 def pubsub_shardchannels(session: Session, *pattern: bytes) -> Reply:
@@ -203,11 +203,11 @@ def _names(listeners: Listeners, pattern: tuple[bytes, ...], subcommand: str) ->
 @command(
     "PUBSUB|NUMSUB",
     arity=-2,
-    flags=_LOOKING,
+    flags=_INSPECTING,
     group="pubsub",
     since="2.8.0",
     complexity="O(N) where N is the number of requested channels",
-    summary="Counts who listens to each of these channels, patterns aside.",
+    summary="Returns how many subscribers each channel has, excluding patterns.",
     arguments=(Arg("channel", optional=True, multiple=True),),
 )
 def pubsub_numsub(session: Session, *channels: bytes) -> Reply:
@@ -217,11 +217,11 @@ def pubsub_numsub(session: Session, *channels: bytes) -> Reply:
 @command(
     "PUBSUB|SHARDNUMSUB",
     arity=-2,
-    flags=_LOOKING,
+    flags=_INSPECTING,
     group="pubsub",
     since="7.0.0",
     complexity="O(N) where N is the number of requested shard channels",
-    summary="Counts who listens to each of these shard channels.",
+    summary="Returns how many subscribers each shard channel has.",
     arguments=(Arg("shardchannel", optional=True, multiple=True),),
 )
 def pubsub_shardnumsub(session: Session, *channels: bytes) -> Reply:
@@ -229,7 +229,7 @@ def pubsub_shardnumsub(session: Session, *channels: bytes) -> Reply:
 
 
 def _counts(listeners: Listeners, channels: tuple[bytes, ...]) -> Reply:
-    """Channels and counts in turn: a flat array even in RESP3."""
+    """Alternate channels and counts in a flat array, even in RESP3."""
     flat: list[Reply] = []
     for channel in channels:
         flat += [channel, len(listeners.get(channel, ()))]
@@ -239,11 +239,11 @@ def _counts(listeners: Listeners, channels: tuple[bytes, ...]) -> Reply:
 @command(
     "PUBSUB|NUMPAT",
     arity=2,
-    flags=_LOOKING,
+    flags=_INSPECTING,
     group="pubsub",
     since="2.8.0",
     complexity="O(1)",
-    summary="Counts the different patterns somebody listens to.",
+    summary="Returns how many distinct patterns have subscribers.",
 )
 def pubsub_numpat(session: Session) -> Reply:
     return len(session.server.pubsub.patterns)

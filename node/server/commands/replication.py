@@ -1,4 +1,4 @@
-"""Who follows whom: what operators, replicas and clients say and ask about it."""
+"""The replication commands that operators, clients and replicas send."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from shoal.node.server.session import Session
 _NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING
 _SYNC = Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING | Flag.NO_MULTI
-_WHOM = one_of(
+_PRIMARY = one_of(
     "args",
     block("host-port", Arg("host"), Arg("port", "integer")),
     block("no-one", token("NO"), token("ONE")),
@@ -34,8 +34,8 @@ _WHOM = one_of(
     group="server",
     since="5.0.0",
     complexity="O(1)",
-    summary="Makes this server follow another one, or none.",
-    arguments=(_WHOM,),
+    summary="Makes this server a replica of another, or a primary.",
+    arguments=(_PRIMARY,),
 )
 def replicaof(session: Session, host: bytes, port: bytes) -> Reply:
     server = session.server
@@ -66,8 +66,8 @@ def replicaof(session: Session, host: bytes, port: bytes) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Makes this server follow another one, or none.",
-    arguments=(_WHOM,),
+    summary="Makes this server a replica of another, or a primary.",
+    arguments=(_PRIMARY,),
     deprecated_since="5.0.0",
     replaced_by="`REPLICAOF`",
 )
@@ -82,7 +82,7 @@ def slaveof(session: Session, host: bytes, port: bytes) -> Reply:
     group="server",
     since="6.2.0",
     complexity="O(1)",
-    summary="Hands this primary's role to one of its replicas, once that has every write.",
+    summary="Hands this primary's role to a replica once that replica has caught up.",
     arguments=(
         block(
             "target",
@@ -101,7 +101,7 @@ def failover(session: Session, *options: bytes) -> Reply:
     if server.cluster is not None:
         raise CommandError("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.")
     current = server.replication.failover
-    if [word.lower() for word in options] == [b"abort"]:
+    if [keyword.lower() for keyword in options] == [b"abort"]:
         if current.state is FailoverState.NONE:
             raise CommandError("ERR No failover in progress.")
         current.abort("Failover manually aborted")
@@ -121,17 +121,17 @@ def failover(session: Session, *options: bytes) -> Reply:
     return OK
 
 
-def _failover_options(words: list[bytes]) -> tuple[tuple[str, int] | None, int | None, bool]:
-    """The target, the time limit in milliseconds, and whether it is handed over in any case after that."""
+def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | None, bool]:
+    """Return the target, the timeout in milliseconds, and whether FORCE was given."""
     target, timeout_ms, force = None, None, False
-    while words:
-        option = words.pop(0).lower()
-        if option == b"timeout" and words and timeout_ms is None:
-            timeout_ms = require_integer(words.pop(0))
+    while args:
+        option = args.pop(0).lower()
+        if option == b"timeout" and args and timeout_ms is None:
+            timeout_ms = require_integer(args.pop(0))
             if timeout_ms <= 0:
                 raise CommandError("ERR FAILOVER timeout must be greater than 0")
-        elif option == b"to" and len(words) >= 2 and target is None:
-            host, port = words.pop(0), require_integer(words.pop(0))
+        elif option == b"to" and len(args) >= 2 and target is None:
+            host, port = args.pop(0), require_integer(args.pop(0))
             target = (host.decode("utf-8", "surrogateescape"), port)
         elif option == b"force" and not force:
             force = True
@@ -150,7 +150,7 @@ def _failover_options(words: list[bytes]) -> tuple[tuple[str, int] | None, int |
     group="server",
     since="2.8.12",
     complexity="O(1)",
-    summary="Tells whether this server is a primary or a replica, and of whom.",
+    summary="Returns this server's role and offset, with its primary or its replicas.",
     acl={"admin", "dangerous"},
 )
 def role(session: Session) -> Reply:
@@ -180,7 +180,7 @@ def role(session: Session) -> Reply:
     group="generic",
     since="3.0.0",
     complexity="O(1)",
-    summary="Waits until so many replicas have this connection's writes, or time is up.",
+    summary="Waits until enough replicas have this connection's writes, or until a timeout.",
     arguments=(Arg("numreplicas", "integer"), Arg("timeout", "integer")),
     acl={"slow", "connection"},
     tips=("request_policy:all_shards", "response_policy:agg_min"),
@@ -206,7 +206,7 @@ def wait(session: Session, numreplicas: bytes, timeout: bytes) -> Reply:
     group="generic",
     since="7.2.0",
     complexity="O(1)",
-    summary="Waits until this connection's writes are durable here, and on so many replicas, or time is up.",
+    summary="Waits until this connection's writes are fsynced to enough AOFs, or until a timeout.",
     arguments=(Arg("numlocal", "integer"), Arg("numreplicas", "integer"), Arg("timeout", "integer")),
     acl={"slow", "connection"},
     tips=("request_policy:all_shards", "response_policy:agg_min"),
@@ -239,7 +239,7 @@ def waitaof(session: Session, numlocal: bytes, numreplicas: bytes, timeout: byte
     group="server",
     since="2.8.0",
     complexity="O(N) where N is the number of bytes to send.",
-    summary="What a replica asks its primary: to go on from an offset, or for everything.",
+    summary="Starts replication with a partial resync if possible, or else a full sync.",
     arguments=(Arg("replicationid"), Arg("offset", "integer")),
 )
 def psync(session: Session, replid: bytes, offset: bytes, *request: bytes) -> Reply:
@@ -263,7 +263,7 @@ def psync(session: Session, replid: bytes, offset: bytes, *request: bytes) -> Re
     group="server",
     since="1.0.0",
     complexity="O(N) where N is the size of the dataset.",
-    summary="What an old replica asks its primary: everything.",
+    summary="Starts replication with a full sync, for replicas that lack PSYNC.",
 )
 def sync(session: Session) -> Reply:
     if not session.is_replica_link:
@@ -278,14 +278,14 @@ def sync(session: Session) -> Reply:
     group="server",
     since="3.0.0",
     complexity="O(1)",
-    summary="What a replica and its primary tell each other about themselves and the stream.",
+    summary="Exchanges capabilities and offsets between a replica and its primary.",
     internal=True,
 )
-def replconf(session: Session, *words: bytes) -> Reply:
-    if len(words) % 2:
+def replconf(session: Session, *args: bytes) -> Reply:
+    if len(args) % 2:
         raise CommandError("ERR syntax error")
     replication = session.server.replication
-    for option, value in zip(words[::2], words[1::2], strict=True):
+    for option, value in zip(args[::2], args[1::2], strict=True):
         name = option.lower()
         if name == b"getack":
             if session.is_primary_link and replication.primary_link is not None:
@@ -294,16 +294,16 @@ def replconf(session: Session, *words: bytes) -> Reply:
         replica = replication.introduce(session)
         if name == b"ack":
             offset = parse_integer(value)
-            if words[2:3] and words[2].lower() == b"fack":
-                replica.synced_offset = parse_integer(words[3]) or 0
+            if args[2:3] and args[2].lower() == b"fack":
+                replica.synced_offset = parse_integer(args[3]) or 0
             if session.is_replica_link and offset is not None:
                 replication.acknowledge(replica, offset)
             return NO_REPLY
-        _introduce(replica, name, value, option)
+        _set_replica_option(replica, name, value, option)
     return OK
 
 
-def _introduce(replica: Replica, name: bytes, value: bytes, option: bytes) -> None:
+def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: bytes) -> None:
     if name == b"listening-port":
         replica.port = require_integer(value)
     elif name == b"ip-address":
@@ -323,7 +323,7 @@ def _introduce(replica: Replica, name: bytes, value: bytes, option: bytes) -> No
             raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown}")
         replica.wants_data, replica.wants_functions = False, bool(parts)
     elif name == b"version":
-        # Only such send it: Valkey since 8.0, and Shoal.
+        # Only Shoal and Valkey 8.0 or later send this option.
         replica.knows_open_slots = True
         replica.valkey_version = tuple(int(part) for part in value.split(b".") if part.isdigit())
     else:

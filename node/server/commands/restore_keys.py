@@ -1,4 +1,4 @@
-"""RESTORE-KEYS: what one Shoal node sends another while a slot moves. Clients have no use for it."""
+"""RESTORE-KEYS: the internal command with which Shoal nodes migrate keys in batches."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OTHER_SLOT = "ERR the keys of RESTORE-KEYS have to be in one hash slot"
     group="server",
     since="7.0.0",
     complexity="As RESTORE, for every key.",
-    summary="RESTORE of many keys of a slot being imported; MIGRATE sends it to another Shoal node.",
+    summary="Restores a batch of keys in one slot, as sent by another Shoal node's MIGRATE.",
     keys=one_key(KeyUse.OW | KeyUse.UPDATE),
     arguments=(
         block("key_ttl_value", key_arg(), Arg("ttl", "integer"), Arg("value"), multiple=True),
@@ -34,24 +34,24 @@ OTHER_SLOT = "ERR the keys of RESTORE-KEYS have to be in one hash slot"
     internal=True,
     permission_of="restore",
 )
-def restore_keys(session: Session, *words: bytes) -> Reply:
-    """All or nothing: an error leaves everything as it was, and the sender goes on key by key.
+def restore_keys(session: Session, *args: bytes) -> Reply:
+    """Restore all keys or none. After an error, the sender retries them one by one.
 
-    The first key stands for all where the command is routed; that the others are in its slot is checked here.
+    Routing uses only the first key, so this function checks that the others are in the same slot.
     """
-    arriving = unpack(words)
+    arriving = unpack(args)
     values, database = arriving.values, session.db
-    slot = key_slot(words[0])
+    slot = key_slot(args[0])
     if set(map(key_slot, values)) != {slot}:
         raise CommandError(OTHER_SLOT)
     if session.user.is_limited:
         for key in values:
             session.server.acl.check(session, COMMANDS[b"restore"], (b"RESTORE", key))
-    there = [key for key in database.among(slot, values) if database.peek(key) is not None]
+    existing = [key for key in database.among(slot, values) if database.peek(key) is not None]
     arrivals = session.server.imported_keys
-    if there and not (arriving.replace or arrivals.are_unchanged(slot, there)):
+    if existing and not (arriving.replace or arrivals.are_unchanged(slot, existing)):
         raise CommandError(BUSY_KEY)
-    for key in there:
+    for key in existing:
         database.delete(key)
     database.add_all(slot, values)
     for key, ttl_ms in arriving.ttls_ms.items():
@@ -60,16 +60,16 @@ def restore_keys(session: Session, *words: bytes) -> Reply:
         database.changed(key, "restore")
     arrivals.note(slot, values)
     if session.server.propagation.is_wanted:
-        _tell_of(session, values)
+        _propagate(session, values)
     return OK
 
 
-def _tell_of(session: Session, values: dict[bytes, Value]) -> None:
-    """Replicas and the log hear of each key as of a RESTORE, if every reader knows what that carries."""
+def _propagate(session: Session, values: dict[bytes, Value]) -> None:
+    """Propagate each key as a RESTORE, or as plain commands if a reader might not know its encoding."""
     for key, value in values.items():
         if session.keyspace.restores_as_commands and has_deadlines(value):
-            for words in restoring(key, value, session.db.expiry(key)):
-                session.propagate(*words)
+            for argv in restoring(key, value, session.db.expiry(key)):
+                session.propagate(*argv)
             continue
         expiry = session.db.expiry(key) or 0
         session.propagate(b"RESTORE", key, b"%d" % expiry, dump(value), b"REPLACE", b"ABSTTL")

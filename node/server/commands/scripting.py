@@ -38,8 +38,8 @@ _NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
     arguments=(Arg("script"), *_REST),
     summary="Runs a Lua script.",
 )
-def eval_script(session: Session, body: bytes, key_count: bytes, *words: bytes) -> Reply:
-    return _evaluate(session, body, key_count, words, False)
+def eval_script(session: Session, body: bytes, key_count: bytes, *args: bytes) -> Reply:
+    return _evaluate(session, body, key_count, args, False)
 
 
 @command(
@@ -51,31 +51,31 @@ def eval_script(session: Session, body: bytes, key_count: bytes, *words: bytes) 
     complexity=_COMPLEXITY,
     keys=_KEYS_RO,
     arguments=(Arg("script"), *_REST),
-    summary="Runs a Lua script that must change nothing.",
+    summary="Runs a Lua script that does not write.",
 )
-def eval_script_ro(session: Session, body: bytes, key_count: bytes, *words: bytes) -> Reply:
-    return _evaluate(session, body, key_count, words, True)
+def eval_script_ro(session: Session, body: bytes, key_count: bytes, *args: bytes) -> Reply:
+    return _evaluate(session, body, key_count, args, True)
 
 
 def _evaluate(
-    session: Session, body: bytes, key_count: bytes, words: Sequence[bytes], read_only: bool
+    session: Session, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     if session.debugs_scripts and not session.in_exec:
         return scripts.debug(
-            session, body, partial(_load_and_run, session, body, key_count, words, read_only)
+            session, body, partial(_load_and_run, session, body, key_count, args, read_only)
         )
-    return _load_and_run(session, body, key_count, words, read_only)
+    return _load_and_run(session, body, key_count, args, read_only)
 
 
 def _load_and_run(
-    session: Session, body: bytes, key_count: bytes, words: Sequence[bytes], read_only: bool
+    session: Session, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
-    keys = _count_keys(key_count, words)
+    keys = _count_keys(key_count, args)
     script = scripts.load(body)
     scripts.cache.use(script)
-    return scripts.run(session, script, keys, words, read_only)
+    return scripts.run(session, script, keys, args, read_only)
 
 
 @command(
@@ -89,8 +89,8 @@ def _load_and_run(
     arguments=(Arg("sha1"), *_REST),
     summary="Runs a cached Lua script by its digest.",
 )
-def evalsha(session: Session, digest: bytes, key_count: bytes, *words: bytes) -> Reply:
-    return _evaluate_cached(session, digest, key_count, words, False)
+def evalsha(session: Session, digest: bytes, key_count: bytes, *args: bytes) -> Reply:
+    return _evaluate_cached(session, digest, key_count, args, False)
 
 
 @command(
@@ -102,39 +102,39 @@ def evalsha(session: Session, digest: bytes, key_count: bytes, *words: bytes) ->
     complexity=_COMPLEXITY,
     keys=_KEYS_RO,
     arguments=(Arg("sha1"), *_REST),
-    summary="Runs a cached Lua script by its digest; it must change nothing.",
+    summary="Runs a cached Lua script that does not write, by its digest.",
 )
-def evalsha_ro(session: Session, digest: bytes, key_count: bytes, *words: bytes) -> Reply:
-    return _evaluate_cached(session, digest, key_count, words, True)
+def evalsha_ro(session: Session, digest: bytes, key_count: bytes, *args: bytes) -> Reply:
+    return _evaluate_cached(session, digest, key_count, args, True)
 
 
 def _evaluate_cached(
-    session: Session, digest: bytes, key_count: bytes, words: Sequence[bytes], read_only: bool
+    session: Session, digest: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     script = scripts.cache.of_digest(digest)
     if script is None:
         if len(digest) == _DIGEST_LENGTH:
-            _count_keys(key_count, words)
+            _count_keys(key_count, args)
         raise CommandError(_NO_SCRIPT)
-    keys = _count_keys(key_count, words)
+    keys = _count_keys(key_count, args)
     scripts.cache.use(script)
-    return scripts.run(session, script, keys, words, read_only)
+    return scripts.run(session, script, keys, args, read_only)
 
 
-def _count_keys(key_count: bytes, words: Sequence[bytes]) -> int:
-    """How many of these words are said to be keys."""
+def _count_keys(key_count: bytes, args: Sequence[bytes]) -> int:
+    """Parse and validate `numkeys`."""
     count = _SMALL_COUNTS.get(key_count)
     if count is None:
         count = require_integer(key_count)
-    if count > len(words):
+    if count > len(args):
         raise CommandError("ERR Number of keys can't be greater than number of args")
     if count < 0:
         raise CommandError("ERR Number of keys can't be negative")
     return count
 
 
-container("SCRIPT", group="scripting", since="2.6.0", summary="The cache of Lua scripts.")
+container("SCRIPT", group="scripting", since="2.6.0", summary="Groups the subcommands that manage and debug Lua scripts.")
 help_command("SCRIPT", since="5.0.0")
 
 
@@ -147,7 +147,7 @@ help_command("SCRIPT", since="5.0.0")
     complexity="O(N) with N being the length in bytes of the script body.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
     arguments=(Arg("script"),),
-    summary="Compiles a script and keeps it; its digest.",
+    summary="Compiles and caches a script and returns its digest.",
 )
 def script_load(session: Session, body: bytes) -> Reply:
     scripts = session.server.scripts
@@ -165,7 +165,7 @@ def script_load(session: Session, body: bytes) -> Reply:
     complexity="O(N) with N being the number of scripts to check.",
     tips=("request_policy:all_shards", "response_policy:agg_logical_and"),
     arguments=(Arg("sha1", multiple=True),),
-    summary="Whether scripts with these digests are kept.",
+    summary="Returns whether each digest names a cached script.",
 )
 def script_exists(session: Session, *digests: bytes) -> Reply:
     cache = session.server.scripts.cache
@@ -180,7 +180,7 @@ def script_exists(session: Session, *digests: bytes) -> Reply:
     since="8.0.0",
     complexity="O(1)",
     arguments=(Arg("sha1"),),
-    summary="Returns a script that is kept, as it was sent. Valkey's.",
+    summary="Returns the source of a cached script.",
 )
 def script_show(session: Session, digest: bytes) -> Reply:
     script = session.server.scripts.cache.of_digest(digest)
@@ -199,7 +199,7 @@ def script_show(session: Session, digest: bytes) -> Reply:
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
     history=(("6.2.0", "Added the `ASYNC` and `SYNC` flushing mode modifiers."),),
     arguments=(one_of("async", token("ASYNC"), token("SYNC"), optional=True, since="6.2.0"),),
-    summary="Forgets every script.",
+    summary="Empties the script cache.",
 )
 def script_flush(session: Session, *mode: bytes) -> Reply:
     if len(mode) > 1 or (mode and mode[0].lower() not in (b"async", b"sync")):
@@ -216,7 +216,7 @@ def script_flush(session: Session, *mode: bytes) -> Reply:
     since="2.6.0",
     complexity="O(1)",
     tips=("request_policy:all_shards", "response_policy:one_succeeded"),
-    summary="Ends the script that is running, unless it has changed something.",
+    summary="Stops the running script unless it has written.",
 )
 def script_kill(session: Session) -> Reply:
     session.server.scripts.kill(function=False)
@@ -231,15 +231,15 @@ def script_kill(session: Session) -> Reply:
     since="3.2.0",
     complexity="O(1)",
     arguments=(one_of("mode", token("YES"), token("SYNC"), token("NO")),),
-    summary="Whether this client's next script runs in the debugger.",
+    summary="Sets whether this connection's next script runs in the debugger.",
 )
 def script_debug(session: Session, mode: bytes) -> Reply:
     if session.out:
         raise CommandError("ERR SCRIPT DEBUG must be called outside a pipeline")
-    word = mode.lower()
-    if word == b"yes":
+    keyword = mode.lower()
+    if keyword == b"yes":
         raise CommandError("ERR Nothing here forks, so changes cannot be taken back. Use SCRIPT DEBUG SYNC")
-    if word not in (b"sync", b"no"):
+    if keyword not in (b"sync", b"no"):
         raise CommandError("ERR Use SCRIPT DEBUG YES/SYNC/NO")
-    session.debugs_scripts = word == b"sync"
+    session.debugs_scripts = keyword == b"sync"
     return OK

@@ -29,7 +29,7 @@ POND = """\
     since="1.0.0",
     complexity="O(N) when saving, where N is the total number of keys in all databases when saving data, "
     "otherwise O(1)",
-    summary="Ends the server, after a snapshot if save points are configured or SAVE is given.",
+    summary="Stops the server, after a snapshot if save points are configured or SAVE is given.",
     history=(("7.0.0", "Added the `NOW`, `FORCE` and `ABORT` modifiers."),),
     arguments=(
         one_of("nosave_save", token("NOSAVE"), token("SAVE"), optional=True),
@@ -38,8 +38,8 @@ POND = """\
         token("ABORT", optional=True, since="7.0.0"),
     ),
 )
-def shutdown(session: Session, *words: bytes) -> Reply:
-    options = {word.lower() for word in words}
+def shutdown(session: Session, *args: bytes) -> Reply:
+    options = {keyword.lower() for keyword in args}
     if not options <= _SHUTDOWN_OPTIONS or {b"save", b"nosave"} <= options:
         raise CommandError("ERR syntax error")
     if b"abort" in options:
@@ -64,7 +64,7 @@ def shutdown(session: Session, *words: bytes) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Shows this client every command of every client, until it disconnects.",
+    summary="Streams the commands that the server runs to this connection.",
 )
 def monitor(session: Session) -> Reply:
     server = session.server
@@ -81,7 +81,7 @@ def monitor(session: Session) -> Reply:
     group="server",
     since="5.0.0",
     complexity="O(1)",
-    summary="Draws a little something, and tells the version.",
+    summary="Returns a small drawing and the version.",
     arguments=(Arg("version", "integer", token="VERSION", optional=True),),
 )
 def lolwut(session: Session, *options: bytes) -> Reply:

@@ -1,4 +1,4 @@
-"""SLOWLOG: the commands that took long."""
+"""SLOWLOG: the log of slow commands."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from shoal.node.server.session import Session
 
 _ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
 _BAD_COUNT = "ERR count should be greater than or equal to -1"
-_SHOWN_BY_DEFAULT = 10
+_DEFAULT_COUNT = 10
 
-container("SLOWLOG", group="server", since="2.2.12", summary="Holds the commands about the slow log.")
+container("SLOWLOG", group="server", since="2.2.12", summary="Groups the subcommands that read and clear the slow log.")
 help_command("SLOWLOG", since="6.2.0")
 
 
@@ -25,16 +25,16 @@ help_command("SLOWLOG", since="6.2.0")
     group="server",
     since="2.2.12",
     complexity="O(N) where N is the number of entries returned",
-    summary="Returns the latest slow commands, newest first; -1 for all.",
+    summary="Returns the latest slow commands, newest first.",
     arguments=(Arg("count", "integer", optional=True),),
     history=(("4.0.0", "Added client IP address, port and name to the reply."),),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
 )
-def slowlog_get(session: Session, *words: bytes) -> Reply:
-    if len(words) > 1:
+def slowlog_get(session: Session, *args: bytes) -> Reply:
+    if len(args) > 1:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.")
-    count = parse_count(words[0]) if words else _SHOWN_BY_DEFAULT
-    return shown_entries(session.server.command_logs.slow, count)
+    count = parse_count(args[0]) if args else _DEFAULT_COUNT
+    return describe_entries(session.server.command_logs.slow, count)
 
 
 def parse_count(text: bytes) -> int:
@@ -45,13 +45,13 @@ def parse_count(text: bytes) -> int:
     return count
 
 
-def shown_entries(log: Slowlog, count: int) -> Reply:
+def describe_entries(log: Slowlog, count: int) -> Reply:
     """The newest entries of a log."""
     entries = list(log.entries)
-    return [_shown(entry) for entry in (entries if count == -1 else entries[:count])]
+    return [_describe(entry) for entry in (entries if count == -1 else entries[:count])]
 
 
-def _shown(entry: SlowEntry) -> Reply:
+def _describe(entry: SlowEntry) -> Reply:
     return [
         entry.id,
         entry.unix_time,
@@ -69,7 +69,7 @@ def _shown(entry: SlowEntry) -> Reply:
     group="server",
     since="2.2.12",
     complexity="O(1)",
-    summary="Tells how many commands the slow log holds.",
+    summary="Returns how many entries the slow log holds.",
     tips=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
 )
 def slowlog_len(session: Session) -> Reply:

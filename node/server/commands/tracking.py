@@ -1,4 +1,4 @@
-"""CLIENT TRACKING and its kin: a client has the server tell it when to forget what it caches."""
+"""The CLIENT subcommands for client-side caching."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _OFF_FIRST = "before disabling tracking for this client, and then re-enabling it
 
 
 @dataclass(slots=True)
-class _Wishes:
+class _TrackingOptions:
     """The options of CLIENT TRACKING."""
 
     redirect: Session | None = None
@@ -36,7 +36,7 @@ class _Wishes:
     group="connection",
     since="6.0.0",
     complexity="O(1). Some options may introduce additional complexity.",
-    summary="Has this connection told when a key it read, or one of some prefixes, changes.",
+    summary="Turns invalidation messages for client-side caching on or off.",
     arguments=(
         one_of("status", token("ON"), token("OFF")),
         Arg("client-id", "integer", token="REDIRECT", optional=True),
@@ -48,82 +48,82 @@ class _Wishes:
     ),
 )
 def client_tracking(session: Session, switch: bytes, *options: bytes) -> Reply:
-    wishes = _parse(session, options)
-    word = switch.lower()
-    if word == b"on":
-        _check(session.tracker, wishes)
-        _track(session, wishes)
-    elif word == b"off":
+    requested = _parse(session, options)
+    keyword = switch.lower()
+    if keyword == b"on":
+        _check(session.tracker, requested)
+        _track(session, requested)
+    elif keyword == b"off":
         session.server.tracking.end(session)
     else:
         raise CommandError(SYNTAX_ERROR)
     return OK
 
 
-def _parse(session: Session, options: Sequence[bytes]) -> _Wishes:
-    wishes = _Wishes()
-    words = iter(options)
+def _parse(session: Session, options: Sequence[bytes]) -> _TrackingOptions:
+    requested = _TrackingOptions()
+    args = iter(options)
     left = len(options)
-    for word in words:
+    for keyword in args:
         left -= 1
-        name = word.lower()
+        name = keyword.lower()
         if name == b"redirect" and left:
             left -= 1
-            if wishes.redirect is not None:
+            if requested.redirect is not None:
                 raise CommandError("ERR A client can only redirect to a single other client")
-            wishes.redirect = session.server.sessions.get(require_integer(next(words)))
-            if wishes.redirect is None:
+            requested.redirect = session.server.sessions.get(require_integer(next(args)))
+            if requested.redirect is None:
                 raise CommandError("ERR The client ID you want redirect to does not exist")
         elif name == b"prefix" and left:
             left -= 1
-            wishes.prefixes.append(next(words))
+            requested.prefixes.append(next(args))
         elif name == b"bcast":
-            wishes.broadcast = True
+            requested.broadcast = True
         elif name == b"optin":
-            wishes.opt_in = True
+            requested.opt_in = True
         elif name == b"optout":
-            wishes.opt_out = True
+            requested.opt_out = True
         elif name == b"noloop":
-            wishes.no_loop = True
+            requested.no_loop = True
         else:
             raise CommandError(SYNTAX_ERROR)
-    return wishes
+    return requested
 
 
-def _check(tracker: Tracker | None, wishes: _Wishes) -> None:
-    """Raise what does not go together, among the options and with how the client tracks already."""
-    if wishes.prefixes and not wishes.broadcast:
+def _check(tracker: Tracker | None, requested: _TrackingOptions) -> None:
+    """Raise CommandError if the options conflict with each other or with the current mode."""
+    if requested.prefixes and not requested.broadcast:
         raise CommandError("ERR PREFIX option requires BCAST mode to be enabled")
-    if tracker is not None and wishes.broadcast is not (tracker.prefixes is not None):
+    if tracker is not None and requested.broadcast is not (tracker.prefixes is not None):
         raise CommandError(f"ERR You can't switch BCAST mode on/off {_OFF_FIRST}")
-    if wishes.broadcast and (wishes.opt_in or wishes.opt_out):
+    if requested.broadcast and (requested.opt_in or requested.opt_out):
         raise CommandError("ERR OPTIN and OPTOUT are not compatible with BCAST")
-    if wishes.opt_in and wishes.opt_out:
+    if requested.opt_in and requested.opt_out:
         raise CommandError("ERR You can't specify both OPTIN mode and OPTOUT mode")
-    if tracker is not None and ((wishes.opt_in and tracker.opt_out) or (wishes.opt_out and tracker.opt_in)):
+    if tracker is not None and ((requested.opt_in and tracker.opt_out) or (requested.opt_out and tracker.opt_in)):
         raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_OFF_FIRST}")
-    if wishes.broadcast:
-        _check_prefixes(wishes.prefixes, (tracker and tracker.prefixes) or ())
+    if requested.broadcast:
+        _check_prefixes(requested.prefixes, (tracker and tracker.prefixes) or ())
 
 
 def _check_prefixes(prefixes: Sequence[bytes], existing: Collection[bytes]) -> None:
-    """Raise if a key could begin with two of the prefixes, so that the client would be told of it twice."""
+    """Reject overlapping prefixes, which would invalidate a key twice."""
     for position, prefix in enumerate(prefixes):
-        rivals = [(b"an existing", other) for other in sorted(existing)]
-        rivals += [(b"another provided", other) for other in prefixes[position + 1 :]]
-        for kind, other in rivals:
+        others = [(b"an existing", other) for other in sorted(existing)]
+        others += [(b"another provided", other) for other in prefixes[position + 1 :]]
+        for kind, other in others:
             if prefix.startswith(other) or other.startswith(prefix):
                 text = b"ERR Prefix '%b' overlaps with %b prefix '%b'. " % (prefix, kind, other)
                 raise CommandError(text + b"Prefixes for a single client must not overlap.")
 
 
-def _track(session: Session, wishes: _Wishes) -> None:
+def _track(session: Session, requested: _TrackingOptions) -> None:
     tracking = session.server.tracking
     tracker = tracking.begin(session)
-    tracking.redirect(tracker, wishes.redirect)
-    tracker.opt_in, tracker.opt_out, tracker.no_loop = wishes.opt_in, wishes.opt_out, wishes.no_loop
-    if wishes.broadcast:
-        tracking.broadcast_to(tracker, wishes.prefixes or [b""])
+    tracking.redirect(tracker, requested.redirect)
+    tracker.opt_in, tracker.opt_out, tracker.no_loop = requested.opt_in, requested.opt_out, requested.no_loop
+    if requested.broadcast:
+        tracking.broadcast_to(tracker, requested.prefixes or [b""])
 
 
 @command(
@@ -133,21 +133,21 @@ def _track(session: Session, wishes: _Wishes) -> None:
     group="connection",
     since="6.0.0",
     complexity="O(1)",
-    summary="Says whether what the next command or transaction reads is to be tracked.",
+    summary="Sets whether the keys that the next command or transaction reads are tracked.",
     arguments=(one_of("mode", token("YES"), token("NO")),),
 )
 def client_caching(session: Session, mode: bytes) -> Reply:
-    tracker, word = session.tracker, mode.lower()
+    tracker, keyword = session.tracker, mode.lower()
     if tracker is None:
         raise CommandError(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT"
             " mode enabled"
         )
-    if word not in (b"yes", b"no"):
+    if keyword not in (b"yes", b"no"):
         raise CommandError(SYNTAX_ERROR)
-    if word == b"yes" and not tracker.opt_in:
+    if keyword == b"yes" and not tracker.opt_in:
         raise CommandError("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.")
-    if word == b"no" and not tracker.opt_out:
+    if keyword == b"no" and not tracker.opt_out:
         raise CommandError("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
     tracker.caching = True
     return OK
@@ -160,7 +160,7 @@ def client_caching(session: Session, mode: bytes) -> Reply:
     group="connection",
     since="6.0.0",
     complexity="O(1)",
-    summary="Answers where invalidation messages of this connection go.",
+    summary="Returns the ID of the client that receives this connection's invalidations.",
 )
 def client_getredir(session: Session) -> Reply:
     return redirection(session)
@@ -173,7 +173,7 @@ def client_getredir(session: Session) -> Reply:
     group="connection",
     since="6.2.0",
     complexity="O(1)",
-    summary="Tells how this connection's keys are tracked.",
+    summary="Returns this connection's tracking mode, redirection and prefixes.",
 )
 def client_trackinginfo(session: Session) -> Reply:
     tracker = session.tracker

@@ -22,7 +22,7 @@ _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUS
     group="transactions",
     since="1.2.0",
     complexity="O(1)",
-    summary="Begins a transaction: commands are queued until EXEC.",
+    summary="Begins a transaction, which queues commands until EXEC.",
 )
 def multi(session: Session) -> Reply:
     if session.transaction is not None:
@@ -77,8 +77,8 @@ def _conditions_hold(session: Session, argv: Sequence[bytes]) -> bool:
     if not positions:
         raise CommandError(_DISCARDED + b"invalid check condition syntax")
     for position in positions:
-        word = argv[position - 1].upper()
-        condition = Condition(word, *argv[position + 1 : position + _OPERANDS[word]])
+        keyword = argv[position - 1].upper()
+        condition = Condition(keyword, *argv[position + 1 : position + _OPERANDS[keyword]])
         try:
             if not condition.holds(session.db.peek(argv[position])):
                 return False
@@ -95,7 +95,7 @@ def _conditions_hold(session: Session, argv: Sequence[bytes]) -> bool:
     since="1.2.0",
     complexity="Depends on commands in the transaction",
     acl={"slow"},
-    summary="Runs the queued commands as one, unless a watched key changed or a condition fails.",
+    summary="Runs the queued commands atomically, unless a watched key changed or a condition fails.",
     keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, NOWHERE_FIXED, search=_condition_keys),),
     arguments=(
         Arg("condition", "oneof", optional=True, multiple=True, since="9.2.0", arguments=_CONDITIONS),
@@ -110,7 +110,7 @@ def execute(session: Session, *conditions: bytes) -> Reply:
         session.end_transaction()
         raise CommandError("EXECABORT Transaction discarded because of previous errors.")
     for database, key in session.watched:
-        database.peek(key)  # a key whose time has come changes now, and so fails the transaction
+        database.peek(key)  # deletes an expired key, which aborts the transaction
     changed = session.watched_changed
     session.end_transaction()
     if changed or (conditions and not _conditions_hold(session, (b"EXEC", *conditions))):
@@ -151,7 +151,7 @@ def _run_one(session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
     keys=all_keys(KeyUse.RO),
     complexity="O(1) for every key.",
     arguments=(key_arg(multiple=True),),
-    summary="Makes the next EXEC do nothing if one of these keys changes before.",
+    summary="Makes the next EXEC abort if any of the keys changes first.",
 )
 def watch(session: Session, *keys: bytes) -> Reply:
     if session.transaction is not None:
@@ -159,7 +159,7 @@ def watch(session: Session, *keys: bytes) -> Reply:
     if session.watched_changed:
         return OK
     for key in keys:
-        session.db.peek(key)  # a key whose time has come is gone already, and does not change any more
+        session.db.peek(key)  # delete an expired key now, so that it cannot abort EXEC later
         session.watch(key)
     return OK
 
@@ -171,7 +171,7 @@ def watch(session: Session, *keys: bytes) -> Reply:
     group="transactions",
     since="2.2.0",
     complexity="O(1)",
-    summary="Forgets every watched key.",
+    summary="Stops watching all keys.",
 )
 def unwatch(session: Session) -> Reply:
     session.unwatch()

@@ -19,17 +19,17 @@ from shoal.node.server.config.config_file import (
     ConfigReader,
     ConfigText,
     check_combinations,
-    words_of,
+    split_line,
 )
 from shoal.node.server.config.directive_types import DirectiveError, in_quotes
 from shoal.node.server.versions import REDIS_VERSION
 
 USAGE = """\
-Usage: shoal-server [/path/to/redis.conf] [options] [-]
+Usage: shoal-server [/path/to/redis.conf] [--directive value ...] [-]
        shoal-server -v | --version
        shoal-server -h | --help
 
-An option is any directive of the configuration file, its words after it. Later ones win.
+Any directive can be given as --name followed by its arguments. The last value wins.
 A lone - reads more directives from standard input.
 
 Examples:
@@ -74,50 +74,50 @@ class CommandLine:
 
     file: str | None
     reads_standard_input: bool
-    options: str
+    directives: str
 
 
 def parse_command_line(arguments: Sequence[str]) -> CommandLine:
     """Parse the arguments after the program's name. Raises StartupStopped for --help, --version and so on."""
     if arguments:
-        _answer_question(arguments[0])
+        _handle_special_flag(arguments[0])
     file = arguments[0] if arguments and not arguments[0].startswith("-") else None
     reads_standard_input = False
     lines: list[str] = []
-    expects_word = False
+    expects_value = False
     for position in range(0 if file is None else 1, len(arguments)):
-        word = arguments[position]
+        arg = arguments[position]
         is_last = position == len(arguments) - 1
-        if word == "-" and (position == 0 or is_last):
+        if arg == "-" and (position == 0 or is_last):
             reads_standard_input = True
-        elif word.startswith("--") and not expects_word:
-            lines.append(word[2:])
-            expects_word = _is_one_word(word)
-            if word == "--save" and (is_last or arguments[position + 1].startswith("--")):
+        elif arg.startswith("--") and not expects_value:
+            lines.append(arg[2:])
+            expects_value = _is_name_only(arg)
+            if arg == "--save" and (is_last or arguments[position + 1].startswith("--")):
                 lines[-1] += ' ""'
-                expects_word = False
+                expects_value = False
         else:
             if not lines:
                 lines.append("")
-            lines[-1] += f" {in_quotes(word)}"
-            expects_word = False
+            lines[-1] += f" {in_quotes(arg)}"
+            expects_value = False
     return CommandLine(file, reads_standard_input, "\n".join(lines))
 
 
-def _answer_question(word: str) -> None:
-    if word in ("-v", "--version"):
+def _handle_special_flag(arg: str) -> None:
+    if arg in ("-v", "--version"):
         raise StartupStopped(VERSION, 0)
-    if word in ("-h", "--help"):
+    if arg in ("-h", "--help"):
         raise StartupStopped(USAGE, 0)
-    if word in ("--test-memory", "--check-system"):
-        raise StartupStopped(f"shoal-server does not test the machine: {word} is not supported", 1)
-    if word == "--sentinel":
+    if arg in ("--test-memory", "--check-system"):
+        raise StartupStopped(f"shoal-server does not test the machine: {arg} is not supported", 1)
+    if arg == "--sentinel":
         raise StartupStopped(NO_SENTINEL, 1)
 
 
-def _is_one_word(word: str) -> bool:
+def _is_name_only(arg: str) -> bool:
     try:
-        return len(words_of(word)) == 1
+        return len(split_line(arg)) == 1
     except DirectiveError:
         return True
 
@@ -142,10 +142,10 @@ def load_config(command_line: CommandLine, files: Files) -> Config:
             reason = f"Fatal error, can't read the configuration from standard input: {error.strerror}"
             raise StartupStopped(reason, 1) from None
         texts.append(ConfigText("the configuration from standard input", text))
-    texts.append(ConfigText("the command line", command_line.options))
+    texts.append(ConfigText("the command line", command_line.directives))
     try:
-        for text_ in texts:
-            reader.read(text_)
+        for source in texts:
+            reader.read(source)
         check_combinations(config)
     except ConfigFileError as error:
         raise StartupStopped(str(error), 1) from None

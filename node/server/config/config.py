@@ -57,39 +57,39 @@ class Config(
         self.users: list[UserLine] = []
         """The `user` lines, in the order of the file."""
         self._hooks: list[tuple[frozenset[str], Hook]] = []
-        for parameter in DIRECTIVES.values():
-            self.__dict__[parameter.attribute] = parameter.default
+        for directive in DIRECTIVES.values():
+            self.__dict__[directive.attribute] = directive.default
         for attribute, value in values.items():
             if attribute not in self.__dict__:
                 raise TypeError(f"there is no directive {attribute!r}")
             self.__dict__[attribute] = value
 
-    def value(self, parameter: Directive[Any]) -> Any:
-        return self.__dict__[parameter.attribute]
+    def value(self, directive: Directive[Any]) -> Any:
+        return self.__dict__[directive.attribute]
 
     def shown(self, name: str) -> str:
         """Return a directive's value as CONFIG GET prints it. Raises KeyError for an unknown name."""
-        parameter = DIRECTIVES[name]
-        return parameter.show(self.value(parameter))
+        directive = DIRECTIVES[name]
+        return directive.show(self.value(directive))
 
-    def read(self, name: str, words: Sequence[str], *, adding: bool = False) -> None:
+    def read(self, name: str, args: Sequence[str], *, adding: bool = False) -> None:
         """Set a directive from its arguments, without running hooks.
 
         With `adding`, the value is combined with an earlier line's. Raises KeyError for an unknown directive
         and DirectiveError for a bad value.
         """
-        parameter = DIRECTIVES[name]
-        value = parameter.read(words, self.value(parameter))
+        directive = DIRECTIVES[name]
+        value = directive.read(args, self.value(directive))
         if adding:
-            value = parameter.joined(self.value(parameter), value)
-        self.__dict__[parameter.attribute] = value
+            value = directive.joined(self.value(directive), value)
+        self.__dict__[directive.attribute] = value
 
     def without_effect(self) -> Iterator[tuple[str, str]]:
         """Yield each directive that was set but has no effect, with the reason."""
-        for name, parameter in DIRECTIVES.items():
-            is_set = name == parameter.name and self.value(parameter) != parameter.default
-            if is_set and parameter.effect.startswith(NO_EFFECT):
-                yield name, parameter.effect.removeprefix(NO_EFFECT)
+        for name, directive in DIRECTIVES.items():
+            is_set = name == directive.name and self.value(directive) != directive.default
+            if is_set and directive.effect.startswith(NO_EFFECT):
+                yield name, directive.effect.removeprefix(NO_EFFECT)
 
     def on_change(self, names: Iterable[str], hook: Hook) -> None:
         """Call `hook` once after every CONFIG SET that changed any of these directives."""
@@ -99,16 +99,16 @@ class Config(
         """CONFIG SET: set the directives and run their hooks, or raise ChangeError and change nothing."""
         before = dict(self.__dict__)
         changed: list[str] = []
-        for name, words in changes:
-            parameter = DIRECTIVES[name]
-            old = self.value(parameter)
+        for name, args in changes:
+            directive = DIRECTIVES[name]
+            old = self.value(directive)
             try:
-                self.read(name, words)
-            except DirectiveError as refused:
+                self.read(name, args)
+            except DirectiveError as error:
                 self.__dict__.update(before)
-                raise ChangeError(parameter.name, str(refused)) from None
-            if self.value(parameter) != old or parameter.volatile:
-                changed.append(parameter.name)
+                raise ChangeError(directive.name, str(error)) from None
+            if self.value(directive) != old or directive.volatile:
+                changed.append(directive.name)
         self._apply(changed, before)
 
     def _apply(self, changed: list[str], before: dict[str, Any]) -> None:
@@ -119,20 +119,20 @@ class Config(
                 continue
             try:
                 hook()
-            except DirectiveError as refused:
+            except DirectiveError as error:
                 self.__dict__.update(before)
                 for done in applied:
                     done()
-                raise ChangeError(culprit, str(refused)) from None
+                raise ChangeError(culprit, str(error)) from None
             applied.append(hook)
 
 
 def _declared() -> dict[str, Directive[Any]]:
     directives: dict[str, Directive[Any]] = {}
-    for room in reversed(Config.__mro__):
-        for parameter in vars(room).values():
-            if isinstance(parameter, Directive):
-                directives.update(dict.fromkeys(parameter.names, parameter))
+    for group in reversed(Config.__mro__):
+        for directive in vars(group).values():
+            if isinstance(directive, Directive):
+                directives.update(dict.fromkeys(directive.names, directive))
     return directives
 
 

@@ -70,24 +70,24 @@ class ConfigReader:
             self.place = f"Reading {text.source}, at line {number}\n>>> '{line}'\n"
             try:
                 self.read_line(line)
-            except DirectiveError as refused:
+            except DirectiveError as error:
                 hint = hidden_characters.hint(raw_line, separators=" \t\r")
-                raise ConfigFileError(self.place, f"{refused}\n{hint}" if hint else str(refused)) from None
+                raise ConfigFileError(self.place, f"{error}\n{hint}" if hint else str(error)) from None
 
     def read_line(self, line: str) -> None:
         """Apply one line that is not a comment. Raises DirectiveError."""
-        words = words_of(line)
-        if not words:
+        args = split_line(line)
+        if not args:
             return
-        name, values = words[0].lower(), words[1:]
-        parameter = DIRECTIVES.get(name)
-        if parameter is not None:
-            if parameter.several and len(values) == 1 and values[0]:
-                values = words_of(values[0])
-            elif not parameter.several and len(values) != 1:
+        name, values = args[0].lower(), args[1:]
+        directive = DIRECTIVES.get(name)
+        if directive is not None:
+            if directive.is_variadic and len(values) == 1 and values[0]:
+                values = split_line(values[0])
+            elif not directive.is_variadic and len(values) != 1:
                 raise DirectiveError(WRONG_COUNT)
-            self.config.read(name, values, adding=parameter.name in self.seen)
-            self.seen.add(parameter.name)
+            self.config.read(name, values, adding=directive.name in self.seen)
+            self.seen.add(directive.name)
         elif name == "include" and len(values) == 1:
             self._include(values[0])
         elif name == "rename-command" and len(values) == 2:
@@ -101,8 +101,8 @@ class ConfigReader:
         elif name not in _RETIRED or len(values) != 1:
             raise DirectiveError(BAD_DIRECTIVE)
 
-    def _add_user(self, words: list[str]) -> None:
-        spelled = [word.encode("utf-8", "surrogateescape") for word in words]
+    def _add_user(self, args: list[str]) -> None:
+        spelled = [arg.encode("utf-8", "surrogateescape") for arg in args]
         try:
             self.config.users.append(read_user_line(spelled, self.config.users))
         except AclError as error:
@@ -127,10 +127,10 @@ def check_combinations(config: Config) -> None:
         raise DirectiveError("replicaof directive not allowed in cluster mode")
 
 
-def words_of(line: str) -> list[str]:
+def split_line(line: str) -> list[str]:
     """Split a line into unquoted arguments. Raises DirectiveError for an unclosed quote."""
     try:
-        words = split_words(line.encode("utf-8", "surrogateescape"))
+        args = split_words(line.encode("utf-8", "surrogateescape"))
     except UnbalancedQuotes:
         raise DirectiveError("Unbalanced quotes in configuration line") from None
-    return [word.decode("utf-8", "surrogateescape") for word in words]
+    return [arg.decode("utf-8", "surrogateescape") for arg in args]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.node.server.config.config import DIRECTIVES, Config
-from shoal.node.server.config.config_file import ConfigReader, words_of
+from shoal.node.server.config.config_file import ConfigReader, split_line
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.config.portability import best_known_name, hints
 
@@ -30,7 +30,7 @@ def rewritten(
     up_to_date = _up_to_date(old_lines, config)
     pending = _lines_to_write(config)
     mentioned: set[str] = set()
-    left = list(users)
+    remaining_users = list(users)
     kept: list[str] = []
     for line in old_lines:
         spelling = _directive_of(line)
@@ -38,8 +38,8 @@ def rewritten(
             kept.append(line)
             continue
         if spelling == _USER:
-            if left:
-                kept.append(left.pop(0) + line_end)
+            if remaining_users:
+                kept.append(remaining_users.pop(0) + line_end)
             continue
         name = DIRECTIVES[spelling].name
         mentioned.add(name)
@@ -49,12 +49,12 @@ def rewritten(
         elif pending[name]:
             kept.append(f"{spelling} {pending[name].pop(0)}{line_end}")
     added = [
-        f"{best_known_name(DIRECTIVES[name])} {words}"
+        f"{best_known_name(DIRECTIVES[name])} {args}"
         for name, lines in pending.items()
         if with_defaults or name in mentioned or not _at_default(config, name)
-        for words in lines
+        for args in lines
     ]
-    added += left
+    added += remaining_users
     if added and HEADING + line_end not in kept:
         added = [HEADING, *added]
     return "\n".join(kept + [line + line_end for line in added]) + "\n"
@@ -68,24 +68,24 @@ def hints_about(text: str) -> list[str]:
 def _up_to_date(lines: Sequence[str], config: Config) -> set[str]:
     """Return the directives whose lines already produce the current value."""
     reader = ConfigReader(Config(), lambda pattern: [])
-    unreadable: set[str] = set()
+    invalid: set[str] = set()
     for line in lines:
         spelling = _directive_of(line)
         if spelling is not None and spelling != _USER:
             try:
                 reader.read_line(line.strip(" \t\r\n"))
             except DirectiveError:
-                unreadable.add(DIRECTIVES[spelling].name)
+                invalid.add(DIRECTIVES[spelling].name)
     return {
         name
-        for name in reader.seen - unreadable
+        for name in reader.seen - invalid
         if reader.config.value(DIRECTIVES[name]) == config.value(DIRECTIVES[name])
     }
 
 
 def _lines_to_write(config: Config) -> dict[str, list[str]]:
-    parameters = {parameter.name: parameter for parameter in DIRECTIVES.values()}
-    return {name: parameter.file_lines(config.value(parameter)) for name, parameter in parameters.items()}
+    directives = {directive.name: directive for directive in DIRECTIVES.values()}
+    return {name: directive.file_lines(config.value(directive)) for name, directive in directives.items()}
 
 
 def _at_default(config: Config, name: str) -> bool:
@@ -103,7 +103,7 @@ def _first_word(line: str) -> str | None:
     if not stripped or stripped.startswith("#"):
         return None
     try:
-        words = words_of(stripped)
+        args = split_line(stripped)
     except DirectiveError:
         return None
-    return words[0].lower() if words else None
+    return args[0].lower() if args else None

@@ -25,10 +25,10 @@ class BindAddresses(Words):
     A leading `-` marks an optional address, and `*` means every IPv4 address.
     """
 
-    def read(self, words: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
-        if len(words) > MAX_BIND_ADDRESSES:
+    def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
+        if len(args) > MAX_BIND_ADDRESSES:
             raise DirectiveError("Too many bind addresses specified.")
-        return super().read(words, current)
+        return super().read(args, current)
 
 
 SaveRules = tuple[tuple[int, int], ...]
@@ -38,12 +38,12 @@ SaveRules = tuple[tuple[int, int], ...]
 class SavePoints(Directive[SaveRules]):
     """`save <seconds> <changes> …`. An empty argument disables automatic snapshots."""
 
-    several = True
+    is_variadic = True
 
-    def read(self, words: Sequence[str], current: SaveRules) -> SaveRules:
-        if list(words) == [""]:
+    def read(self, args: Sequence[str], current: SaveRules) -> SaveRules:
+        if list(args) == [""]:
             return ()
-        numbers = [_whole(word) for word in words]
+        numbers = [_integer(arg) for arg in args]
         if len(numbers) % 2:
             raise DirectiveError("Invalid save parameters")
         rules: list[tuple[int, int]] = []
@@ -85,18 +85,18 @@ BufferLimits = dict[str, BufferLimit]
 class OutputBufferLimits(Directive[BufferLimits]):
     """`client-output-buffer-limit <class> <hard> <soft> <seconds> …`. Other classes keep their limits."""
 
-    several = True
+    is_variadic = True
 
-    def read(self, words: Sequence[str], current: BufferLimits) -> BufferLimits:
-        if len(words) % 4:
+    def read(self, args: Sequence[str], current: BufferLimits) -> BufferLimits:
+        if len(args) % 4:
             raise DirectiveError("Wrong number of arguments in buffer limit configuration.")
         limits = dict(current)
-        for start in range(0, len(words), 4):
-            client_class = _CLIENT_CLASSES.get(words[start].lower())
+        for start in range(0, len(args), 4):
+            client_class = _CLIENT_CLASSES.get(args[start].lower())
             if client_class is None:
                 raise DirectiveError("Invalid client class specified in buffer limit configuration.")
-            hard, soft = memory_size(words[start + 1]), memory_size(words[start + 2])
-            seconds = _whole(words[start + 3])
+            hard, soft = memory_size(args[start + 1]), memory_size(args[start + 2])
+            seconds = _integer(args[start + 3])
             if hard is None or soft is None or seconds is None or seconds < 0:
                 raise DirectiveError(
                     "Error in hard, soft or soft_seconds setting in buffer limit configuration."
@@ -124,14 +124,14 @@ _CLIENT_CLASSES = {"normal": "normal", "slave": "replica", "replica": "replica",
 class OomScores(Directive[tuple[int, ...]]):
     """`oom-score-adj-values <primary> <replica> <background child>`."""
 
-    several = True
+    is_variadic = True
 
-    def read(self, words: Sequence[str], current: tuple[int, ...]) -> tuple[int, ...]:
-        if len(words) != 3:
+    def read(self, args: Sequence[str], current: tuple[int, ...]) -> tuple[int, ...]:
+        if len(args) != 3:
             raise DirectiveError(WRONG_COUNT)
         scores: list[int] = []
-        for word in words:
-            score = _whole(word)
+        for arg in args:
+            score = _integer(arg)
             if score is None or not -2000 <= score <= 2000:
                 raise DirectiveError("Invalid oom-score-adj-values, elements must be between -2000 and 2000.")
             scores.append(score)
@@ -154,8 +154,8 @@ _NEW_KEY_CLASS = "n"
 class KeyspaceEvents(Directive[str]):
     """`notify-keyspace-events`: one letter per event class. The stored value has `A` expanded."""
 
-    def parse(self, word: str) -> str:
-        wanted = set(word.replace("A", ALL_EVENT_CLASSES))
+    def parse(self, arg: str) -> str:
+        wanted = set(arg.replace("A", ALL_EVENT_CLASSES))
         known = ALL_EVENT_CLASSES + _NEW_KEY_CLASS + _OTHER_EVENT_CLASSES
         if not wanted <= set(known):
             raise DirectiveError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
@@ -173,17 +173,17 @@ PrimaryAddress = tuple[str, int] | None
 class PrimaryOf(Directive[PrimaryAddress]):
     """`replicaof <host> <port>`, or `no one`."""
 
-    several = True
+    is_variadic = True
 
-    def read(self, words: Sequence[str], current: PrimaryAddress) -> PrimaryAddress:
-        if len(words) != 2:
+    def read(self, args: Sequence[str], current: PrimaryAddress) -> PrimaryAddress:
+        if len(args) != 2:
             raise DirectiveError(WRONG_COUNT)
-        if [word.lower() for word in words] == ["no", "one"]:
+        if [arg.lower() for arg in args] == ["no", "one"]:
             return None
-        port = _whole(words[1])
+        port = _integer(args[1])
         if port is None or not 0 <= port <= 65535:
             raise DirectiveError("Invalid master port")
-        return words[0], port
+        return args[0], port
 
     def show(self, value: PrimaryAddress) -> str:
         return "" if value is None else f"{value[0]} {value[1]}"
@@ -195,14 +195,14 @@ class PrimaryOf(Directive[PrimaryAddress]):
 class Percentiles(Directive[tuple[float, ...]]):
     """`latency-tracking-info-percentiles`: which percentiles INFO latencystats prints."""
 
-    several = True
+    is_variadic = True
 
-    def read(self, words: Sequence[str], current: tuple[float, ...]) -> tuple[float, ...]:
-        if list(words) == [""]:
+    def read(self, args: Sequence[str], current: tuple[float, ...]) -> tuple[float, ...]:
+        if list(args) == [""]:
             return ()
         percentiles: list[float] = []
-        for word in words:
-            percentile = parse_float(word.encode("utf-8", "surrogateescape"))
+        for arg in args:
+            percentile = parse_float(arg.encode("utf-8", "surrogateescape"))
             if percentile is None:
                 raise DirectiveError("Invalid latency-tracking-info-percentiles parameters")
             if not 0 <= percentile <= 100:
@@ -219,5 +219,5 @@ class Percentiles(Directive[tuple[float, ...]]):
         return [self.show(value) or '""']
 
 
-def _whole(word: str) -> int | None:
-    return parse_integer(word.encode("utf-8", "surrogateescape"))
+def _integer(arg: str) -> int | None:
+    return parse_integer(arg.encode("utf-8", "surrogateescape"))

@@ -32,7 +32,7 @@ class DirectiveError(ValueError):
     """A directive's value is invalid or cannot be applied. The message gives the reason."""
 
 
-class Options(TypedDict, total=False):
+class Traits(TypedDict, total=False):
     """The keyword arguments that every declaration accepts. Flags default to False, except `mutable`."""
 
     name: str
@@ -60,19 +60,19 @@ class Options(TypedDict, total=False):
 class Directive(Generic[T]):
     """The declaration of a directive. `is_variadic` is true if it takes several arguments."""
 
-    several = False
+    is_variadic = False
 
-    def __init__(self, default: T, **options: Unpack[Options]) -> None:
+    def __init__(self, default: T, **traits: Unpack[Traits]) -> None:
         self.default = default
-        self.name = options.get("name", "")
-        self.alias = options.get("alias")
-        self.mutable = options.get("mutable", True)
-        self.protected = options.get("protected", False)
-        self.refused_while_loading = options.get("refused_while_loading", False)
-        self.hidden = options.get("hidden", False)
-        self.sensitive = options.get("sensitive", False)
-        self.volatile = options.get("volatile", False)
-        self.effect = options.get("effect", "")
+        self.name = traits.get("name", "")
+        self.alias = traits.get("alias")
+        self.mutable = traits.get("mutable", True)
+        self.protected = traits.get("protected", False)
+        self.refused_while_loading = traits.get("refused_while_loading", False)
+        self.hidden = traits.get("hidden", False)
+        self.sensitive = traits.get("sensitive", False)
+        self.volatile = traits.get("volatile", False)
+        self.effect = traits.get("effect", "")
         self.attribute = ""
 
     def __set_name__(self, owner: type, attribute: str) -> None:
@@ -91,16 +91,16 @@ class Directive(Generic[T]):
         """The name and the alias, if any."""
         return (self.name,) if self.alias is None else (self.name, self.alias)
 
-    def read(self, words: Sequence[str], current: T) -> T:
+    def read(self, args: Sequence[str], current: T) -> T:
         """Parse the arguments into a value. Raises DirectiveError.
 
         `current` supplies the rest of a value that the arguments set only in part.
         """
-        if len(words) != 1:
+        if len(args) != 1:
             raise DirectiveError(WRONG_COUNT)
-        return self.parse(words[0])
+        return self.parse(args[0])
 
-    def parse(self, word: str) -> T:
+    def parse(self, arg: str) -> T:
         """Parse a single argument."""
         raise NotImplementedError
 
@@ -130,10 +130,10 @@ def in_quotes(text: str) -> str:
 
 
 class YesNo(Directive[bool]):
-    def parse(self, word: str) -> bool:
-        if word.lower() not in ("yes", "no"):
+    def parse(self, arg: str) -> bool:
+        if arg.lower() not in ("yes", "no"):
             raise DirectiveError("argument must be 'yes' or 'no'")
-        return word.lower() == "yes"
+        return arg.lower() == "yes"
 
     def show(self, value: bool) -> str:
         return "yes" if value else "no"
@@ -143,27 +143,27 @@ class Text(Directive[str]):
     """Any text that passes `check`. Undecodable bytes are preserved with surrogateescape."""
 
     def __init__(
-        self, default: str = "", check: Callable[[str], None] | None = None, **options: Unpack[Options]
+        self, default: str = "", check: Callable[[str], None] | None = None, **traits: Unpack[Traits]
     ) -> None:
-        super().__init__(default, **options)
+        super().__init__(default, **traits)
         self.check = check
 
-    def parse(self, word: str) -> str:
+    def parse(self, arg: str) -> str:
         if self.check is not None:
-            self.check(word)
-        return word
+            self.check(arg)
+        return arg
 
 
 class Choice(Directive[str]):
     """One of a fixed set of keywords, case-insensitive."""
 
-    def __init__(self, default: str, choices: tuple[str, ...], **options: Unpack[Options]) -> None:
-        super().__init__(default, **options)
+    def __init__(self, default: str, choices: tuple[str, ...], **traits: Unpack[Traits]) -> None:
+        super().__init__(default, **traits)
         self.choices = choices
 
-    def parse(self, word: str) -> str:
+    def parse(self, arg: str) -> str:
         for choice in self.choices:
-            if word.lower() == choice.lower():
+            if arg.lower() == choice.lower():
                 return choice
         raise DirectiveError(f"argument(s) must be one of the following: {', '.join(self.choices)}")
 
@@ -171,39 +171,39 @@ class Choice(Directive[str]):
 class Integer(Directive[int]):
     """A decimal number in an inclusive range."""
 
-    unreadable = "argument couldn't be parsed into an integer"
+    parse_error = "argument couldn't be parsed into an integer"
 
     def __init__(
-        self, default: int, least: int = 0, greatest: int = INT_MAX, **options: Unpack[Options]
+        self, default: int, minimum: int = 0, maximum: int = INT_MAX, **traits: Unpack[Traits]
     ) -> None:
-        super().__init__(default, **options)
-        self.least = least
-        self.greatest = greatest
+        super().__init__(default, **traits)
+        self.minimum = minimum
+        self.maximum = maximum
 
-    def parse(self, word: str) -> int:
-        value = self.number(word)
+    def parse(self, arg: str) -> int:
+        value = self.number(arg)
         if value is None:
-            raise DirectiveError(self.unreadable)
-        if not self.least <= value <= self.greatest:
-            bounds = f"{self.show(self.least)} and {self.show(self.greatest)}"
+            raise DirectiveError(self.parse_error)
+        if not self.minimum <= value <= self.maximum:
+            bounds = f"{self.show(self.minimum)} and {self.show(self.maximum)}"
             raise DirectiveError(f"argument must be between {bounds} inclusive")
         return value
 
-    def number(self, word: str) -> int | None:
+    def number(self, arg: str) -> int | None:
         """Parse a number, or return None."""
-        return parse_integer(word.encode("utf-8", "surrogateescape"))
+        return parse_integer(arg.encode("utf-8", "surrogateescape"))
 
 
 class Octal(Integer):
     """A file mode."""
 
-    unreadable = "argument couldn't be parsed as an octal number"
+    parse_error = "argument couldn't be parsed as an octal number"
 
-    def number(self, word: str) -> int | None:
-        digits = word.removeprefix("-")
+    def number(self, arg: str) -> int | None:
+        digits = arg.removeprefix("-")
         if not digits or any(digit not in "01234567" for digit in digits):
             return None
-        return int(word, 8)
+        return int(arg, 8)
 
     def show(self, value: int) -> str:
         return f"{value:o}"
@@ -212,10 +212,10 @@ class Octal(Integer):
 class Memory(Integer):
     """A size in bytes: `100`, `100b`, `64kb` = 64 * 1024, `64k` = 64 * 1000, likewise m, mb, g, gb."""
 
-    unreadable = "argument must be a memory value"
+    parse_error = "argument must be a memory value"
 
-    def number(self, word: str) -> int | None:
-        return memory_size(word)
+    def number(self, arg: str) -> int | None:
+        return memory_size(arg)
 
     def file_lines(self, value: int) -> list[str]:
         return [in_units(value)]
@@ -231,23 +231,23 @@ class PlainMemory(Memory):
 class SignedMemory(Memory):
     """A size in bytes, or a negative number with a meaning of its own."""
 
-    def number(self, word: str) -> int | None:
-        return -size if word[:1] == "-" and (size := memory_size(word[1:])) else memory_size(word)
+    def number(self, arg: str) -> int | None:
+        return -size if arg[:1] == "-" and (size := memory_size(arg[1:])) else memory_size(arg)
 
 
 class MemoryOrPercent(Memory):
     """A size in bytes, or a percentage of `maxmemory`. `5%` is stored as -5."""
 
-    unreadable = "argument must be a memory or percent value"
+    parse_error = "argument must be a memory or percent value"
 
-    def parse(self, word: str) -> int:
-        if word.endswith("%"):
-            percent = parse_integer(word[:-1].encode("utf-8", "surrogateescape"))
+    def parse(self, arg: str) -> int:
+        if arg.endswith("%"):
+            percent = parse_integer(arg[:-1].encode("utf-8", "surrogateescape"))
             if percent is not None and percent >= 0:
                 if percent > 100:
                     raise DirectiveError("percentage argument must be less or equal to 100")
                 return -percent
-        return super().parse(word)
+        return super().parse(arg)
 
     def show(self, value: int) -> str:
         return f"{-value}%" if value < 0 else str(value)
@@ -256,10 +256,10 @@ class MemoryOrPercent(Memory):
         return [self.show(value) if value < 0 else in_units(value)]
 
 
-def memory_size(word: str) -> int | None:
+def memory_size(arg: str) -> int | None:
     """Parse a size such as `64mb` into bytes, or return None. Missing digits mean 0, as in Redis."""
-    digits = word.rstrip("bBkKmMgG")
-    factor = _UNITS.get(word[len(digits) :].lower())
+    digits = arg.rstrip("bBkKmMgG")
+    factor = _UNITS.get(arg[len(digits) :].lower())
     if factor is None or not digits.isascii() or not (digits or "0").isdigit():
         return None
     return int(digits or "0") * factor
@@ -288,10 +288,10 @@ _UNITS = {
 class Words(Directive[tuple[str, ...]]):
     """A list of strings. A single empty argument means an empty list."""
 
-    several = True
+    is_variadic = True
 
-    def read(self, words: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
-        return () if list(words) == [""] else tuple(words)
+    def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
+        return () if list(args) == [""] else tuple(args)
 
     def show(self, value: tuple[str, ...]) -> str:
         return " ".join(value)
@@ -303,16 +303,16 @@ class Words(Directive[tuple[str, ...]]):
 class ChoiceSet(Directive[tuple[str, ...]]):
     """A subset of some keywords, stored in declaration order. The first keyword means the empty set."""
 
-    several = True
+    is_variadic = True
 
     def __init__(
-        self, default: tuple[str, ...], choices: tuple[str, ...], **options: Unpack[Options]
+        self, default: tuple[str, ...], choices: tuple[str, ...], **traits: Unpack[Traits]
     ) -> None:
-        super().__init__(default, **options)
+        super().__init__(default, **traits)
         self.choices = choices
 
-    def read(self, words: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
-        chosen = {word.lower() for word in words}
+    def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
+        chosen = {arg.lower() for arg in args}
         if not chosen or not chosen <= set(self.choices):
             raise DirectiveError(f"argument(s) must be one of the following: {', '.join(self.choices)}")
         return tuple(choice for choice in self.choices[1:] if choice in chosen)

@@ -36,9 +36,9 @@ OWN_DIRECTIVES = frozenset({"cluster-migrate-ahead", "load-commands", "rdb-field
 """Names that no other server has."""
 
 
-def best_known_name(parameter: Directive[object]) -> str:
+def best_known_name(directive: Directive[object]) -> str:
     """Return the name or alias that Redis 7.0 knows, or else the directive's own name."""
-    return next((name for name in parameter.names if name not in NEWER_DIRECTIVES), parameter.name)
+    return next((name for name in directive.names if name not in NEWER_DIRECTIVES), directive.name)
 
 
 def hints(names: Iterable[str]) -> list[str]:
@@ -46,7 +46,7 @@ def hints(names: Iterable[str]) -> list[str]:
     found = set(names)
     kinds = (("Redis 7.0 does", found & NEWER_DIRECTIVES), ("Redis and Valkey do", found & OWN_DIRECTIVES))
     return [
-        f"directives that {who} not know: {', '.join(sorted(unknown))}" for who, unknown in kinds if unknown
+        f"directives that {servers} not know: {', '.join(sorted(unknown))}" for servers, unknown in kinds if unknown
     ]
 
 
@@ -55,15 +55,15 @@ def data_hint(keyspace: Keyspace, *, as_rdb: bool = True) -> str | None:
     if not has_expiring_fields(keyspace):
         return None
     if not as_rdb:
-        who, advice = "Redis before 7.4 and Valkey before 9.0", ""
+        servers, advice = "Redis before 7.4 and Valkey before 9.0", ""
     elif keyspace.saves_for_valkey:
-        who, advice = (
+        servers, advice = (
             "Valkey before 9.0 and any Redis",
             " For Redis 7.4 and later, set rdb-field-expiry-format to redis.",
         )
     else:
-        who, advice = (
+        servers, advice = (
             "Redis before 7.4 and any Valkey",
             " For Valkey 9, set rdb-field-expiry-format to valkey.",
         )
-    return f"The file will have hash fields with a TTL: {who} cannot load it.{advice}"
+    return f"The file will have hash fields with a TTL: {servers} cannot load it.{advice}"

@@ -39,8 +39,8 @@ def _human_name(name: str) -> None:
 class _OneDatabase(Integer):
     """How many databases a cluster has. Valkey 9 allows several, and its admin tools ask for the number."""
 
-    def parse(self, word: str) -> int:
-        value = super().parse(word)
+    def parse(self, arg: str) -> int:
+        value = super().parse(arg)
         if value != 1:
             raise DirectiveError("a cluster of Shoal nodes has one database, so only 1 is possible")
         return value

@@ -41,8 +41,8 @@ def _title_template(template: str) -> None:
 class ShutdownOptions(ChoiceSet):
     """The SHUTDOWN options that a signal uses. SAVE and NOSAVE are mutually exclusive."""
 
-    def read(self, words: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
-        options = super().read(words, current)
+    def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
+        options = super().read(args, current)
         if "save" in options and "nosave" in options:
             raise DirectiveError("shutdown options SAVE and NOSAVE can't be used simultaneously")
         return options

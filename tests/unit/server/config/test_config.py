@@ -88,11 +88,11 @@ def test_both_names_of_a_directive_are_one_attribute() -> None:
 
 def test_every_directive_reads_back_what_it_shows() -> None:
     config = Config()
-    for name, parameter in DIRECTIVES.items():
+    for name, directive in DIRECTIVES.items():
         if name in ("replicaof", "slaveof"):
             continue
         shown = config.shown(name)
-        words = shown.split(" ") if parameter.several else [shown]
+        words = shown.split(" ") if directive.is_variadic else [shown]
         config.read(name, words)
         assert config.shown(name) == shown, name
 
