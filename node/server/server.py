@@ -96,7 +96,7 @@ class Server:
         self.rdb = RdbState()
 
         # Clients: who they are, what they wait for, listen to and are owed
-        self.acl = AccessControl(self)
+        self.acl = AccessControl(context)
         self.blocked_on_keys = BlockedOnKeys(self)
         self.client_limits = ClientLimits(self)
         self.client_eviction = ClientEviction(self)

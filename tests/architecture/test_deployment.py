@@ -61,7 +61,7 @@ def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
     services: dict[str, Any], name: str, port: int
 ) -> None:
     service = services[name]
-    config = config_from(command_of(service).options)
+    config = config_from(command_of(service).directives)
     assert (config.port, config.cluster_enabled, config.protected_mode) == (port, True, False)
     host = "${SHOAL_HOST:-127.0.0.1}"
     assert service["ports"] == [f"{host}:{each}:{each}" for each in (port, port + 10000)]
@@ -70,10 +70,10 @@ def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
 
 
 def test_nothing_is_announced_unless_asked_for(services: dict[str, Any]) -> None:
-    config = config_from(command_of(services["node-0"]).options)
+    config = config_from(command_of(services["node-0"]).directives)
     assert (config.cluster_announce_ip, config.cluster_preferred_endpoint_type) == ("", "ip")
     command = command_of(services["node-0"], SHOAL_HOST="192.0.2.7", SHOAL_ENDPOINT="unknown-endpoint")
-    config = config_from(command.options)
+    config = config_from(command.directives)
     assert config.cluster_announce_ip == "192.0.2.7"
     assert config.cluster_preferred_endpoint_type == "unknown-endpoint"
 
@@ -112,7 +112,7 @@ def test_the_image_runs_the_server_itself_and_not_as_root() -> None:
     command = re.search(r"^CMD \[(.*)\]$", stage, re.MULTILINE)
     assert command is not None
     arguments = [word.strip(' "') for word in command[1].split(",")]
-    config = config_from(parse_command_line(arguments).options)
+    config = config_from(parse_command_line(arguments).directives)
     assert (config.protected_mode, config.bind) == (False, ("*",))
 
 

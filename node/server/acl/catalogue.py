@@ -10,7 +10,31 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from shoal.node.commands.spec import CommandSpec
-from shoal.node.server.commands.command_docs import ACL_CATEGORIES
+
+ACL_CATEGORIES = (
+    "keyspace",
+    "read",
+    "write",
+    "set",
+    "sortedset",
+    "list",
+    "hash",
+    "string",
+    "bitmap",
+    "hyperloglog",
+    "geo",
+    "stream",
+    "pubsub",
+    "admin",
+    "fast",
+    "slow",
+    "blocking",
+    "dangerous",
+    "connection",
+    "transaction",
+    "scripting",
+)
+"""In the order in which they are listed."""
 
 EVERY_COMMAND = -1
 
@@ -18,12 +42,12 @@ _UP_TO_7_0 = ("1.", "2.", "3.", "4.", "5.", "6.", "7.0.")
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class CatalogueEntry:
     """A command, container or subcommand."""
 
     spec: CommandSpec
     bit: int
-    reach: int
+    mask: int
     """The bits that a rule about it changes: its own and its subcommands'."""
 
     @property
@@ -40,12 +64,12 @@ class Category:
     """An ACL category, such as `@read`."""
 
     members: int = 0
-    reach: int = 0
+    mask: int = 0
     """The bits that a rule changes. A container brings all its subcommands, even those outside the category.
     """
 
 
-_ELSEWHERE = frozenset(
+_NEWER_COMMANDS = frozenset(
     b"vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrem vsetattr vsim xackdel xdelex"
     b" delifeq msetex client|capa client|import-source clusterscan cluster|cancelslotmigrations"
     b" cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|slot-stats cluster|syncslots"
@@ -58,7 +82,7 @@ class Catalogue:
     """All commands, in declaration order."""
 
     def __init__(self, commands: Mapping[bytes, CommandSpec]) -> None:
-        self._by_name: dict[str, Listed] = {}
+        self._by_name: dict[str, CatalogueEntry] = {}
         self._private: set[bytes] = set()
         """Commands that take the permission of another one."""
         self.categories = {name: Category() for name in ACL_CATEGORIES}
@@ -70,23 +94,23 @@ class Catalogue:
             children = []
             own, bit = bit, bit << 1
             for child in spec.subcommands.values():
-                children.append(Listed(child, bit, bit))
+                children.append(CatalogueEntry(child, bit, bit))
                 bit <<= 1
-            self._add(Listed(spec, own, own | sum(child.bit for child in children)))
-            for listed in children:
-                self._add(listed)
+            self._add(CatalogueEntry(spec, own, own | sum(child.bit for child in children)))
+            for entry in children:
+                self._add(entry)
 
-    def _add(self, listed: Listed) -> None:
-        self._by_name[listed.name] = listed
-        for name in listed.spec.acl_categories:
+    def _add(self, entry: CatalogueEntry) -> None:
+        self._by_name[entry.name] = entry
+        for name in entry.spec.acl_categories:
             category = self.categories[name]
-            category.members |= listed.bit
-            category.reach |= listed.reach
+            category.members |= entry.bit
+            category.mask |= entry.mask
 
-    def __iter__(self) -> Iterator[Listed]:
+    def __iter__(self) -> Iterator[CatalogueEntry]:
         return iter(self._by_name.values())
 
-    def find(self, name: bytes) -> Listed | None:
+    def find(self, name: bytes) -> CatalogueEntry | None:
         """Look up a name such as `get` or `config|get`, case-insensitively."""
         return self._by_name.get(name.decode("latin-1").lower())
 
@@ -94,23 +118,23 @@ class Catalogue:
         """Whether the command is internal to Shoal nodes. Rules about it are ignored."""
         return name in self._private
 
-    def is_elsewhere(self, name: bytes) -> bool:
+    def is_unsupported(self, name: bytes) -> bool:
         """Whether other servers have this command and ours does not."""
-        return name in _ELSEWHERE and self.find(name) is None
+        return name in _NEWER_COMMANDS and self.find(name) is None
 
     def is_newer(self, name: bytes) -> bool:
         """Whether Redis 7.0 refuses rules about this command."""
-        listed = self.find(name)
-        if listed is None:
-            return name in _ELSEWHERE
-        return listed.spec.plug_in is not None or not listed.spec.since.startswith(_UP_TO_7_0)
+        entry = self.find(name)
+        if entry is None:
+            return name in _NEWER_COMMANDS
+        return entry.spec.plug_in is not None or not entry.spec.since.startswith(_UP_TO_7_0)
 
     def bit(self, spec: CommandSpec) -> int:
         """Return a command's bit, or 0 if it was registered after the catalogue was built."""
-        listed = self._by_name.get(spec.permission_of or spec.full_name)
-        return listed.bit if listed is not None else 0
+        entry = self._by_name.get(spec.permission_of or spec.full_name)
+        return entry.bit if entry is not None else 0
 
     def in_category(self, name: str) -> list[str]:
         """The names of a category's commands."""
         members = self.categories[name].members
-        return [listed.name for listed in self if listed.bit & members]
+        return [entry.name for entry in self if entry.bit & members]

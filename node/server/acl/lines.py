@@ -9,11 +9,11 @@ from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
 from shoal.node.server.acl.users import (
     DEFAULT,
-    Rules,
+    RuleContext,
     UnmatchedParenthesis,
     User,
     default_user,
-    joined_selectors,
+    join_selectors,
 )
 from shoal.node.server.config import hidden_characters
 
@@ -33,20 +33,19 @@ class UserLine:
 
 
 @dataclass(slots=True)
-class UsersRead:
-
+class _ParseResult:
     users: dict[bytes, User] = field(default_factory=dict)
     errors: list[str] = field(default_factory=list)
 
 
-def read_acl_file(path: str, text: str, rules: Rules) -> dict[bytes, User]:
+def read_acl_file(path: str, text: str, rules: RuleContext) -> dict[bytes, User]:
     """Return the users of an ACL file, including the default user. An AclError lists all errors."""
-    found = UsersRead()
+    found = _ParseResult()
     for number, line in enumerate(text.split("\n"), start=1):
-        words = line.strip(" \t\r\n").encode("utf-8", "surrogateescape").split(b" ")
-        if words != [b""]:
+        args = line.strip(" \t\r\n").encode("utf-8", "surrogateescape").split(b" ")
+        if args != [b""]:
             errors_before = len(found.errors)
-            _read_line(found, f"{path}:{number}", number, words, rules)
+            _read_line(found, f"{path}:{number}", number, args, rules)
             if len(found.errors) > errors_before and (hint := hidden_characters.hint(line, separators=" \r")):
                 found.errors.append(f"{hint}. ")
     if found.errors:
@@ -55,11 +54,11 @@ def read_acl_file(path: str, text: str, rules: Rules) -> dict[bytes, User]:
     return found.users
 
 
-def _read_line(found: UsersRead, place: str, number: int, words: list[bytes], rules: Rules) -> None:
-    if words[0] != b"user" or len(words) < 2:
+def _read_line(found: _ParseResult, place: str, number: int, args: list[bytes], rules: RuleContext) -> None:
+    if args[0] != b"user" or len(args) < 2:
         found.errors.append(f"{place} should start with user keyword followed by the username. ")
         return
-    name, shown = words[1], words[1].decode("utf-8", "replace")
+    name, shown = args[1], args[1].decode("utf-8", "replace")
     if has_spaces(name):
         found.errors.append(f"'{place}: username '{shown}' contains invalid characters. ")
         return
@@ -68,48 +67,48 @@ def _read_line(found: UsersRead, place: str, number: int, words: list[bytes], ru
         return
     user = found.users[name] = User(name, rules)
     try:
-        changes = joined_selectors(words[2:])
+        changes = join_selectors(args[2:])
     except UnmatchedParenthesis:
         found.errors.append(f"{place}: Unmatched parenthesis in selector definition.")
         return
-    told = False
+    reported = False
     for position, change in enumerate(filter(None, changes), start=1):
         rule = change.strip(b"\t\r\n")
         try:
-            user.take_over(user.changed([rule], rules))
+            user.copy_from(user.with_rules([rule], rules))
         except UnknownCommand as error:
             spelled = rule.decode("utf-8", "replace")
             found.errors.append(f"{place}: Error in applying operation '{spelled}': {error}. ")
         except RuleError as error:
-            if not told:
+            if not reported:
                 # The rule is not quoted: it may be a password that lacks its ">".
                 found.errors.append(f"{place}: {error}. See rule {position} of user '{shown}'. ")
-            told = True
+            reported = True
 
 
-def read_user_line(words: Sequence[bytes], known: Sequence[UserLine]) -> UserLine:
+def read_user_line(args: Sequence[bytes], known: Sequence[UserLine]) -> UserLine:
     """Parse the arguments of a `user` line in a configuration file. Raises AclError.
 
     Command names are not checked, because commands may be registered after the configuration is read.
     """
-    if not words:
+    if not args:
         raise AclError("wrong number of arguments")
-    name = words[0]
+    name = args[0]
     if name in [line.name for line in known]:
         raise _declaration_error(
             name, "Duplicate user found. A user can only be defined once in config files"
         )
-    rules = Rules(Catalogue({}), all_channels=False)
+    rules = RuleContext(Catalogue({}), all_channels=False)
     user = User(name, rules)
     try:
-        changes = joined_selectors(words[1:])
+        changes = join_selectors(args[1:])
     except UnmatchedParenthesis as error:
         raise _declaration_error(
             str(error).encode(), "Unmatched parenthesis in selector definition"
         ) from None
     for change in changes:
         try:
-            user = user.changed([change], rules)
+            user = user.with_rules([change], rules)
         except UnknownCommand:
             continue
         except RuleError as error:
@@ -117,11 +116,11 @@ def read_user_line(words: Sequence[bytes], known: Sequence[UserLine]) -> UserLin
     return UserLine(name, tuple(changes))
 
 
-def _declaration_error(word: bytes, reason: str) -> AclError:
-    return AclError(f"Error in user declaration '{word.decode('utf-8', 'replace')}': {reason}")
+def _declaration_error(arg: bytes, reason: str) -> AclError:
+    return AclError(f"Error in user declaration '{arg.decode('utf-8', 'replace')}': {reason}")
 
 
-def configured_users(lines: Sequence[UserLine], rules: Rules) -> dict[bytes, User]:
+def configured_users(lines: Sequence[UserLine], rules: RuleContext) -> dict[bytes, User]:
     """Build the users of a configuration file. Raises AclError for an invalid rule."""
     users: dict[bytes, User] = {}
     for line in lines:
@@ -129,7 +128,7 @@ def configured_users(lines: Sequence[UserLine], rules: Rules) -> dict[bytes, Use
             raise AclError("Spaces not allowed in ACL usernames")
         changes = (b"reset", *line.rules) if line.name == DEFAULT else line.rules
         try:
-            users[line.name] = User(line.name, rules).changed(changes, rules)
+            users[line.name] = User(line.name, rules).with_rules(changes, rules)
         except RuleError as error:
             rule, name = error.rule.decode("utf-8", "replace"), line.name.decode("utf-8", "replace")
             reason = f"Error loading ACL rule '{rule}' for the user named '{name}': {error}"

@@ -8,8 +8,8 @@ from itertools import islice
 
 from shoal.node.server.acl.permissions import Reason
 
-ALIKE_WITHIN_MS = 60_000
-LOOKED_AT = 10
+MERGE_WITHIN_MS = 60_000
+MERGE_CANDIDATES = 10
 """How many recent entries are searched for a duplicate."""
 
 
@@ -29,12 +29,12 @@ class LogEntry:
     updated_ms: int
     count: int = 1
 
-    def is_like(self, other: LogEntry) -> bool:
+    def is_duplicate_of(self, other: LogEntry) -> bool:
         """Whether the two should be merged into one entry."""
         return (
             (self.reason, self.context, self.object, self.user)
             == (other.reason, other.context, other.object, other.user)
-        ) and abs(self.updated_ms - other.updated_ms) <= ALIKE_WITHIN_MS
+        ) and abs(self.updated_ms - other.updated_ms) <= MERGE_WITHIN_MS
 
 
 class AclLog:
@@ -44,12 +44,21 @@ class AclLog:
         self.entries: deque[LogEntry] = deque()
         self._next_id = 0
 
-    def note(
-        self, reason: Reason, context: bytes, what: bytes, user: bytes, client: bytes, now_ms: int, limit: int
+    def add(
+        self,
+        reason: Reason,
+        context: bytes,
+        subject: bytes,
+        user: bytes,
+        client: bytes,
+        now_ms: int,
+        limit: int,
     ) -> None:
         """Add an entry or merge it with a duplicate. Keep at most `limit` entries."""
-        new = LogEntry(self._next_id, reason, context, what, user, client, now_ms, now_ms)
-        known = next((entry for entry in islice(self.entries, LOOKED_AT) if entry.is_like(new)), None)
+        new = LogEntry(self._next_id, reason, context, subject, user, client, now_ms, now_ms)
+        known = next(
+            (entry for entry in islice(self.entries, MERGE_CANDIDATES) if entry.is_duplicate_of(new)), None
+        )
         if known is not None:
             known.count, known.updated_ms, known.client = known.count + 1, now_ms, client
             self.entries.remove(known)

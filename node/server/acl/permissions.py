@@ -33,28 +33,28 @@ class Denial(NamedTuple):
     reason: Reason
     position: int = 0
 
-    def text(self, user: User, spec: CommandSpec, words: Sequence[bytes] = ()) -> bytes:
+    def text(self, user: User, spec: CommandSpec, argv: Sequence[bytes] = ()) -> bytes:
         """Return the error message. It names the key or channel only if `argv` is given."""
         opening, kind = b"User %b has no permissions to " % user.name, self.reason.label.encode()
         if self.reason is Reason.COMMAND:
             return opening + b"run the '%b' command" % spec.full_name.encode()
-        if words:
-            return opening + b"access the '%b' %b" % (words[self.position], kind)
+        if argv:
+            return opening + b"access the '%b' %b" % (argv[self.position], kind)
         return b"No permissions to access a " + kind
 
 
 class Request:
     """A command with its arguments, and the permissions that it needs."""
 
-    def __init__(self, spec: CommandSpec, words: Sequence[bytes], catalogue: Catalogue) -> None:
+    def __init__(self, spec: CommandSpec, argv: Sequence[bytes], catalogue: Catalogue) -> None:
         self.spec = spec
-        self.words = words
+        self.argv = argv
         self.bit = catalogue.bit(spec)
 
     @cached_property
     def keys(self) -> list[tuple[int, Access]]:
         """The position of each key, and the access that it needs."""
-        return [(position, needed_access(use)) for position, use in self.spec.key_uses(self.words)]
+        return [(position, needed_access(use)) for position, use in self.spec.key_uses(self.argv)]
 
     def denied_by(self, selector: Selector) -> Denial | None:
         """Return why a selector denies the request, or None if it allows it."""
@@ -62,12 +62,12 @@ class Request:
             return Denial(Reason.COMMAND)
         if self.spec.keys and not selector.all_keys:
             for position, access in self.keys:
-                if not allows_key(selector, self.words[position], access):
+                if not allows_key(selector, self.argv[position], access):
                     return Denial(Reason.KEY, position)
         channels = self.spec.channels
         if channels is not None and not selector.all_channels:
-            for position in channels.positions(self.words):
-                if not allows_channel(selector, self.words[position], is_pattern=channels.are_patterns):
+            for position in channels.positions(self.argv):
+                if not allows_channel(selector, self.argv[position], is_pattern=channels.are_patterns):
                     return Denial(Reason.CHANNEL, position)
         return None
 
@@ -75,7 +75,7 @@ class Request:
         if selector.commands & self.bit or self.spec.flags & Flag.NO_AUTH:
             return True
         allowed = selector.first_arguments.get(self.spec.full_name, ())
-        return len(self.words) > 1 and self.words[1].lower() in [word.lower() for word in allowed]
+        return len(self.argv) > 1 and self.argv[1].lower() in [arg.lower() for arg in allowed]
 
 
 def denial(user: User, request: Request) -> Denial | None:

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.pubsub import Kind
-
-if TYPE_CHECKING:
-    from shoal.node.server.session import Session
+from shoal.node.server.session import Session
 
 
-def hears_too_much(session: Session, old: User, new: User) -> bool:
+def has_forbidden_subscription(session: Session, old: User, new: User) -> bool:
     """Whether a client of `old` has a subscription that `new` does not allow.
 
     If the change removes no channel pattern, existing subscriptions are not checked at all.
@@ -25,7 +21,7 @@ def hears_too_much(session: Session, old: User, new: User) -> bool:
     if was_limited and set(before) <= set(allowed):
         return False
     names = session.subscriptions.names
-    heard = [*names[Kind.CHANNEL], *names[Kind.SHARD]]
+    subscribed = [*names[Kind.CHANNEL], *names[Kind.SHARD]]
     return any(pattern not in allowed for pattern in names[Kind.PATTERN]) or any(
-        not any(glob_match(pattern, channel) for pattern in allowed) for channel in heard
+        not any(glob_match(pattern, channel) for pattern in allowed) for channel in subscribed
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import IntFlag
 
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
-from shoal.node.server.acl.catalogue import EVERY_COMMAND, Catalogue, Listed
+from shoal.node.server.acl.catalogue import EVERY_COMMAND, Catalogue, CatalogueEntry
 
 
 class RuleError(Exception):
@@ -75,7 +75,7 @@ class Selector:
     def copy(self) -> Selector:
         copy = Selector(all_channels=self.all_channels)
         copy.commands, copy.all_commands = self.commands, self.all_commands
-        copy.first_arguments = {name: list(words) for name, words in self.first_arguments.items()}
+        copy.first_arguments = {name: list(args) for name, args in self.first_arguments.items()}
         copy.command_rules = dict(self.command_rules)
         copy.all_keys, copy.keys, copy.channels = self.all_keys, dict(self.keys), dict(self.channels)
         return copy
@@ -88,15 +88,15 @@ class Selector:
 
     def apply(self, rule: bytes, catalogue: Catalogue) -> None:
         """Apply one rule. Raises RuleError if it is invalid."""
-        word = rule.lower()
-        if word in (b"allkeys", b"~*", b"resetkeys"):
-            self.all_keys = word != b"resetkeys"
+        keyword = rule.lower()
+        if keyword in (b"allkeys", b"~*", b"resetkeys"):
+            self.all_keys = keyword != b"resetkeys"
             self.keys = {}
-        elif word in (b"allchannels", b"&*", b"resetchannels"):
-            self.all_channels = word != b"resetchannels"
+        elif keyword in (b"allchannels", b"&*", b"resetchannels"):
+            self.all_channels = keyword != b"resetchannels"
             self.channels = {}
-        elif word in (b"allcommands", b"+@all", b"nocommands", b"-@all"):
-            self.all_commands = word in (b"allcommands", b"+@all")
+        elif keyword in (b"allcommands", b"+@all", b"nocommands", b"-@all"):
+            self.all_commands = keyword in (b"allcommands", b"+@all")
             self.commands = EVERY_COMMAND if self.all_commands else 0
             self.first_arguments, self.command_rules = {}, {}
         elif rule[:1] in (b"~", b"%"):
@@ -104,18 +104,18 @@ class Selector:
         elif rule[:1] == b"&":
             self._add_channels(rule[1:])
         elif rule[:2] in (b"+@", b"-@"):
-            self._change_category(word[2:], catalogue, allow=rule[:1] == b"+")
-            self._remember(word)
-        elif rule[:1] in (b"+", b"-") and catalogue.is_private(word[1:]):
+            self._change_category(keyword[2:], catalogue, allow=rule[:1] == b"+")
+            self._remember(keyword)
+        elif rule[:1] in (b"+", b"-") and catalogue.is_private(keyword[1:]):
             pass
-        elif rule[:1] in (b"+", b"-") and catalogue.is_elsewhere(word[1:]):
-            self._remember(word)  # kept for a move back to Redis or Valkey
+        elif rule[:1] in (b"+", b"-") and catalogue.is_unsupported(keyword[1:]):
+            self._remember(keyword)  # kept for a move back to Redis or Valkey
         elif rule[:1] == b"+" and b"|" in rule:
             self._allow_part(rule[1:], catalogue)
-            self._remember(word)
+            self._remember(keyword)
         elif rule[:1] in (b"+", b"-"):
             self._change(_find(rule[1:], catalogue), allow=rule[:1] == b"+")
-            self._remember(word)
+            self._remember(keyword)
         else:
             raise RuleError(SYNTAX_ERROR)
 
@@ -143,18 +143,18 @@ class Selector:
             del self.command_rules[earlier]
         self.command_rules[name] = rule[:1]
 
-    def _change(self, listed: Listed, *, allow: bool) -> None:
-        self._set(listed.reach, allow=allow)
-        self.first_arguments.pop(listed.name, None)
+    def _change(self, entry: CatalogueEntry, *, allow: bool) -> None:
+        self._set(entry.mask, allow=allow)
+        self.first_arguments.pop(entry.name, None)
 
     def _change_category(self, name: bytes, catalogue: Catalogue, *, allow: bool) -> None:
         category = catalogue.categories.get(name.decode("latin-1"))
         if category is None:
             raise UnknownCommand(_UNKNOWN_COMMAND)
-        self._set(category.reach, allow=allow)
+        self._set(category.mask, allow=allow)
         for command in list(self.first_arguments):
-            listed = catalogue.find(command.encode())
-            if listed is not None and listed.bit & category.members:
+            entry = catalogue.find(command.encode())
+            if entry is not None and entry.bit & category.members:
                 del self.first_arguments[command]
 
     def _set(self, bits: int, *, allow: bool) -> None:
@@ -167,17 +167,17 @@ class Selector:
     def _allow_part(self, name: bytes, catalogue: Catalogue) -> None:
         """Allow a subcommand (`+config|get`) or a command with one first argument (`+select|0`)."""
         command, _, part = name.rpartition(b"|")
-        listed = _find(command, catalogue)
-        if listed.is_subcommand:
+        entry = _find(command, catalogue)
+        if entry.is_subcommand:
             raise RuleError(_OF_SUBCOMMAND)
         if not part:
             raise RuleError(SYNTAX_ERROR)
-        if listed.spec.subcommands:
+        if entry.spec.subcommands:
             self._change(_find(name, catalogue), allow=True)
             return
-        words = self.first_arguments.setdefault(listed.name, [])
-        if part.lower() not in [word.lower() for word in words]:
-            words.append(part)
+        args = self.first_arguments.setdefault(entry.name, [])
+        if part.lower() not in [arg.lower() for arg in args]:
+            args.append(part)
 
     # --- formatting --------------------------------------------------------------------------------
 
@@ -194,13 +194,13 @@ class Selector:
         return [b"&*"] if self.all_channels else [b"&" + pattern for pattern in self.channels]
 
     @property
-    def rules_about_commands(self) -> list[bytes]:
+    def full_command_rules(self) -> list[bytes]:
         """The rules that allow these commands. They start with `+@all` if future commands are allowed."""
         rules = [sign + name for name, sign in self.command_rules.items()]
         return [b"+@all" if self.commands < 0 else b"-@all", *rules]
 
 
-def words_in_parentheses(rule: bytes) -> list[bytes]:
+def split_selector(rule: bytes) -> list[bytes]:
     """Split a parenthesized selector into its rules."""
     try:
         return split_words(rule[1:-1])
@@ -208,11 +208,11 @@ def words_in_parentheses(rule: bytes) -> list[bytes]:
         raise RuleError(SYNTAX_ERROR) from None
 
 
-def _find(name: bytes, catalogue: Catalogue) -> Listed:
-    listed = catalogue.find(name)
-    if listed is None:
+def _find(name: bytes, catalogue: Catalogue) -> CatalogueEntry:
+    entry = catalogue.find(name)
+    if entry is None:
         raise UnknownCommand(_UNKNOWN_COMMAND)
-    return listed
+    return entry
 
 
 def _read_access(rule: bytes) -> tuple[Access, bytes]:

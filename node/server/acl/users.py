@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from shoal.node.server.acl.catalogue import Catalogue
-from shoal.node.server.acl.selectors import RuleError, Selector, words_in_parentheses
+from shoal.node.server.acl.selectors import RuleError, Selector, split_selector
 
 DEFAULT = b"default"
 _NO_SUCH_PASSWORD = "The password you are trying to remove from the user does not exist"
@@ -19,7 +19,7 @@ _DIGITS = frozenset(b"0123456789abcdef")
 
 
 @dataclass(slots=True)
-class Rules:
+class RuleContext:
     """The server state that the meaning of a rule depends on."""
 
     catalogue: Catalogue
@@ -30,7 +30,7 @@ class Rules:
 class User:
     """One user. Passwords are kept as their SHA-256 digests only."""
 
-    def __init__(self, name: bytes, rules: Rules) -> None:
+    def __init__(self, name: bytes, rules: RuleContext) -> None:
         self.name = name
         self.enabled = False
         self.needs_no_password = False
@@ -59,27 +59,27 @@ class User:
         matches = [hmac.compare_digest(digest, own) for own in self.passwords]
         return self.needs_no_password or any(matches)
 
-    def changed(self, changes: Sequence[bytes], rules: Rules) -> User:
+    def with_rules(self, changes: Sequence[bytes], rules: RuleContext) -> User:
         """Return a copy with the rules applied. A RuleError names the invalid rule."""
         user = User(self.name, rules)
-        user.take_over(self)
+        user.copy_from(self)
         for rule in changes:
             try:
                 user._apply(rule, rules)
             except RuleError as error:
                 error.rule = rule
                 raise
-        user._settle()
+        user._update_is_limited()
         return user
 
-    def take_over(self, other: User) -> None:
+    def copy_from(self, other: User) -> None:
         """Copy everything but the name from another user."""
         self.enabled, self.needs_no_password = other.enabled, other.needs_no_password
         self.sanitizes, self.passwords = other.sanitizes, dict(other.passwords)
         self.selectors = [selector.copy() for selector in other.selectors]
-        self._settle()
+        self._update_is_limited()
 
-    def _settle(self) -> None:
+    def _update_is_limited(self) -> None:
         self.is_limited = not any(selector.is_unlimited for selector in self.selectors)
 
     @property
@@ -91,14 +91,14 @@ class User:
         flags.append(b"sanitize-payload" if self.sanitizes else b"skip-sanitize-payload")
         return flags
 
-    def _apply(self, rule: bytes, rules: Rules) -> None:
-        word = rule.lower()
-        if word in (b"on", b"off"):
-            self.enabled = word == b"on"
-        elif word in (b"sanitize-payload", b"skip-sanitize-payload"):
-            self.sanitizes = word == b"sanitize-payload"
-        elif word in (b"nopass", b"resetpass"):
-            self.needs_no_password = word == b"nopass"
+    def _apply(self, rule: bytes, rules: RuleContext) -> None:
+        arg = rule.lower()
+        if arg in (b"on", b"off"):
+            self.enabled = arg == b"on"
+        elif arg in (b"sanitize-payload", b"skip-sanitize-payload"):
+            self.sanitizes = arg == b"sanitize-payload"
+        elif arg in (b"nopass", b"resetpass"):
+            self.needs_no_password = arg == b"nopass"
             self.passwords = {}
         elif rule[:1] in (b">", b"#"):
             self.passwords[_digest_in(rule)] = None
@@ -110,21 +110,21 @@ class User:
             del self.passwords[digest]
         elif rule[:1] == b"(" and rule[-1:] == b")":
             selector = Selector(all_channels=rules.all_channels)
-            for inner in words_in_parentheses(rule):
+            for inner in split_selector(rule):
                 selector.apply(inner, rules.catalogue)
             self.selectors.append(selector)
-        elif word == b"clearselectors":
+        elif arg == b"clearselectors":
             del self.selectors[1:]
-        elif word == b"reset":
-            self.take_over(User(self.name, rules))
+        elif arg == b"reset":
+            self.copy_from(User(self.name, rules))
             self.sanitizes = True
         elif rule:
             self.root.apply(rule, rules.catalogue)
 
 
-def default_user(rules: Rules) -> User:
+def default_user(rules: RuleContext) -> User:
     """Return the initial default user, which needs no password and may do everything."""
-    return User(DEFAULT, rules).changed([b"+@all", b"~*", b"&*", b"on", b"nopass"], rules)
+    return User(DEFAULT, rules).with_rules([b"+@all", b"~*", b"&*", b"on", b"nopass"], rules)
 
 
 def digest_of(password: bytes) -> str:
@@ -144,21 +144,21 @@ class UnmatchedParenthesis(Exception):  # noqa: N818
     """A selector has no closing parenthesis. The message is its first argument."""
 
 
-def joined_selectors(words: Sequence[bytes]) -> list[bytes]:
+def join_selectors(args: Sequence[bytes]) -> list[bytes]:
     """Join the arguments of each parenthesized selector into one rule."""
     rules: list[bytes] = []
     opened: bytes | None = None
     begins = b""
-    for word in words:
-        if word[:1] == b"(" and word[-1:] != b")":
-            opened = begins = word
+    for arg in args:
+        if arg[:1] == b"(" and arg[-1:] != b")":
+            opened = begins = arg
         elif opened is not None:
-            opened += b" " + word
-            if word[-1:] == b")":
+            opened += b" " + arg
+            if arg[-1:] == b")":
                 rules.append(opened)
                 opened = None
         else:
-            rules.append(word)
+            rules.append(arg)
     if opened is not None:
         raise UnmatchedParenthesis(begins.decode("utf-8", "replace"))
     return rules

@@ -28,7 +28,12 @@ _CANNOT_SAVE = (
 )
 _PER_USER = "O(N). Where N is the number of configured users."
 
-container("ACL", group="server", since="6.0.0", summary="Groups the subcommands that manage users and their permissions.")
+container(
+    "ACL",
+    group="server",
+    since="6.0.0",
+    summary="Groups the subcommands that manage users and their permissions.",
+)
 help_command("ACL", since="6.0.0")
 
 # --- users ---------------------------------------------------------------------------------------------
@@ -96,7 +101,7 @@ def acl_getuser(session: Session, name: bytes) -> Reply:
 
 def _permissions(selector: Selector) -> dict[bytes, Reply]:
     return {
-        b"commands": b" ".join(selector.rules_about_commands),
+        b"commands": b" ".join(selector.full_command_rules),
         b"keys": b" ".join(selector.key_rules),
         b"channels": b" ".join(selector.channel_rules),
     }

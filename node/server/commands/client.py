@@ -27,7 +27,10 @@ _YES_OR_NO = (token("YES"), token("NO"))
 _ON_OFF = one_of("enabled", token("ON"), token("OFF"))
 
 container(
-    "CLIENT", group="connection", since="2.4.0", summary="Groups the subcommands that inspect and control connections."
+    "CLIENT",
+    group="connection",
+    since="2.4.0",
+    summary="Groups the subcommands that inspect and control connections.",
 )
 help_command("CLIENT", since="5.0.0")
 
@@ -291,7 +294,9 @@ def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
         raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
     milliseconds = parse_timeout_ms(timeout, session.now_ms)
     pause = session.server.pause
-    pause.extend(session.steady_ms + milliseconds, only_writes=keyword == b"write", steady_ms=session.steady_ms)
+    pause.extend(
+        session.steady_ms + milliseconds, only_writes=keyword == b"write", steady_ms=session.steady_ms
+    )
     return OK
 
 

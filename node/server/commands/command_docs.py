@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse
 from shoal.node.resp.replies import Reply, SetReply, Status
+from shoal.node.server.acl.catalogue import ACL_CATEGORIES
 
 _HIDDEN_FLAGS = Flag.MAY_REPLICATE
 """Internal flags that COMMAND does not report."""
@@ -33,31 +34,6 @@ _FLAG_ORDER = (
     Flag.NO_MULTI,
     Flag.ALLOW_BUSY,
 )
-
-ACL_CATEGORIES = (
-    "keyspace",
-    "read",
-    "write",
-    "set",
-    "sortedset",
-    "list",
-    "hash",
-    "string",
-    "bitmap",
-    "hyperloglog",
-    "geo",
-    "stream",
-    "pubsub",
-    "admin",
-    "fast",
-    "slow",
-    "blocking",
-    "dangerous",
-    "connection",
-    "transaction",
-    "scripting",
-)
-"""In the order in which they are listed."""
 
 _SHORT_USES = {KeyUse.RO: "RO", KeyUse.RW: "RW", KeyUse.OW: "OW", KeyUse.RM: "RM"}
 

@@ -6,14 +6,19 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.server.commands.slowlog import parse_count, describe_entries
+from shoal.node.server.commands.slowlog import describe_entries, parse_count
 from shoal.node.server.monitoring.slowlog import Slowlog
 from shoal.node.server.session import Session
 
 _ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
 _TYPE = one_of("type", token("SLOW"), token("LARGE-REQUEST"), token("LARGE-REPLY"))
 
-container("COMMANDLOG", group="server", since="8.1.0", summary="Groups the subcommands that read and clear the command logs.")
+container(
+    "COMMANDLOG",
+    group="server",
+    since="8.1.0",
+    summary="Groups the subcommands that read and clear the command logs.",
+)
 help_command("COMMANDLOG", since="8.1.0")
 
 

@@ -158,7 +158,7 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
     for hint in hints_about(text):
         server.effects.append(Note(Level.NOTICE, f"{config.file} has {hint}."))
     if users:
-        server.acl.tell_of_newer_rules(config.file)
+        server.acl.log_newer_rules(config.file)
     return OK
 
 

@@ -54,9 +54,7 @@ def fcall_ro(session: Session, name: bytes, key_count: bytes, *args: bytes) -> R
     return _call(session, name, key_count, args, True)
 
 
-def _call(
-    session: Session, name: bytes, key_count: bytes, args: tuple[bytes, ...], read_only: bool
-) -> Reply:
+def _call(session: Session, name: bytes, key_count: bytes, args: tuple[bytes, ...], read_only: bool) -> Reply:
     scripts = session.server.scripts
     function = scripts.functions.find(name)
     if function is None:
@@ -71,7 +69,12 @@ def _call(
     return scripts.run(session, function, keys, args, read_only)
 
 
-container("FUNCTION", group="scripting", since="7.0.0", summary="Groups the subcommands that manage function libraries.")
+container(
+    "FUNCTION",
+    group="scripting",
+    since="7.0.0",
+    summary="Groups the subcommands that manage function libraries.",
+)
 help_command("FUNCTION", since="7.0.0")
 
 
@@ -175,7 +178,11 @@ def _describe(library: Library, *, with_code: bool) -> Reply:
         }
         for function in library.functions.values()
     ]
-    description: dict[bytes, Reply] = {b"library_name": library.name, b"engine": b"LUA", b"functions": functions}
+    description: dict[bytes, Reply] = {
+        b"library_name": library.name,
+        b"engine": b"LUA",
+        b"functions": functions,
+    }
     if with_code:
         description[b"library_code"] = library.code
     return description

@@ -19,9 +19,7 @@ CONSTANTS = (
         "how redis-server was compiled; this is Python",
         {"gcc_version": "0.0.0", "atomicvar_api": "none", "monotonic_clock": "POSIX clock_gettime"},
     ),
-    Constants(
-        "clients", "the peak of query buffers is not tracked", {"client_recent_max_input_buffer": 0}
-    ),
+    Constants("clients", "the peak of query buffers is not tracked", {"client_recent_max_input_buffer": 0}),
     Constants(
         "memory",
         "Python's allocator reports only the memory in use",

@@ -234,14 +234,16 @@ def _snapshot_progress(server: Server) -> Fields:
 
     The copy-on-write fields count values that were copied before a write, since there are no forked pages.
     """
-    walk = next(iter(server.keyspace.snapshots), None)
-    told, total, copied = (walk.keys_written, walk.total, walk.copied) if walk is not None else (0, 0, 0)
+    snapshot = next(iter(server.keyspace.snapshots), None)
+    written, total, copied = (
+        (snapshot.keys_written, snapshot.total, snapshot.copied) if snapshot is not None else (0, 0, 0)
+    )
     return [
         ("current_cow_peak", copied),
         ("current_cow_size", copied),
         ("current_cow_size_age", 0),
-        ("current_fork_perc", f"{100 * told / max(total, 1):.2f}"),
-        ("current_save_keys_processed", told),
+        ("current_fork_perc", f"{100 * written / max(total, 1):.2f}"),
+        ("current_save_keys_processed", written),
         ("current_save_keys_total", total),
     ]
 

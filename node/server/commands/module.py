@@ -15,7 +15,12 @@ _NOT_LOADED = "ERR Error loading the extension. Please check the server logs."
 _NO_VERSION = 1
 """Plug-ins have no version, but the reply needs one."""
 
-container("MODULE", group="server", since="4.0.0", summary="Groups the subcommands that concern modules and plug-ins.")
+container(
+    "MODULE",
+    group="server",
+    since="4.0.0",
+    summary="Groups the subcommands that concern modules and plug-ins.",
+)
 help_command("MODULE", since="5.0.0")
 
 

@@ -157,7 +157,12 @@ def _forward(session: Session, channel: bytes, message: bytes, *, sharded: bool)
 
 # --- PUBSUB --------------------------------------------------------------------------------------------
 
-container("PUBSUB", group="pubsub", since="2.8.0", summary="Groups the subcommands that inspect this node's subscriptions.")
+container(
+    "PUBSUB",
+    group="pubsub",
+    since="2.8.0",
+    summary="Groups the subcommands that inspect this node's subscriptions.",
+)
 help_command("PUBSUB", since="6.2.0")
 
 

@@ -62,9 +62,7 @@ def _evaluate(
 ) -> Reply:
     scripts = session.server.scripts
     if session.debugs_scripts and not session.in_exec:
-        return scripts.debug(
-            session, body, partial(_load_and_run, session, body, key_count, args, read_only)
-        )
+        return scripts.debug(session, body, partial(_load_and_run, session, body, key_count, args, read_only))
     return _load_and_run(session, body, key_count, args, read_only)
 
 
@@ -134,7 +132,12 @@ def _count_keys(key_count: bytes, args: Sequence[bytes]) -> int:
     return count
 
 
-container("SCRIPT", group="scripting", since="2.6.0", summary="Groups the subcommands that manage and debug Lua scripts.")
+container(
+    "SCRIPT",
+    group="scripting",
+    since="2.6.0",
+    summary="Groups the subcommands that manage and debug Lua scripts.",
+)
 help_command("SCRIPT", since="5.0.0")
 
 

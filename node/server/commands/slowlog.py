@@ -14,7 +14,12 @@ _ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
 _BAD_COUNT = "ERR count should be greater than or equal to -1"
 _DEFAULT_COUNT = 10
 
-container("SLOWLOG", group="server", since="2.2.12", summary="Groups the subcommands that read and clear the slow log.")
+container(
+    "SLOWLOG",
+    group="server",
+    since="2.2.12",
+    summary="Groups the subcommands that read and clear the slow log.",
+)
 help_command("SLOWLOG", since="6.2.0")
 
 

@@ -100,7 +100,9 @@ def _check(tracker: Tracker | None, requested: _TrackingOptions) -> None:
         raise CommandError("ERR OPTIN and OPTOUT are not compatible with BCAST")
     if requested.opt_in and requested.opt_out:
         raise CommandError("ERR You can't specify both OPTIN mode and OPTOUT mode")
-    if tracker is not None and ((requested.opt_in and tracker.opt_out) or (requested.opt_out and tracker.opt_in)):
+    if tracker is not None and (
+        (requested.opt_in and tracker.opt_out) or (requested.opt_out and tracker.opt_in)
+    ):
         raise CommandError(f"ERR You can't switch OPTIN/OPTOUT mode {_OFF_FIRST}")
     if requested.broadcast:
         _check_prefixes(requested.prefixes, (tracker and tracker.prefixes) or ())

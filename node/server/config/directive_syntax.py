@@ -66,8 +66,7 @@ class SavePoints(Directive[SaveRules]):
 
 @dataclass(frozen=True, slots=True)
 class BufferLimit:
-    """Limits on a client's unsent output. The soft limit may be exceeded for `soft_seconds`. 0 disables one.
-    """
+    """Limits on unsent output; 0 means none. The soft limit may be exceeded for `soft_seconds`."""
 
     hard_bytes: int
     soft_bytes: int

@@ -50,6 +50,8 @@ class Traits(TypedDict, total=False):
     """Redacted in the slow log and MONITOR."""
     volatile: bool
     """Its hooks run even if the value is the same, because the file that it names may have changed."""
+    cluster_field: str
+    """The field of `ClusterSettings` that receives the value, at startup and after CONFIG SET."""
     effect: str
     """How the directive differs from Redis's, if it does.
 
@@ -72,6 +74,7 @@ class Directive(Generic[T]):
         self.hidden = traits.get("hidden", False)
         self.sensitive = traits.get("sensitive", False)
         self.volatile = traits.get("volatile", False)
+        self.cluster_field = traits.get("cluster_field", "")
         self.effect = traits.get("effect", "")
         self.attribute = ""
 
@@ -305,9 +308,7 @@ class ChoiceSet(Directive[tuple[str, ...]]):
 
     is_variadic = True
 
-    def __init__(
-        self, default: tuple[str, ...], choices: tuple[str, ...], **traits: Unpack[Traits]
-    ) -> None:
+    def __init__(self, default: tuple[str, ...], choices: tuple[str, ...], **traits: Unpack[Traits]) -> None:
         super().__init__(default, **traits)
         self.choices = choices
 

@@ -46,7 +46,9 @@ def hints(names: Iterable[str]) -> list[str]:
     found = set(names)
     kinds = (("Redis 7.0 does", found & NEWER_DIRECTIVES), ("Redis and Valkey do", found & OWN_DIRECTIVES))
     return [
-        f"directives that {servers} not know: {', '.join(sorted(unknown))}" for servers, unknown in kinds if unknown
+        f"directives that {servers} not know: {', '.join(sorted(unknown))}"
+        for servers, unknown in kinds
+        if unknown
     ]
 
 

@@ -119,32 +119,32 @@ VALUES = {
 }
 
 
-def another_value(parameter: Directive[Any]) -> Any:
+def another_value(directive: Directive[Any]) -> Any:
     """A valid value other than the default."""
-    if parameter.name in VALUES:
-        return VALUES[parameter.name]
-    match parameter:
+    if directive.name in VALUES:
+        return VALUES[directive.name]
+    match directive:
         case YesNo():
-            return not parameter.default
+            return not directive.default
         case Choice():
-            return next(choice for choice in parameter.choices if choice != parameter.default)
+            return next(choice for choice in directive.choices if choice != directive.default)
         case ChoiceSet():
-            return parameter.choices[1:2]
+            return directive.choices[1:2]
         case Memory():
-            return min(max(1 << 20, 2 * parameter.default), parameter.greatest)
+            return min(max(1 << 20, 2 * directive.default), directive.maximum)
         case Integer():
-            return parameter.default + (1 if parameter.default < parameter.greatest else -1)
+            return directive.default + (1 if directive.default < directive.maximum else -1)
         case Text():
             return "another-one"
-    raise AssertionError(f"VALUES lacks one for {parameter.name}")
+    raise AssertionError(f"VALUES lacks one for {directive.name}")
 
 
 @pytest.mark.parametrize("there", SERVERS, ids=lambda path: path.parts[-3])
 def test_real_servers_read_every_rewritten_directive(there: Path, tmp_path: Path) -> None:
     changed = {
-        parameter.name: parameter
-        for parameter in DIRECTIVES.values()
-        if parameter.name not in MACHINE_SPECIFIC.split() and not parameter.name.startswith("tls-")
+        directive.name: directive
+        for directive in DIRECTIVES.values()
+        if directive.name not in MACHINE_SPECIFIC.split() and not directive.name.startswith("tls-")
     }
     config = Config(**{one.attribute: another_value(one) for one in changed.values()})
     lines = [line for line in rewritten("", config).splitlines() if not line.startswith("#")]

@@ -51,32 +51,38 @@ class ClusterDirectives:
 
     cluster_enabled = YesNo(False, mutable=False)
     cluster_config_file = Text("nodes.conf", mutable=False)
-    cluster_node_timeout = Integer(15000, 0, LONG_MAX)
+    cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
     cluster_port = Integer(0, 0, 65535, mutable=False)
     cluster_databases = _OneDatabase(1, 1, mutable=False, effect="always 1: SELECT 0 is all there is")
-    cluster_announce_ip = Text()
+    cluster_announce_ip = Text(cluster_field="announce_ip")
     cluster_announce_port = Integer(0, 0, 65535)
     cluster_announce_tls_port = Integer(0, 0, 65535, effect=NO_TLS)
     cluster_announce_bus_port = Integer(0, 0, 65535)
-    cluster_announce_hostname = Text("", _hostname)
-    cluster_announce_human_nodename = Text("", _human_name)
+    cluster_announce_hostname = Text("", _hostname, cluster_field="announce_hostname")
+    cluster_announce_human_nodename = Text("", _human_name, cluster_field="announce_human_name")
     cluster_announce_client_ipv4 = Text(effect=_ONE_ADDRESS)
     cluster_announce_client_ipv6 = Text(effect=_ONE_ADDRESS)
     cluster_announce_client_port = Integer(0, 0, 65535, effect=_ONE_PORT)
     cluster_announce_client_tls_port = Integer(0, 0, 65535, effect=NO_TLS)
-    cluster_preferred_endpoint_type = Choice("ip", ("ip", "hostname", "unknown-endpoint"))
-    cluster_require_full_coverage = YesNo(True)
-    cluster_replica_validity_factor = Integer(10, alias="cluster-slave-validity-factor")
-    cluster_replica_no_failover = YesNo(False, alias="cluster-slave-no-failover")
-    cluster_migration_barrier = Integer(1)
-    cluster_allow_replica_migration = YesNo(True)
-    cluster_allow_reads_when_down = YesNo(False)
-    cluster_allow_pubsubshard_when_down = YesNo(True)
+    cluster_preferred_endpoint_type = Choice(
+        "ip", ("ip", "hostname", "unknown-endpoint"), cluster_field="preferred_endpoint_type"
+    )
+    cluster_require_full_coverage = YesNo(True, cluster_field="require_full_coverage")
+    cluster_replica_validity_factor = Integer(
+        10, alias="cluster-slave-validity-factor", cluster_field="replica_validity_factor"
+    )
+    cluster_replica_no_failover = YesNo(
+        False, alias="cluster-slave-no-failover", cluster_field="replica_no_failover"
+    )
+    cluster_migration_barrier = Integer(1, cluster_field="migration_barrier")
+    cluster_allow_replica_migration = YesNo(True, cluster_field="allow_replica_migration")
+    cluster_allow_reads_when_down = YesNo(False, cluster_field="allow_reads_when_down")
+    cluster_allow_pubsubshard_when_down = YesNo(True, cluster_field="allow_pubsubshard_when_down")
     cluster_migrate_ahead = YesNo(True)
     cluster_link_sendbuf_limit = Memory(0, 0, ULONG_MAX)
 
-    cluster_ping_interval = Integer(0, 0, INT_MAX, hidden=True)
-    cluster_manual_failover_timeout = Integer(5000, 1)
+    cluster_ping_interval = Integer(0, 0, INT_MAX, hidden=True, cluster_field="ping_interval_ms")
+    cluster_manual_failover_timeout = Integer(5000, 1, cluster_field="manual_failover_timeout_ms")
     cluster_config_save_behavior = Choice(
         "sync",
         ("sync", "best-effort"),
@@ -84,7 +90,9 @@ class ClusterDirectives:
     )
     cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX, effect=_KEY_BY_KEY)
     slot_migration_max_failover_repl_bytes = SignedMemory(0, -1, LONG_MAX, effect=_KEY_BY_KEY)
-    cluster_blacklist_ttl = Integer(60, effect="differs: in seconds, as in Valkey")
+    cluster_blacklist_ttl = Integer(
+        60, effect="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s"
+    )
     cluster_slot_stats_enabled = YesNo(False, effect="none: nothing is counted by slot but its keys")
     availability_zone = Text(effect="none: clients are not told of it")
     cluster_bus_port_protected_mode = YesNo(

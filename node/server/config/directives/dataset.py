@@ -32,7 +32,6 @@ _POLICIES = (
 
 
 class DatasetDirectives:
-
     databases = Integer(16, 1, INT_MAX, mutable=False)
     active_expire_effort = Integer(1, 1, 10, effect="none: keys are deleted when due, not by sampling")
     notify_keyspace_events = KeyspaceEvents("")

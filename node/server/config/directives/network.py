@@ -23,7 +23,6 @@ _IN_TURN = "none: who connects is let in between two turns of those who are here
 
 
 class NetworkDirectives:
-
     bind = BindAddresses(("*", "-::*"))
     port = Integer(6379, 0, 65535)
     unixsocket = Text(mutable=False)

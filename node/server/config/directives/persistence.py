@@ -38,7 +38,6 @@ class Directory(Text):
 
 
 class PersistenceDirectives:
-
     dir = Directory(".", protected=True, refused_while_loading=True)
     dbfilename = Text("dump.rdb", _dbfilename, protected=True)
     save = SavePoints(((3600, 1), (300, 100), (60, 10000)))

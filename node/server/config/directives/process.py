@@ -49,7 +49,6 @@ class ShutdownOptions(ChoiceSet):
 
 
 class ProcessDirectives:
-
     daemonize = YesNo(False, mutable=False)
     supervised = Choice("no", ("upstart", "systemd", "auto", "no"), mutable=False)
     pidfile = Text(mutable=False)

@@ -10,7 +10,6 @@ from shoal.node.server.config.directive_types import LONG_MAX, Choice, Integer, 
 
 
 class ReplicationDirectives:
-
     replicaof = PrimaryOf(None, alias="slaveof", mutable=False)
     masterauth = Text(sensitive=True, alias="primaryauth")
     masteruser = Text(sensitive=True, alias="primaryuser")
@@ -31,7 +30,9 @@ class ReplicationDirectives:
     min_replicas_max_lag = Integer(10, alias="min-slaves-max-lag")
 
     repl_timeout = Integer(60, 1)
-    repl_ping_replica_period = Integer(10, 1, alias="repl-ping-slave-period")
+    repl_ping_replica_period = Integer(
+        10, 1, alias="repl-ping-slave-period", cluster_field="repl_ping_replica_period_s"
+    )
     repl_backlog_size = Memory(1 << 20, 1, LONG_MAX)
     repl_backlog_ttl = Integer(3600, 0, LONG_MAX)
     repl_disable_tcp_nodelay = YesNo(False, effect="none: what a replica is to get is sent at once")
