@@ -116,7 +116,7 @@ class Eviction:
         self._remembered = Measured(0, 0, 0, 0)
         self._victims = EvictionPool(server.keyspace, server.rng)
 
-    def follow_config(self) -> None:
+    def apply_config(self) -> None:
         """The limit or the policy was set: what follows from it, follows with the next command or turn."""
         config = self.server.config
         rules = self.lfu_settings

@@ -21,6 +21,7 @@ from shoal.node.resp.parser import Arguments, QueryBufferExceeded, parse_short
 from shoal.node.resp.replies import CommandError, Status
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
+from shoal.node.server.apply_config import register_server_hooks
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.client_eviction import ClientEviction
@@ -28,7 +29,6 @@ from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.imported_keys import ImportedKeys
-from shoal.node.server.config.apply_config import follow_config
 from shoal.node.server.config.config import Config
 from shoal.node.server.context import ServerContext
 from shoal.node.server.dispatch import Dispatcher
@@ -125,7 +125,7 @@ class Server:
         self.replication = Replication(self)
         self.gates.count_good_replicas = self.replication.count_good_replicas
         self.scripts = Scripts(self)
-        follow_config(self)
+        register_server_hooks(self)
 
     # --- turns -------------------------------------------------------------------------------------
 

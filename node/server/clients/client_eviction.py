@@ -90,7 +90,7 @@ class ClientEviction:
         self._sizes: dict[Session, int] = {}
         self._total = 0
 
-    def follow_config(self) -> None:
+    def apply_config(self) -> None:
         """`maxmemory-clients`, or what it is a part of, was set."""
         config = self.server.config
         limit = config.maxmemory_clients

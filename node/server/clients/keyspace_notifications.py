@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from shoal.node.server.clients.pubsub import PubSub
-    from shoal.node.server.server import Server
+    from shoal.node.server.context import ServerContext
 
 _EVENTS_BY_CLASS = {
     "g": "del expire persist rename_from rename_to move_from move_to copy_to restore",
@@ -68,12 +68,12 @@ class KeyspaceNotifier:
             self.pubsub.publish(b"__keyevent@%d__:%b" % (database, event), key)
 
 
-def notify_as_configured(server: Server) -> None:
+def notify_as_configured(context: ServerContext, pubsub: PubSub) -> None:
     """Have the keyspace tell of what `notify-keyspace-events` asks for, and of nothing else."""
-    classes = server.config.notify_keyspace_events
-    notifier = KeyspaceNotifier(server.pubsub, classes)
+    classes = context.config.notify_keyspace_events
+    notifier = KeyspaceNotifier(pubsub, classes)
     is_on = notifier.to_keyspace or notifier.to_keyevent
-    keyspace = server.keyspace
+    keyspace = context.keyspace
     keyspace.set_event_listener(notifier.event if is_on and set(classes) - set("KEmn") else None)
     keyspace.on_new_key = notifier.new_key if is_on and "n" in classes else None
     keyspace.on_miss = notifier.miss if is_on and "m" in classes else None

@@ -38,7 +38,7 @@ class CommandLogs:
         self.short_read_bytes = SHORT_READ_BYTES
         """A read of at most so many bytes may be a single command that nobody has to measure."""
 
-    def follow_config(self) -> None:
+    def apply_config(self) -> None:
         """The thresholds or lengths may have changed."""
         config = self._server.config
         self.request_bytes = _threshold(config.commandlog_request_larger_than)

@@ -59,7 +59,6 @@ class Replication:
         self._next_housekeeping_ms = 0
         self._last_ping_ms = server.keyspace.steady_ms
         self._alone_since_ms = server.keyspace.steady_ms
-        server.config.on_change(("repl-backlog-size",), self._resize_backlog)
 
     @property
     def _least_offset(self) -> int:
@@ -73,7 +72,7 @@ class Replication:
     def _backlog_changed(self) -> None:
         self.server.gates.has_backlog = self.history.backlog is not None
 
-    def _resize_backlog(self) -> None:
+    def resize_backlog(self) -> None:
         if self.history.backlog is not None:
             self.history.backlog.resize(self.server.config.repl_backlog_size)
 
