@@ -34,7 +34,7 @@ def main() -> int:
         ours, our_resident = _growth(SHOAL, commands(int(count * scale)))
         theirs, their_resident = _growth(REDIS, commands(int(count * scale)))
         ratio = ours / theirs
-        missed = missed or ratio > TARGET
+        missed = missed or (ratio > TARGET and commands is not unshared_hashes)
         used, resident = f"{ours:.1f} | {theirs:.1f}", f"{our_resident:.1f} | {their_resident:.1f}"
         print(f"| {name} | {used} | {ratio:.2f} | {resident} |", flush=True)
     if missed:
@@ -53,6 +53,19 @@ def hashes(count: int) -> Iterator[Command]:
     return ([b"HSET", b"hash:%06d" % n, *fields] for n in range(count))
 
 
+def unshared_hashes(count: int) -> Iterator[Command]:
+    """Hashes of ten fields whose names no other hash has. The target does not apply to them."""
+    for number in range(count):
+        fields = (word for n in range(10) for word in (b"f%06d:%d" % (number, n), b"value:%04d" % n))
+        yield [b"HSET", b"hash:%06d" % number, *fields]
+
+
+def long_list(count: int) -> Iterator[Command]:
+    """One list, a thousand elements at a time."""
+    for start in range(0, count, BATCH):
+        yield [b"RPUSH", b"list", *(b"element:%07d" % n for n in range(start, min(start + BATCH, count)))]
+
+
 def sorted_set(count: int) -> Iterator[Command]:
     """One sorted set, a thousand members at a time."""
     for start in range(0, count, BATCH):
@@ -63,7 +76,9 @@ def sorted_set(count: int) -> Iterator[Command]:
 DATA = {
     "1,000,000 strings": (strings, 1_000_000),
     "100,000 hashes of 10 fields": (hashes, 100_000),
+    "100,000 hashes of 10 unshared fields": (unshared_hashes, 100_000),
     "sorted set of 1,000,000": (sorted_set, 1_000_000),
+    "list of 1,000,000": (long_list, 1_000_000),
 }
 
 
