@@ -165,7 +165,7 @@ def build_server(config: Config, log: Log) -> Server:
     register_process_hooks(config, crash_report)
     server.host = RealHost(crash_report)
     server.keyspace.unix_us = unix_us
-    server.eviction.startup_bytes = server.host.heap_bytes()
+    server.memory.startup_bytes = server.host.heap_bytes()
     return server
 
 

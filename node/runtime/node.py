@@ -40,7 +40,6 @@ from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.cluster_mode import ClusterMode
-from shoal.node.server.cluster.migrate import MigrateKeys
 from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.effects import (
@@ -53,6 +52,7 @@ from shoal.node.server.effects import (
     GiveUpSnapshot,
     LoadAof,
     LoadSnapshot,
+    MigrateKeys,
     OpenPrimaryLink,
     ReadSnapshot,
     ReplaceSnapshot,

@@ -6,13 +6,11 @@ left the next turn goes on, so that a million keys of the same hour hold up nobo
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
 from shoal.node.dataset.expiry_mode import ExpiryMode
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
+from shoal.node.server.context import ServerContext
+from shoal.node.server.monitoring.command_timing import CommandTimer
+from shoal.node.server.propagation import Propagation
 
 EXPIRE_EVERY_MS = 20
 """How often they are looked for."""
@@ -24,8 +22,10 @@ EXPIRED_KEYS_PER_TURN = 100
 class ActiveExpiry:
     """When it looks next, and what it does then."""
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
+    def __init__(self, context: ServerContext, propagation: Propagation, timer: CommandTimer) -> None:
+        self._context = context
+        self._propagation = propagation
+        self._timer = timer
         self.next_ms = 0
         self.is_on = True
         """Off only while a test wants expired keys to stay: DEBUG SET-ACTIVE-EXPIRE."""
@@ -33,25 +33,25 @@ class ActiveExpiry:
     @property
     def is_behind(self) -> bool:
         """Whether more keys are due than a turn deletes."""
-        return self.next_ms <= self._server.keyspace.steady_ms
+        return self.next_ms <= self._context.keyspace.steady_ms
 
     def run(self, steady_ms: int) -> None:
         """Delete keys and fields whose time has come, so many at a time."""
         self.next_ms = steady_ms + EXPIRE_EVERY_MS
         if not self.is_on:
             return
-        server, keyspace = self._server, self._server.keyspace
-        if keyspace.local_expiries and not server.is_primary:
+        keyspace = self._context.keyspace
+        if keyspace.local_expiries and not self._context.gates.is_primary:
             keyspace.expire_local_keys(EXPIRED_KEYS_PER_TURN)
-            server.propagation.propagate_each()
+            self._propagation.propagate_each()
         if keyspace.expiry_mode is not ExpiryMode.DELETE:
             return
-        began_ns = server.timer.clock_ns()
+        began_ns = self._timer.clock_ns()
         for database in keyspace.databases:
             if database.expires.count and database.expire_due(EXPIRED_KEYS_PER_TURN) == EXPIRED_KEYS_PER_TURN:
                 self.next_ms = steady_ms
             hashes = database.expiring_hashes
             if hashes.count and expire_due_fields(database, EXPIRED_KEYS_PER_TURN) >= EXPIRED_KEYS_PER_TURN:
                 self.next_ms = steady_ms
-        server.propagation.propagate_each()
-        server.timer.note_spike("expire-cycle", began_ns)
+        self._propagation.propagate_each()
+        self._timer.note_spike("expire-cycle", began_ns)

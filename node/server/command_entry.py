@@ -71,7 +71,7 @@ class CommandEntry:
         self.min_args = spec.min_args
         self.max_args = spec.max_args
         self.shares_clock = True
-        """See `CommandTimer.settle`."""
+        """See `CommandTimer.flush`."""
         self.is_light = False
         """Whether its client simply goes on after it: it is quick, and changes nothing but its key."""
         self.is_write = bool(spec.flags & (Flag.WRITE | Flag.MAY_REPLICATE))

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level, Note
+from shoal.cluster.machine import ClusterMachine
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.server.config.config import Config
@@ -19,9 +19,6 @@ from shoal.node.server.gates import Gates
 from shoal.node.server.host import Host, NoHost
 from shoal.node.server.monitoring.statistics import Statistics
 from shoal.node.server.session import Session
-
-if TYPE_CHECKING:
-    from shoal.cluster.machine import ClusterMachine
 
 
 class ServerContext:

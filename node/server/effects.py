@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeAlias
 
 from shoal.cluster.effects import Effect
+from shoal.cluster.view import Node
+from shoal.node.persistence.restore_keys_payload import MovingKey
 
 if TYPE_CHECKING:
-    from shoal.node.server.cluster.migrate import MigrateKeys
     from shoal.node.server.replication.disk_transfer import SavedSnapshot
     from shoal.node.server.replication.replica import Replica
     from shoal.node.server.session import Session
@@ -157,6 +158,33 @@ class ClosePrimaryLink:
     """Close this connection, or stop trying to make it. Nothing more is reported about it."""
 
     link: int
+
+
+@dataclass(frozen=True, slots=True)
+class MigrateKeys:
+    """An effect: send these keys to another node, and call `finish` with what it said.
+
+    The values are the dataset's own: nobody writes to them while they are `held`.
+    """
+
+    session: Session
+    host: str
+    port: int
+    database: int
+    timeout_ms: int
+    keys: tuple[MovingKey, ...]
+    along: tuple[MovingKey, ...] = ()
+    """Keys nobody asked for that go as well if that costs nothing more, see `emptying`."""
+    copy: bool = False
+    replace: bool = False
+    credentials: tuple[bytes, ...] = ()
+    towards: Node | None = None
+    """The node at this address, if the keys' slot is open towards it."""
+
+    @property
+    def names(self) -> list[bytes]:
+        """Every key that is on its way, those that go along included."""
+        return [moving.key for moving in (*self.keys, *self.along)]
 
 
 ServerEffect: TypeAlias = (

@@ -7,18 +7,21 @@ server is: it loads, is paused, short of memory, a replica, or does not serve th
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from shoal.cluster.routing import Request, Serve, route
 from shoal.node.commands.spec import Flag
+from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
-
-if TYPE_CHECKING:
-    from shoal.node.resp.parser import Arguments
-    from shoal.node.server.command_entry import CommandEntry
-    from shoal.node.server.session import Session
+from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.clients.transaction import keys_of
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.eviction import Eviction
+from shoal.node.server.scripting.scripts import Scripts
+from shoal.node.server.session import Session
 
 _ENDS_TRANSACTION = frozenset({"EXEC", "DISCARD", "QUIT", "RESET"})
 
@@ -27,103 +30,133 @@ _NO_AUTH, _NO_MULTI, _WRITE, _ANY_WRITE = map(int, (Flag.NO_AUTH, Flag.NO_MULTI,
 """As plain numbers, which are quicker to test than an enumeration."""
 
 
-def check(session: Session, entry: CommandEntry, argv: Arguments) -> int:
-    """Refuse a command at the first gate that is closed; returns its flags, of a script those declared."""
-    server, flags = session.server, entry.flag_bits
-    if session.must_authenticate and not flags & _NO_AUTH:
-        raise CommandError("NOAUTH Authentication required.")
-    if session.transaction is not None and flags & _NO_MULTI:
-        raise CommandError("ERR Command not allowed inside a transaction")
-    if session.restricted:
-        server.acl.check(session, entry.spec, argv)
-    if entry.script_at:
-        flags = int(server.scripts.flags_of_call(entry, argv))
-    is_exec = entry.spec.name == "EXEC"
-    if is_exec and len(argv) > 1:
-        flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
-    is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
-    if server.cluster is not None and entry.names_keys:
-        _check_slot(session, entry, argv, is_write)
-    if server.gates.is_near_maxmemory and server.scripts.busy is None:
-        server.eviction.before_command(entry, argv)
-        if session.tracker is not None and session.tracker.pending:
-            server.tracking.tell_pending(session.tracker)  # it is about the past, not about this command
-    if server.gates.is_out_of_memory and _needs_memory(session, entry, flags):
-        raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
-    if is_write:
-        server.gates.check_writable()
-    if session.subscriptions is not None and session.resp == 2:
-        check_runs_while_subscribed(entry.spec)
-    if server.gates.is_stale_replica and not _allowed(session, entry, flags, Flag.STALE):
-        raise CommandError("MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.")
-    if server.loading or server.gates.async_loading:
-        _check_runs_while_loading(session, entry, flags)
-    if session.is_replica_link and flags & (_MAY_WRITE | Flag.READONLY):
-        raise CommandError("ERR Replica can't interact with the keyspace")
-    if server.scripts.busy is not None and not flags & Flag.ALLOW_BUSY:
-        raise CommandError(server.scripts.busy.busy_text)
-    return flags
+class GateChecks:
+    """Decides whether a command runs, waits or is refused."""
 
+    def __init__(
+        self,
+        context: ServerContext,
+        acl: AccessControl,
+        scripts: Scripts,
+        eviction: Eviction,
+        tracking: Tracking,
+        blocked: BlockedClients,
+    ) -> None:
+        self._context = context
+        self._acl = acl
+        self._scripts = scripts
+        self._eviction = eviction
+        self._tracking = tracking
+        self._blocked = blocked
+        self._gates = context.gates
 
-def hold(session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool) -> bool:
-    """Let a command wait that may run, but not during a pause or while its keys move; whether it has to.
+    def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int:
+        """Refuse a command at the first gate that is closed; returns its flags, of a script those
+        declared."""
+        flags = entry.flag_bits
+        if session.must_authenticate and not flags & _NO_AUTH:
+            raise CommandError("NOAUTH Authentication required.")
+        if session.transaction is not None and flags & _NO_MULTI:
+            raise CommandError("ERR Command not allowed inside a transaction")
+        if session.restricted:
+            self._acl.check(session, entry.spec, argv)
+        if entry.script_at:
+            flags = int(self._scripts.flags_of_call(entry, argv))
+        is_exec = entry.spec.name == "EXEC"
+        if is_exec and len(argv) > 1:
+            flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
+        is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
+        if self._context.cluster is not None and entry.names_keys:
+            self._check_slot(session, entry, argv, is_write)
+        if self._gates.is_near_maxmemory and not self._gates.is_script_suspended:
+            self._eviction.before_command(entry, argv)
+            if session.tracker is not None and session.tracker.pending:
+                self._tracking.send_pending(session.tracker)  # it is about the past, not about this command
+        if self._gates.is_out_of_memory and _needs_memory(session, entry, flags):
+            raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
+        if is_write:
+            self._gates.check_writable()
+        if session.subscriptions is not None and session.resp == 2:
+            check_runs_while_subscribed(entry.spec)
+        if self._gates.is_stale_replica and not _allowed(session, entry, flags, Flag.STALE):
+            raise CommandError(
+                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
+            )
+        if self._gates.loading or self._gates.async_loading:
+            self._check_runs_while_loading(session, entry, flags)
+        if session.is_replica_link and flags & (_MAY_WRITE | Flag.READONLY):
+            raise CommandError("ERR Replica can't interact with the keyspace")
+        if (busy := self._scripts.busy) is not None and not flags & Flag.ALLOW_BUSY:
+            raise CommandError(busy.busy_text)
+        return flags
 
-    A pause also holds a command that is only to be queued in a transaction. Unlike in Redis, it never
-    holds CLIENT UNPAUSE, so an operator can end a pause that is too long.
-    """
-    server = session.server
-    may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
-    if (
-        not session.is_replica_link
-        and server.pause.holds(is_write=may_write)
-        and entry.spec.full_name != "client|unpause"
-    ):
-        server.blocked.block(session, Blocked(BlockReason.PAUSE, server.pause.until_ms, argv))
-        return True
-    if (
-        may_write
-        and server.gates.migrating_keys
-        and not is_queued
-        and _touches_migrating_key(session, entry, argv)
-    ):
-        server.blocked.block(session, Blocked(BlockReason.MIGRATE, None, argv))
-        return True
-    return False
+    def hold(
+        self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool
+    ) -> bool:
+        """Let a command wait that may run, but not during a pause or while its keys move; whether it has to.
 
+        A pause also holds a command that is only to be queued in a transaction. Unlike in Redis, it never
+        holds CLIENT UNPAUSE, so an operator can end a pause that is too long.
+        """
+        may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
+        if (
+            not session.is_replica_link
+            and self._gates.pause.holds(is_write=may_write)
+            and entry.spec.full_name != "client|unpause"
+        ):
+            self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.pause.until_ms, argv))
+            return True
+        if (
+            may_write
+            and self._gates.migrating_keys
+            and not is_queued
+            and self._touches_migrating_key(session, entry, argv)
+        ):
+            self._blocked.block(session, Blocked(BlockReason.MIGRATE, None, argv))
+            return True
+        return False
 
-def keys_of(session: Session, entry: CommandEntry, argv: Arguments) -> list[bytes]:
-    """The keys (or shard channels) a command names; for EXEC also those of everything it is about to run."""
-    keys = [argv[position] for position in entry.spec.routed_positions(argv)]
-    if entry.spec.name == "EXEC" and session.transaction is not None:
-        return [
-            queued[position]
-            for queued_entry, queued in session.transaction.queued
-            for position in queued_entry.spec.routed_positions(queued)
-        ] + keys
-    return keys
+    def _check_slot(self, session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
+        """Cluster mode: refuse a command whose keys this node does not serve, saying where to go."""
+        cluster = self._context.cluster
+        assert cluster is not None
+        keys = keys_of(session.transaction, entry, argv)
+        if not keys:
+            return
+        request = Request(
+            keys,
+            is_write=is_write,
+            is_shard_pubsub=_names_only_shard_channels(session, entry, argv),
+            is_migrate=entry.spec.name == "MIGRATE",
+            asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
+            readonly=session.readonly,
+        )
+        database = self._context.keyspace.databases[0]
+        decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
+        if not isinstance(decision, Serve):
+            if entry.spec.name == "EXEC":
+                session.end_transaction()
+            raise CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
 
+    def _touches_migrating_key(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
+        """Whether a write has to wait for MIGRATE: it names a key on its way, or (FLUSHALL) every key."""
+        if entry.spec.flags & (Flag.PUBSUB | Flag.ADMIN):
+            return False
+        keys = keys_of(session.transaction, entry, argv)
+        return not keys or any(key in self._gates.migrating_keys for key in keys)
 
-def _check_slot(session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
-    """Cluster mode: refuse a command whose keys this node does not serve, saying where to go."""
-    cluster = session.server.cluster
-    assert cluster is not None
-    keys = keys_of(session, entry, argv)
-    if not keys:
-        return
-    request = Request(
-        keys,
-        is_write=is_write,
-        is_shard_pubsub=_names_only_shard_channels(session, entry, argv),
-        is_migrate=entry.spec.name == "MIGRATE",
-        asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
-        readonly=session.readonly,
-    )
-    database = session.server.keyspace.databases[0]
-    decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
-    if not isinstance(decision, Serve):
-        if entry.spec.name == "EXEC":
-            session.end_transaction()
-        raise CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
+    def _check_runs_while_loading(self, session: Session, entry: CommandEntry, flags: int) -> None:
+        """Raise for a command that must wait for data on their way in, be it for itself or in a
+        transaction."""
+        if self._gates.loading:
+            is_refused = not _allowed(session, entry, flags, Flag.LOADING)
+        else:
+            is_exec = entry.spec.name == "EXEC"
+            is_refused = bool(flags & Flag.NO_ASYNC_LOADING) or (
+                is_exec and _queued(session, Flag.NO_ASYNC_LOADING)
+            )
+        if is_refused:
+            raise CommandError("LOADING Redis is loading the dataset in memory")
 
 
 def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
@@ -137,14 +170,6 @@ def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Argu
     return entry.spec.names_shard_channels
 
 
-def _touches_migrating_key(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-    """Whether a write has to wait for MIGRATE: it names a key on its way, or (FLUSHALL) every key."""
-    if entry.spec.flags & (Flag.PUBSUB | Flag.ADMIN):
-        return False
-    keys = keys_of(session, entry, argv)
-    return not keys or any(key in session.server.gates.migrating_keys for key in keys)
-
-
 def _queued(session: Session, flags: Flag) -> bool:
     return session.transaction is not None and bool(session.transaction.flags_of_any & flags)
 
@@ -154,19 +179,6 @@ def _allowed(session: Session, entry: CommandEntry, flags: int, flag: Flag) -> b
     if entry.spec.name == "EXEC" and session.transaction is not None:
         return bool(session.transaction.flags_of_all & flags & flag)
     return bool(flags & flag)
-
-
-def _check_runs_while_loading(session: Session, entry: CommandEntry, flags: int) -> None:
-    """Raise for a command that must wait for data on their way in, be it for itself or in a transaction."""
-    if session.server.loading:
-        is_refused = not _allowed(session, entry, flags, Flag.LOADING)
-    else:
-        is_exec = entry.spec.name == "EXEC"
-        is_refused = bool(flags & Flag.NO_ASYNC_LOADING) or (
-            is_exec and _queued(session, Flag.NO_ASYNC_LOADING)
-        )
-    if is_refused:
-        raise CommandError("LOADING Redis is loading the dataset in memory")
 
 
 def _needs_memory(session: Session, entry: CommandEntry, flags: int) -> bool:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
-from shoal.node.server.replay_session import ReplaySession
+from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
+from shoal.node.server.command_entry import RUN_INSIDE_MULTI
+from shoal.node.server.command_table import CommandTable
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.session import Session
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
 
 
 def errors_in(reply: Reply) -> list[CommandError]:
@@ -24,20 +23,31 @@ def errors_in(reply: Reply) -> list[CommandError]:
 class Replay:
     """The entry point for replayed commands, as `Dispatcher` is for those of clients."""
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
-        self.suspension = server.suspension
-        self.knows = server.dispatcher.table.can_replay
-
-    def new_session(self, session_id: int, address: str, on_end: Callable[[Reply], None]) -> Session:
-        """A session to replay commands in. `on_end` receives the reply of a command that was suspended."""
-        return ReplaySession(self._server, session_id, address, on_end)
+    def __init__(
+        self,
+        table: CommandTable,
+        runner: CommandRunner,
+        suspension: Suspension,
+        new_session: Callable[[int, str, Callable[[Reply], None]], Session],
+    ) -> None:
+        self._table = table
+        self._runner = runner
+        self.suspension = suspension
+        self.knows = table.can_replay
+        self.new_session = new_session
+        """Takes an ID, an address, and a callback for the reply of a command that was suspended."""
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run a command, or queue it inside MULTI. Returns NO_REPLY if it is suspended."""
-        reply = self._server.dispatcher.apply(session, argv)
+        try:
+            entry, argv = self._table.find_replayed(argv)
+        except CommandError as error:
+            return error
+        if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
+            session.transaction.queue(entry, argv, entry.flag_bits)
+            return QUEUED
+        reply = self._runner.call(session, entry, argv)
         if reply is NO_REPLY:
-            self.suspension.spell(session, argv)
-        if self._server.propagation.operations:
-            self._server.propagation.propagate_recorded()
+            self.suspension.set_command(session, argv)
+        self._runner.finish(session, entry, argv, reply)
         return reply

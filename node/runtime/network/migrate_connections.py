@@ -15,7 +15,8 @@ import trio
 from shoal.node.runtime.network.migrate_exchange import Exchange, TargetFailed, TargetLink
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process.clock import update_clocks
-from shoal.node.server.cluster.migrate import CONNECT_ERROR, MigrateKeys, finish, is_held
+from shoal.node.server.cluster.migrate import CONNECT_ERROR
+from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server import Server
 
 KEEP_CONNECTION_SECONDS = 10
@@ -98,7 +99,7 @@ class MigrateConnections:
     def _retry_or_fail(self, exchange: Exchange, failed: TargetFailed) -> None:
         """Retry once on a new connection if possible. A cached one may have broken long ago."""
         link = exchange.link
-        if link is not None and exchange.may_retry and is_held(self.server, exchange.request):
+        if link is not None and exchange.may_retry and self.server.keys_in_flight.is_held(exchange.request):
             self._running.discard(exchange)
             self._close(link)
             exchange.link = None
@@ -119,7 +120,7 @@ class MigrateConnections:
             else:
                 self._close(link)
         error = str(failed) if failed is not None else exchange.error_text
-        finish(self.server, exchange.request, exchange.restored, error)
+        self.server.keys_in_flight.finish(exchange.request, exchange.restored, error)
 
     def _count_idle(self) -> None:
         self.server.statistics.migrate_links = sum(map(len, self._idle.values()))

@@ -32,8 +32,9 @@ from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE
 from shoal.node.runtime.process.clock import both_ms
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD, collect_young
-from shoal.node.server.clients.client_limits import is_owed_too_much, refusal
-from shoal.node.server.server import READ_ON_BYTES, Server
+from shoal.node.server.client_input import READ_ON_BYTES
+from shoal.node.server.clients.client_limits import is_owed_too_much
+from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
 TURNS_PER_WAKE = 16
@@ -125,7 +126,7 @@ class Reactor:
         """
         server = self.server
         server.begin_turn(*both_ms())
-        connections, busy = self.connections, server.busy
+        connections, busy = self.connections, server.input.busy
         received: list[tuple[Session, bytes]] = []
         for fd, events in ready:
             connection = connections.get(fd)
@@ -215,7 +216,7 @@ class Reactor:
         if self.muted:
             self._unmute()
         if server.client_eviction.touched:
-            server.client_eviction.settle()
+            server.client_eviction.enforce()
             self.node.perform_effects()
         if get_count()[0] > END_OF_TURN_THRESHOLD:
             collect_young()
@@ -316,7 +317,7 @@ class Reactor:
         """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
         server = self.server
         address = _address_of(sock, peer=True)
-        error_reply = refusal(server, address)
+        error_reply = server.client_limits.refusal(address)
         if error_reply is not None:
             with suppress(OSError):
                 sock.send(error_reply)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.pubsub import Kind
+from shoal.node.server.clients.client_state import Kind
 from shoal.node.server.session import Session
 
 

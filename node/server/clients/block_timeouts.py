@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 from itertools import count
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from shoal.node.server.clients.blocked_clients import Blocked
-    from shoal.node.server.session import Session
+from shoal.node.server.clients.client_state import Blocked
+from shoal.node.server.session import Session
 
 _STALE_ENTRIES_MIN = 1000
 

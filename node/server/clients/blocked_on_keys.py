@@ -1,9 +1,9 @@
 """Clients that wait for keys: BLPOP and its like, XREAD BLOCK.
 
-For each key that somebody waits for there is a `Line`: those who wait for a list there, those who wait for
-a sorted set, and so on, in the order in which they began. A line watches its key just as WATCH does, so it
-hears of every write whatever the command, and a key that nobody waits for costs nothing. Hearing of one, in
-the middle of a command, it only notes that it has to be looked at.
+For each key that somebody waits for there is a `BlockedKey`: those who wait for a list there, those who wait
+for a sorted set, and so on, in the order in which they began. A blocked_key watches its key just as WATCH
+does, so it hears of every write whatever the command, and a key that nobody waits for costs nothing. Hearing
+of one, in the middle of a command, it only notes that it has to be looked at.
 
 Why not serve at once: a command, a transaction or a script is one step to everyone. LPUSH of three elements
 must have all three in place before BLPOP takes one, and MULTI, LPUSH, DEL, EXEC must wake nobody. So
@@ -17,23 +17,27 @@ Who was answered goes on with its next commands in the next turn, not in the mid
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
 from shoal.cluster.routing import Serve, route_blocked
 from shoal.node.commands.call import KeyWait
-from shoal.node.resp.replies import NO_REPLY, CommandError
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.dataset.database import Database
+from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.client_state import Blocked, BlockReason
+from shoal.node.server.context import ServerContext
+from shoal.node.server.propagation import Propagation
 from shoal.node.server.session import Session
-
-if TYPE_CHECKING:
-    from shoal.node.dataset.database import Database
-    from shoal.node.server.server import Server
 
 Queue = OrderedDict[Session, KeyWait]
 """Clients in the order in which they came. A plain dict gets slow when much is taken from its front."""
+
+
+Retry = Callable[[Session, Callable[[], Reply]], bool]
+"""Runs another attempt at a blocked client's command and returns whether it has finished."""
 
 
 def _in_order(queue: Queue) -> Iterator[tuple[Session, KeyWait]]:
@@ -46,13 +50,13 @@ def _in_order(queue: Queue) -> Iterator[tuple[Session, KeyWait]]:
             return
 
 
-class Line:
+class BlockedKey:
     """Everybody who waits for one key."""
 
-    __slots__ = ("database", "if_gone", "is_ready", "key", "queues", "waits")
+    __slots__ = ("database", "if_gone", "is_ready", "key", "owner", "queues")
 
-    def __init__(self, waits: BlockedOnKeys, database: Database, key: bytes) -> None:
-        self.waits = waits
+    def __init__(self, owner: BlockedOnKeys, database: Database, key: bytes) -> None:
+        self.owner = owner
         self.database = database
         self.key = key
         self.queues: dict[type, Queue] = {}
@@ -65,7 +69,7 @@ class Line:
         """The key may hold something now, or hold it no more."""
         if not self.is_ready:
             self.is_ready = True
-            self.waits.ready.append(self)
+            self.owner.ready.append(self)
 
     def join(self, session: Session, wait: KeyWait) -> None:
         """Wait at the end."""
@@ -74,42 +78,49 @@ class Line:
             self.if_gone[session] = wait
 
     def leave(self, session: Session, wait: KeyWait) -> None:
-        """Wait no more. A line without anybody is not kept."""
+        """Wait no more. A blocked_key without anybody is not kept."""
         queue = self.queues[wait.kind]
         del queue[session]
         self.if_gone.pop(session, None)
         if not queue:
             del self.queues[wait.kind]
             if not self.queues:
-                self.waits.drop(self)
+                self.owner.drop(self)
 
 
 @dataclass(slots=True, kw_only=True)
 class WaitingForKeys(Blocked):
     """A client in a command that waits for keys."""
 
+    session: Session
     wait: KeyWait
-    lines: tuple[Line, ...]
+    keys: tuple[BlockedKey, ...]
 
-    def end(self, session: Session) -> None:
-        for line in self.lines:
-            line.leave(session, self.wait)
+    def end(self) -> None:
+        for blocked_key in self.keys:
+            blocked_key.leave(self.session, self.wait)
 
 
 class BlockedOnKeys:
-    """All lines of a server."""
+    """All keys of a server."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        self.ready: list[Line] = []
+    def __init__(
+        self, context: ServerContext, clients: BlockedClients, propagation: Propagation, acl: AccessControl
+    ) -> None:
+        self._context = context
+        self.clients = clients
+        self._propagation = propagation
+        self._acl = acl
+        self._is_serving = False
+        self.ready: list[BlockedKey] = []
         """Lines whose key changed since they were last looked at, in the order in which that happened.
 
         Always this same list: who runs commands keeps it at hand.
         """
-        self._held: list[Line] = []
+        self._held: list[BlockedKey] = []
         """Lines that cannot be served while MIGRATE has a key of theirs on its way."""
-        self._lines: dict[tuple[Database, bytes], Line] = {}
-        self.retries: dict[Line, int] = {}
+        self._keys: dict[tuple[Database, bytes], BlockedKey] = {}
+        self.retries: dict[BlockedKey, int] = {}
         """Lines in which a client can be served at some Unix time though the key does not change."""
         self._first_retry_ms = 0
         """No retry is due before this time."""
@@ -117,116 +128,121 @@ class BlockedOnKeys:
     @property
     def keys(self) -> int:
         """How many keys somebody waits for."""
-        return len(self._lines)
+        return len(self._keys)
 
     @property
     def keys_that_must_stay(self) -> int:
         """Of how many of them somebody wants to know when they are gone."""
-        return sum(bool(line.if_gone) for line in self._lines.values())
+        return sum(bool(blocked_key.if_gone) for blocked_key in self._keys.values())
 
     # --- waiting -----------------------------------------------------------------------------------
 
-    def begin(self, session: Session, wait: KeyWait) -> None:
-        """Let a client wait at the end of the line of each of its keys."""
-        lines = tuple(self._line(session.db, key) for key in dict.fromkeys(wait.keys))
-        for line in lines:
-            line.join(session, wait)
-            self._plan_retry(line, wait)
+    def block(self, session: Session, wait: KeyWait) -> None:
+        """Let a client wait at the end of the blocked_key of each of its keys."""
+        keys = tuple(self._blocked_key(session.db, key) for key in dict.fromkeys(wait.keys))
+        for blocked_key in keys:
+            blocked_key.join(session, wait)
+            self._plan_retry(blocked_key, wait)
         deadline_ms = session.steady_ms + wait.timeout_ms if wait.timeout_ms else None
         blocked = WaitingForKeys(
-            BlockReason.KEYS, deadline_ms, on_timeout=lambda: wait.timeout_reply, wait=wait, lines=lines
+            BlockReason.KEYS,
+            deadline_ms,
+            on_timeout=lambda: wait.timeout_reply,
+            session=session,
+            wait=wait,
+            keys=keys,
         )
-        self.server.blocked.block(session, blocked)
+        self.clients.block(session, blocked)
 
-    def _line(self, database: Database, key: bytes) -> Line:
-        line = self._lines.get((database, key))
-        if line is None:
-            line = self._lines[database, key] = Line(self, database, key)
-            database.watch(key, line)
-        return line
+    def _blocked_key(self, database: Database, key: bytes) -> BlockedKey:
+        blocked_key = self._keys.get((database, key))
+        if blocked_key is None:
+            blocked_key = self._keys[database, key] = BlockedKey(self, database, key)
+            database.watch(key, blocked_key)
+        return blocked_key
 
-    def drop(self, line: Line) -> None:
-        """Nobody is left in this line."""
-        del self._lines[line.database, line.key]
-        line.database.unwatch(line.key, line)
-        self.retries.pop(line, None)
+    def drop(self, blocked_key: BlockedKey) -> None:
+        """Nobody is left in this blocked_key."""
+        del self._keys[blocked_key.database, blocked_key.key]
+        blocked_key.database.unwatch(blocked_key.key, blocked_key)
+        self.retries.pop(blocked_key, None)
 
     def wake(self, database: Database, key: bytes) -> None:
         """Let the clients that wait for this key try again after the running command."""
-        line = self._lines.get((database, key))
-        if line is not None:
-            line.watched_key_changed()
+        blocked_key = self._keys.get((database, key))
+        if blocked_key is not None:
+            blocked_key.watched_key_changed()
 
-    def _plan_retry(self, line: Line, wait: KeyWait) -> None:
-        at_ms = None if wait.retry_at is None else wait.retry_at(line.key)
+    def _plan_retry(self, blocked_key: BlockedKey, wait: KeyWait) -> None:
+        at_ms = None if wait.retry_at is None else wait.retry_at(blocked_key.key)
         if at_ms is not None:
-            self.retries[line] = min(at_ms, self.retries.get(line, at_ms))
+            self.retries[blocked_key] = min(at_ms, self.retries.get(blocked_key, at_ms))
             self._first_retry_ms = min(at_ms, self._first_retry_ms)
 
     def retry_due(self) -> None:
-        """Mark the lines whose retry is due. Serving them writes, so it waits for the end of a pause."""
-        server, now_ms = self.server, self.server.keyspace.now_ms
-        if now_ms < self._first_retry_ms or server.pause.until_ms or server.loading:
+        """Mark the keys whose retry is due. Serving them writes, so it waits for the end of a pause."""
+        now_ms = self._context.keyspace.now_ms
+        if now_ms < self._first_retry_ms or self._context.gates.pause.until_ms or self._context.gates.loading:
             return
-        for line in [line for line, at_ms in self.retries.items() if at_ms <= now_ms]:
-            del self.retries[line]
-            line.watched_key_changed()
+        for blocked_key in [blocked_key for blocked_key, at_ms in self.retries.items() if at_ms <= now_ms]:
+            del self.retries[blocked_key]
+            blocked_key.watched_key_changed()
         self._first_retry_ms = min(self.retries.values(), default=0)
 
     # --- serving -----------------------------------------------------------------------------------
 
-    def serve(self, running: Session | None = None) -> None:
-        """Answer everybody for whom the keys that have changed hold something now; not amid a script.
+    def serve(self, retry: Retry) -> None:
+        """Serve the clients of all ready keys, unless a script is suspended."""
+        if self._is_serving or self._context.gates.is_script_suspended:
+            return
+        self._is_serving = True  # keys that a served command makes ready are left to this loop
+        try:
+            while self.ready:
+                batch = self.ready[:]
+                self.ready.clear()
+                for blocked_key in batch:
+                    blocked_key.is_ready = False
+                    self._serve_key(blocked_key, retry)
+        finally:
+            self._is_serving = False
 
-        The time that the running client's command has taken is put down first.
-        """
-        if running is not None:
-            self.server.timer.settle()
-        while self.ready and self.server.scripts.busy is None:
-            batch = self.ready[:]
-            self.ready.clear()
-            for line in batch:
-                line.is_ready = False
-                self._serve_line(line)
-
-    def _serve_line(self, line: Line) -> None:
-        value = line.database.peek(line.key)
-        if self.server.propagation.operations:  # its time had come
-            self.server.propagation.propagate_recorded()
-        for session, wait in list(line.if_gone.items()):
+    def _serve_key(self, blocked_key: BlockedKey, retry: Retry) -> None:
+        value = blocked_key.database.peek(blocked_key.key)
+        if self._propagation.operations:  # the key had expired
+            self._propagation.propagate_recorded()
+        for session, wait in list(blocked_key.if_gone.items()):
             if wait.kind is type(value):
                 continue
             if wait.gone is None:
-                self._serve_client(session, wait, line)
+                self._serve_client(session, wait, blocked_key, retry)
             elif session.last_entry is not None:
                 session.last_entry.failed_calls += 1
-                self.server.blocked.end_wait_in_vain(session, wait.gone)
-        for session, wait in _in_order(line.queues.get(type(value), OrderedDict())):
-            if wait.kind is not type(line.database.peek(line.key)):
+                self.clients.end_wait_in_vain(session, wait.gone)
+        for session, wait in _in_order(blocked_key.queues.get(type(value), OrderedDict())):
+            if wait.kind is not type(blocked_key.database.peek(blocked_key.key)):
                 return
             if self._is_held(session, wait):
-                line.is_ready = True
-                self._held.append(line)
+                blocked_key.is_ready = True
+                self._held.append(blocked_key)
                 return
-            self._serve_client(session, wait, line)
+            self._serve_client(session, wait, blocked_key, retry)
 
-    def _serve_client(self, session: Session, wait: KeyWait, line: Line) -> None:
-        if session.restricted and not self._still_may(session):
+    def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey, retry: Retry) -> None:
+        if session.restricted and not self._is_still_permitted(session):
             return
-        reply = self.server.dispatcher.go_on(session, partial(wait.serve, line.key))
-        if reply is NO_REPLY:
-            self._plan_retry(line, wait)
-        else:
-            self.server.blocked.end_wait_soon(session, reply)
+        if not retry(session, partial(wait.serve, blocked_key.key)):
+            self._plan_retry(blocked_key, wait)
+        elif session.has_input:
+            self._context.run_later(session)
 
-    def _still_may(self, session: Session) -> bool:
+    def _is_still_permitted(self, session: Session) -> bool:
         """Whether a client may still run what it waits in; if its user may not any more, it is told so."""
         blocked, entry = session.blocked, session.last_entry
         assert blocked is not None and entry is not None
         try:
-            self.server.acl.check(session, entry.spec, blocked.words)
+            self._acl.check(session, entry.spec, blocked.argv)
         except CommandError as error:
-            self.server.blocked.end_wait_in_vain(session, error)
+            self.clients.end_wait_in_vain(session, error)
             return False
         return True
 
@@ -234,23 +250,23 @@ class BlockedOnKeys:
 
     def _is_held(self, session: Session, wait: KeyWait) -> bool:
         """Whether to serve the client would change a key that MIGRATE has sent off and may delete."""
-        moving = self.server.gates.migrating_keys
+        moving = self._context.gates.migrating_keys
         if not moving or not (session.last_entry and session.last_entry.is_write):
             return False
         return any(key in moving for key in (*wait.keys, wait.destination))
 
     def release(self) -> None:
-        """No key is on its way any more: look again at the lines that were held."""
+        """No key is on its way any more: look again at the keys that were held."""
         self.ready += self._held
         self._held = []
 
     # --- slots that went to another node -----------------------------------------------------------
 
-    def send_away(self) -> None:
+    def redirect_clients(self) -> None:
         """The cluster changed: tell those who would wait in vain here where to go, or that it is down."""
-        cluster = self.server.cluster
+        cluster = self._context.cluster
         assert cluster is not None
-        for session in self.server.blocked.waiting_for(BlockReason.KEYS):
+        for session in self.clients.waiting_for(BlockReason.KEYS):
             blocked, entry = session.blocked, session.last_entry
             assert isinstance(blocked, WaitingForKeys) and entry is not None
             decision = route_blocked(
@@ -258,4 +274,4 @@ class BlockedOnKeys:
             )
             if not isinstance(decision, Serve):
                 error = CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
-                self.server.blocked.end_wait_in_vain(session, error)
+                self.clients.end_wait_in_vain(session, error)

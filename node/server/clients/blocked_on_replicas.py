@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.blocked_clients import Blocked, BlockedClients, BlockReason
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.session import Session
 
 if TYPE_CHECKING:

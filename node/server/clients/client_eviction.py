@@ -10,79 +10,20 @@ never do, nor does who asked for CLIENT NO-EVICT.
 
 from __future__ import annotations
 
-from sys import getsizeof
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
-
-PIECES_SAMPLED = 100
-ALLOCATION_STEP = 16
-"""Objects take a multiple of this."""
-
-LARGEST_POOLED_BYTES, HEADER_BYTES = 512, 8
-"""CPython has pools of its own for small objects. The C library, which has the rest, adds a header."""
-
-SESSION_BYTES = 2048
-"""What a client takes that does nothing, about."""
-
-NAME_BYTES = 200
-"""What it takes to remember a key, a channel or a prefix for a client, about."""
+from shoal.node.server.clients.client_memory import client_bytes
+from shoal.node.server.context import ServerContext
+from shoal.node.server.session import Session
 
 LARGE_COMMAND_BYTES = 64 * 1024
 
 EVICTED = "it takes the most memory of all clients, and together they exceed maxmemory-clients"
 
 
-def output_bytes(session: Session) -> int:
-    """What waits to be sent to a client, with what keeping it in pieces takes, estimated from some."""
-    out = session.out
-    if not out:
-        return session.out_bytes
-    sample = out[:: -(-len(out) // PIECES_SAMPLED)]
-    kept = sum(_allocated(getsizeof(piece)) - len(piece) for piece in sample)
-    return session.out_bytes + kept * len(out) // len(sample) + getsizeof(out)
-
-
-def _allocated(size: int) -> int:
-    """How much an object of such a size takes."""
-    header = HEADER_BYTES if size > LARGEST_POOLED_BYTES else 0
-    return -(-(size + header) // ALLOCATION_STEP) * ALLOCATION_STEP
-
-
-def input_bytes(session: Session) -> int:
-    """What came from a client and is no complete command yet, or waits to be run."""
-    waiting = sum(len(word) for words in session.pending for word in words)
-    return session.parser.buffered + len(session.read_ahead) + waiting
-
-
-def queued_bytes(session: Session) -> int:
-    """The commands of a transaction."""
-    return session.transaction.queued_bytes if session.transaction is not None else 0
-
-
-def client_bytes(session: Session) -> int:
-    """Everything together."""
-    names = len(session.watched)
-    if session.subscriptions is not None:
-        names += sum(map(len, session.subscriptions.names.values()))
-    if session.tracker is not None and session.tracker.prefixes is not None:
-        names += len(session.tracker.prefixes)
-    return (
-        SESSION_BYTES
-        + input_bytes(session)
-        + output_bytes(session)
-        + queued_bytes(session)
-        + NAME_BYTES * names
-    )
-
-
 class ClientEviction:
     """The clients of one server, as far as there is a limit."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
         self.limit = 0
         """Bytes for all together; 0: no limit."""
         self.touched: set[Session] = set()
@@ -92,11 +33,11 @@ class ClientEviction:
 
     def apply_config(self) -> None:
         """`maxmemory-clients`, or what it is a part of, was set."""
-        config = self.server.config
+        config = self._context.config
         limit = config.maxmemory_clients
         self.limit = limit if limit >= 0 else -limit * config.maxmemory // 100
         if self.limit:
-            self.touched.update(self.server.sessions.values())
+            self.touched.update(self._context.sessions.values())
         else:
             self.touched, self._sizes, self._total = set(), {}, 0
 
@@ -105,22 +46,22 @@ class ClientEviction:
         self.touched.discard(session)
         self._total -= self._sizes.pop(session, 0)
 
-    def arrived(self, session: Session, data: bytes) -> None:
+    def before_input(self, session: Session, data: bytes) -> None:
         """Bytes came from a client: make room first for what those before it in this turn were answered.
 
         If the bytes are part of something large, there may be no room for that either.
         """
-        self.settle()
+        self.enforce()
         self.touched.add(session)
         if session.parser.buffered + len(data) >= LARGE_COMMAND_BYTES and not _is_peer(session):
             self._measure(session, len(data))
             self._evict()
 
-    def settle(self) -> None:
+    def enforce(self) -> None:
         """Bring sizes up to date, and see whether they are too large together."""
         touched, self.touched = self.touched, set()
         for session in touched:
-            if session.id in self.server.sessions and not _is_peer(session):
+            if session.id in self._context.sessions and not _is_peer(session):
                 self._measure(session)
         self._evict()
 
@@ -134,8 +75,8 @@ class ClientEviction:
             if self._total <= self.limit:
                 return
             if not session.no_evict and not session.closing:
-                self.server.statistics.clients_evicted += 1
-                self.server.context.drop(session, EVICTED)
+                self._context.statistics.clients_evicted += 1
+                self._context.drop(session, EVICTED)
                 self._measure(session)
 
     def _measure(self, session: Session, more: int = 0) -> None:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level
+from shoal.node.server.acl.users import User
+from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.config.directive_syntax import BufferLimit
+from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import CloseSession
-from shoal.node.server.session import is_local_address
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+from shoal.node.server.monitoring.monitor import Monitors
+from shoal.node.server.session import Session, is_local_address
 
 TOO_MANY_CLIENTS = b"-ERR max number of clients reached\r\n"
 PROTECTED = (
@@ -20,7 +18,7 @@ PROTECTED = (
     b" can reach this server, turn the protection off: --protected-mode no at the start, or CONFIG SET"
     b" protected-mode no from this machine.\r\n"
 )
-CARE_INTERVAL_MS = 1000
+TICK_INTERVAL_MS = 1000
 CREDIT_BYTES = (1 << 20) - 1
 """What a client may be owed beyond what it was owed when the turn began, before it waits for the next turn.
 
@@ -33,19 +31,6 @@ that says what becomes of it."""
 UNAUTHENTICATED_MAX_UNSENT_BYTES = 1024
 
 
-def refusal(server: Server, address: str) -> bytes | None:
-    """What a client is told that may not connect now; None for one that may. Counts the refused."""
-    config = server.config
-    told: bytes | None = None
-    if len(server.sessions) >= config.maxclients:
-        told = TOO_MANY_CLIENTS
-    elif config.protected_mode and server.acl.default.needs_no_password and not is_local_address(address):
-        told = PROTECTED
-    if told is not None:
-        server.statistics.connections_rejected += 1
-    return told
-
-
 def is_owed_too_much(session: Session) -> bool:
     """Whether to hang up on a client whose socket is full: one that has not said who it is gets no credit."""
     return session.must_authenticate and session.out_bytes > UNAUTHENTICATED_MAX_UNSENT_BYTES
@@ -54,8 +39,13 @@ def is_owed_too_much(session: Session) -> bool:
 class ClientLimits:
     """Looks after all clients once a second, and after one that is owed much whenever it is owed more."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
+    def __init__(
+        self, context: ServerContext, default_user: User, client_eviction: ClientEviction, monitors: Monitors
+    ) -> None:
+        self._context = context
+        self._default_user = default_user
+        self._client_eviction = client_eviction
+        self._monitors = monitors
         self.next_ms = 0
         self.credit_bytes = CREDIT_BYTES
         """With more than this waiting to be sent, a client is worth a look: a limit may be exceeded."""
@@ -64,35 +54,47 @@ class ClientLimits:
         self._over_soft_limit_since: dict[Session, int] = {}
         """Clients whose waiting output is above their soft limit: since when."""
 
+    def refusal(self, address: str) -> bytes | None:
+        """What a client is error that may not connect now; None for one that may. Counts the refused."""
+        config = self._context.config
+        error: bytes | None = None
+        if len(self._context.sessions) >= config.maxclients:
+            error = TOO_MANY_CLIENTS
+        elif config.protected_mode and self._default_user.needs_no_password and not is_local_address(address):
+            error = PROTECTED
+        if error is not None:
+            self._context.statistics.connections_rejected += 1
+        return error
+
     def note_limits(self) -> None:
         """`client-output-buffer-limit` changed."""
-        limits = self.server.config.client_output_buffer_limit
+        limits = self._context.config.client_output_buffer_limit
         named = [size for name in ("normal", "pubsub") for size in limits[name].sizes if size]
         self.credit_bytes = min([CREDIT_BYTES, *(size - 1 for size in named)])
 
-    def look(self, steady_ms: int) -> None:
+    def tick(self, steady_ms: int) -> None:
         """Hang up on every client that has been idle, or behind with its answers, for too long.
 
         Without `timeout`, which is the default, this looks only at the few above their soft limit.
         """
-        self.next_ms = steady_ms + CARE_INTERVAL_MS
+        self.next_ms = steady_ms + TICK_INTERVAL_MS
         for session in list(self._over_soft_limit_since):
             self.check_output(session)
-        if not self.server.config.timeout:
+        if not self._context.config.timeout:
             return
-        since_ms = steady_ms - self.server.config.timeout * 1000
-        for session in list(self.server.sessions.values()):
+        since_ms = steady_ms - self._context.config.timeout * 1000
+        for session in list(self._context.sessions.values()):
             if not (session.is_primary_link or session.is_replica_link) and self._is_idle(session, since_ms):
-                self._hang_up_on_idle(session)
+                self._close_idle(session)
 
     def check_output(self, session: Session) -> None:
         """Hang up on a client that has not taken what it is sent: too much of it, or for too long."""
         if session.closing or session.is_replica_link:
             return
-        if self._is_behind(session, self._limit_of(session), self.server.keyspace.steady_ms):
-            self._hang_up_on_slow(session, "it does not take what it is sent")
+        if self._is_behind(session, self._limit_of(session), self._context.keyspace.steady_ms):
+            self._close_slow(session, "it does not take what it is sent")
 
-    def may_go_on(self, session: Session) -> bool:
+    def may_continue(self, session: Session) -> bool:
         """Whether a client's next command may run: it waits for nothing, and takes its answers.
 
         One that does not take them is owed more and more. Where a limit says how much that may be, it grows
@@ -104,12 +106,12 @@ class ClientLimits:
             return False
         return session.out_bytes <= MOST_UNSENT_BYTES or session.is_replica_link or self._is_limited(session)
 
-    def room(self, session: Session) -> int:
+    def output_budget(self, session: Session) -> int:
         """How much a client that is owed something may be owed before it is looked at, or waits a turn."""
-        owed, limit = session.out_bytes, self._limit_of(session)
-        shared = self.server.client_eviction.limit
-        most = owed + min(CREDIT_BYTES, shared // 16 or CREDIT_BYTES)
-        return min([most, *(size - 1 for size in limit.sizes if size > owed)])
+        unsent, limit = session.out_bytes, self._limit_of(session)
+        shared = self._client_eviction.limit
+        most = unsent + min(CREDIT_BYTES, shared // 16 or CREDIT_BYTES)
+        return min([most, *(size - 1 for size in limit.sizes if size > unsent)])
 
     def would_exceed(self, session: Session, size: int) -> bool:
         """Hang up on a client for an answer of so many bytes, before it is made, if that is too much."""
@@ -117,15 +119,15 @@ class ClientLimits:
         if not limit.hard_bytes or session.out_bytes + size < limit.hard_bytes:
             return False
         if not session.closing:
-            self._hang_up_on_slow(session, "it asks for more than it may be sent")
+            self._close_slow(session, "it asks for more than it may be sent")
         return True
 
     def _limit_of(self, session: Session) -> BufferLimit:
         client_class = "normal" if session.subscriptions is None else "pubsub"
-        return self.server.config.client_output_buffer_limit[client_class]
+        return self._context.config.client_output_buffer_limit[client_class]
 
     def _is_limited(self, session: Session) -> bool:
-        is_evictable = bool(self.server.client_eviction.limit) and not session.no_evict
+        is_evictable = bool(self._client_eviction.limit) and not session.no_evict
         return is_evictable or any(self._limit_of(session).sizes)
 
     def forget(self, session: Session) -> None:
@@ -133,7 +135,7 @@ class ClientLimits:
         self._over_soft_limit_since.pop(session, None)
 
     def _is_idle(self, session: Session, since_ms: int) -> bool:
-        listens = session.subscriptions is not None or session in self.server.monitors
+        listens = session.subscriptions is not None or session in self._monitors.sessions
         is_waiting = session.blocked is not None or listens
         return session.last_seen_ms < since_ms and not is_waiting
 
@@ -146,10 +148,10 @@ class ClientLimits:
         since_ms = self._over_soft_limit_since.setdefault(session, steady_ms)
         return steady_ms - since_ms >= limit.soft_seconds * 1000
 
-    def _hang_up_on_slow(self, session: Session, why: str) -> None:
-        self.server.statistics.clients_that_took_too_little += 1
-        self.server.context.drop(session, f"{why} (client-output-buffer-limit)")
+    def _close_slow(self, session: Session, reason: str) -> None:
+        self._context.statistics.clients_that_took_too_little += 1
+        self._context.drop(session, f"{reason} (client-output-buffer-limit)")
 
-    def _hang_up_on_idle(self, session: Session) -> None:
-        self.server.effects.append(Note(Level.VERBOSE, f"Closing idle client: {session.address}"))
-        self.server.effects.append(CloseSession(session))
+    def _close_idle(self, session: Session) -> None:
+        self._context.log(Level.VERBOSE, f"Closing idle client: {session.address}")
+        self._context.effects.append(CloseSession(session))

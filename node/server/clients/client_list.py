@@ -4,29 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import TYPE_CHECKING
 
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.clients.client_eviction import client_bytes, queued_bytes
-from shoal.node.server.clients.pubsub import Kind, Subscriptions
-from shoal.node.server.clients.tracking import Tracker
+from shoal.node.server.acl.users import User
+from shoal.node.server.clients.client_memory import client_bytes, queued_bytes
+from shoal.node.server.clients.client_state import Kind, Subscriptions, Tracker
 from shoal.node.server.session import Session
-
-if TYPE_CHECKING:
-    from shoal.node.server.acl.users import User
-    from shoal.node.server.server import Server
 
 TYPES = (b"normal", b"master", b"primary", b"replica", b"slave", b"pubsub")
 SYNTAX_ERROR = "ERR syntax error"
-
-
-def all_clients(server: Server) -> list[Session]:
-    """Everybody with a connection; the primary, whose stream a replica reads, counts as one."""
-    primary_link = server.replication.primary_link
-    primary = [primary_link.session] if primary_link is not None and primary_link.is_connected else []
-    return [*server.sessions.values(), *primary]
 
 
 def describe(session: Session, *running: bytes) -> bytes:

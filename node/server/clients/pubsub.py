@@ -10,47 +10,15 @@ Nothing is kept for a client that is not connected, and nothing of a message onc
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from enum import Enum
-from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Push, Pushes, Reply
 from shoal.node.resp.writer import encode_command
-
-if TYPE_CHECKING:
-    from shoal.node.server.clients.client_eviction import ClientEviction
-    from shoal.node.server.session import Session
-
-
-class Kind(Enum):
-    """What a client can listen to. The value is how the words about it begin: `psubscribe`, `pmessage`."""
-
-    CHANNEL = b""
-    PATTERN = b"p"
-    SHARD = b"s"
-
-
-class Subscriptions:
-    """What one client listens to, in the order in which it asked."""
-
-    __slots__ = ("names",)
-
-    def __init__(self) -> None:
-        self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
-
-    def count(self, kind: Kind) -> int:
-        """How many the client is told it has: channels and patterns together, shard channels apart."""
-        names = self.names
-        if kind is Kind.SHARD:
-            return len(names[Kind.SHARD])
-        return len(names[Kind.CHANNEL]) + len(names[Kind.PATTERN])
-
-    @property
-    def is_empty(self) -> bool:
-        return not any(self.names.values())
-
+from shoal.node.server.clients.client_eviction import ClientEviction
+from shoal.node.server.clients.client_state import Kind, Subscriptions
+from shoal.node.server.session import Session
 
 _WHILE_SUBSCRIBED = frozenset(
     [
@@ -83,8 +51,8 @@ Listeners = dict[bytes, dict["Session", None]]
 class PubSub:
     """All subscriptions of one server."""
 
-    def __init__(self, memory: ClientEviction) -> None:
-        self.memory = memory
+    def __init__(self, client_eviction: ClientEviction) -> None:
+        self._client_eviction = client_eviction
         self.channels: Listeners = {}
         self.patterns: Listeners = {}
         self.shard_channels: Listeners = {}
@@ -109,7 +77,7 @@ class PubSub:
         subscriptions = session.subscriptions
         if subscriptions is None:
             subscriptions = session.subscriptions = Subscriptions()
-        told: list[list[Reply]] = []
+        replies: list[list[Reply]] = []
         for name in names:
             subscriptions.names[kind][name] = None
             self._listeners[kind].setdefault(name, {})[session] = None
@@ -117,8 +85,8 @@ class PubSub:
                 self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
             elif kind is Kind.PATTERN and name not in self._matches:
                 self._matches[name] = compile_glob(name)
-            told.append([kind.value + b"subscribe", name, subscriptions.count(kind)])
-        return Pushes(told)
+            replies.append([kind.value + b"subscribe", name, subscriptions.count(kind)])
+        return Pushes(replies)
 
     def unsubscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
         """Let a client listen to these no more, or with no names to anything of the kind, and tell it so.
@@ -127,15 +95,15 @@ class PubSub:
         """
         subscriptions = session.subscriptions or Subscriptions()
         word = kind.value + b"unsubscribe"
-        told: list[list[Reply]] = []
+        replies: list[list[Reply]] = []
         for name in names or list(subscriptions.names[kind]):
             if name in subscriptions.names[kind]:
                 self._remove(session, subscriptions, kind, name)
-            told.append([word, name, subscriptions.count(kind)])
-        if not told:
-            told.append([word, None, subscriptions.count(kind)])
+            replies.append([word, name, subscriptions.count(kind)])
+        if not replies:
+            replies.append([word, None, subscriptions.count(kind)])
         self._end_if_empty(session)
-        return Pushes(told)
+        return Pushes(replies)
 
     def forget(self, session: Session) -> None:
         """The client is gone or wants to begin anew: it listens to nothing, and is told nothing."""
@@ -225,6 +193,6 @@ class PubSub:
                 session.send_bytes(push)
             else:
                 session.send_bytes(array)
-        if self.memory.limit:
-            self.memory.touched.update(listeners)
+        if self._client_eviction.limit:
+            self._client_eviction.touched.update(listeners)
         return len(listeners)

@@ -20,22 +20,15 @@ Source: Redis's "Client-side caching reference" page.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from functools import cached_property
-from typing import TYPE_CHECKING
 
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.structures.table import Table
 from shoal.node.resp.replies import Push
-from shoal.node.resp.writer import encode
-
-if TYPE_CHECKING:
-    from shoal.node.server.command_entry import CommandEntry
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
-
-CHANNEL = b"__redis__:invalidate"
-"""Where a client that speaks RESP2 hears of the keys of those who redirect to it."""
+from shoal.node.server.clients.client_eviction import ClientEviction
+from shoal.node.server.clients.client_state import Invalidation, Tracker
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.session import Session
 
 EVICTED_AT_ONCE = 1000
 """By how many keys the table is made smaller in one go."""
@@ -43,59 +36,7 @@ EVICTED_AT_ONCE = 1000
 _READONLY, _PUBSUB = int(Flag.READONLY), int(Flag.PUBSUB)
 
 
-class Invalidation:
-    """Keys that have changed (None: all there were), encoded once per protocol for whoever is told."""
-
-    def __init__(self, keys: list[bytes] | None) -> None:
-        self.keys = keys
-
-    @cached_property
-    def push(self) -> bytes:
-        """For a client that speaks RESP3."""
-        return encode(Push([b"invalidate", self.keys]), 3)
-
-    @cached_property
-    def message(self) -> bytes:
-        """For a subscriber that speaks RESP2."""
-        return encode([b"message", CHANNEL, self.keys], 2)
-
-
-@dataclass(slots=True, eq=False)
-class Tracker:
-    """A client that has its keys tracked, and how."""
-
-    session: Session
-    redirect: int = 0
-    """The id of the client that is told in its place; 0: none."""
-    prefixes: set[bytes] | None = None
-    """BCAST: which keys it wants to hear of."""
-    opt_in: bool = False
-    """Only what is read right after CLIENT CACHING YES is remembered."""
-    opt_out: bool = False
-    """All but what is read right after CLIENT CACHING NO is remembered."""
-    no_loop: bool = False
-    """It need not be told of its own changes."""
-    caching: bool = False
-    """CLIENT CACHING was given for the next command or transaction."""
-    is_broken: bool = False
-    """There was something to tell, and the client redirected to is gone."""
-    pending: list[Invalidation] = field(default_factory=list)
-    """What its own running command has invalidated."""
-    alone: frozenset[int] = frozenset()
-    """The holders of a key that it alone has read: one object for all of these keys."""
-
-    def __post_init__(self) -> None:
-        self.alone = frozenset([self.session.id])
-
-    @property
-    def remembers(self) -> bool:
-        """Whether what the client reads now is to be remembered."""
-        if self.prefixes is not None:
-            return False
-        return self.caching if self.opt_in else not (self.opt_out and self.caching)
-
-
-class _Audience:
+class _Broadcast:
     """Those who want to hear of a prefix, and what they are to hear of at the end of the turn."""
 
     __slots__ = ("changed", "trackers")
@@ -109,8 +50,10 @@ class _Audience:
 class Tracking:
     """Everything one server knows about its clients' caches."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
+    def __init__(self, context: ServerContext, client_eviction: ClientEviction) -> None:
+        self._context = context
+        self._client_eviction = client_eviction
+        self._sessions: dict[Tracker, Session] = {}
         self.trackers: dict[int, Tracker] = {}
         """By the client's id."""
         self.items = 0
@@ -121,7 +64,7 @@ class Tracking:
         """Whether there is something to broadcast."""
         self._holders: Table[set[int] | frozenset[int]] = Table()
         """By key: who read it since it last changed."""
-        self._audiences: dict[bytes, _Audience] = {}
+        self._broadcasts: dict[bytes, _Broadcast] = {}
 
     @property
     def keys(self) -> int:
@@ -131,15 +74,16 @@ class Tracking:
     @property
     def prefixes(self) -> int:
         """How many prefixes somebody wants to hear of."""
-        return len(self._audiences)
+        return len(self._broadcasts)
 
     # --- who tracks --------------------------------------------------------------------------------
 
     def begin(self, session: Session) -> Tracker:
         """The client's tracking, which begins now unless it has begun."""
         if session.tracker is None:
-            session.tracker = self.trackers[session.id] = Tracker(session)
-            self.server.keyspace.set_change_listener(self._key_changed)
+            session.tracker = self.trackers[session.id] = Tracker(session.id)
+            self._sessions[session.tracker] = session
+            self._context.keyspace.set_change_listener(self._key_changed)
         return session.tracker
 
     def redirect(self, tracker: Tracker, target: Session | None) -> None:
@@ -147,7 +91,7 @@ class Tracking:
         tracker.redirect = target.id if target is not None else 0
         tracker.is_broken = False
         if target is not None:
-            target.hears_for_others = True
+            target.is_redirect_target = True
 
     def broadcast_to(self, tracker: Tracker, prefixes: Iterable[bytes]) -> None:
         """Have a client hear of these prefixes beside those it hears of already."""
@@ -155,7 +99,7 @@ class Tracking:
             tracker.prefixes = set()
         for prefix in prefixes:
             tracker.prefixes.add(prefix)
-            self._audiences.setdefault(prefix, _Audience()).trackers[tracker] = None
+            self._broadcasts.setdefault(prefix, _Broadcast()).trackers[tracker] = None
 
     def end(self, session: Session) -> None:
         """The client tracks no more, or is gone."""
@@ -163,13 +107,14 @@ class Tracking:
         if tracker is None:
             return
         session.tracker = None
+        del self._sessions[tracker]
         for prefix in tracker.prefixes or ():
-            audience = self._audiences[prefix]
-            del audience.trackers[tracker]
-            if not audience.trackers:
-                del self._audiences[prefix]
+            broadcast = self._broadcasts[prefix]
+            del broadcast.trackers[tracker]
+            if not broadcast.trackers:
+                del self._broadcasts[prefix]
         if not self.trackers:
-            self.server.keyspace.set_change_listener(None)
+            self._context.keyspace.set_change_listener(None)
             self._forget_keys()
 
     # --- what is read ------------------------------------------------------------------------------
@@ -180,11 +125,11 @@ class Tracking:
             return
         if entry.script_at or entry.flag_bits & _PUBSUB:
             return
-        self.remember(tracker, [argv[position] for position in entry.spec.key_positions(argv)])
+        self._remember(tracker, [argv[position] for position in entry.spec.key_positions(argv)])
 
-    def remember(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
+    def _remember(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
         """From now on the client may hold these keys."""
-        client = tracker.session.id
+        client = tracker.client_id
         for key in keys:
             holders = self._holders.get(key)
             if holders is None:
@@ -200,45 +145,45 @@ class Tracking:
 
     def limit_table(self) -> None:
         """With more keys than allowed, forget some drawn at random: nobody may hold those any more."""
-        limit = self.server.config.tracking_table_max_keys
+        limit = self._context.config.tracking_table_max_keys
         if not limit:
             return
         for _ in range(min(len(self._holders) - limit, EVICTED_AT_ONCE)):
-            self._invalidate(self._holders.random_key(self.server.rng), None)
+            self._invalidate(self._holders.random_key(self._context.rng), None)
 
     # --- what changes ------------------------------------------------------------------------------
 
     def _key_changed(self, key: bytes | None, *, by_command: bool) -> None:
         """See `Keyspace.set_change_listener`."""
         if key is None:
-            self._all_gone()
+            self._invalidate_all()
             return
-        changer = self.running if by_command else None
-        for prefix, audience in self._audiences.items():
+        writer = self.running if by_command else None
+        for prefix, broadcast in self._broadcasts.items():
             if key.startswith(prefix):
-                audience.changed[key] = changer
+                broadcast.changed[key] = writer
                 self.has_news = True
         if key in self._holders:
-            self._invalidate(key, changer)
+            self._invalidate(key, writer)
 
-    def _invalidate(self, key: bytes, changer: Session | None) -> None:
+    def _invalidate(self, key: bytes, writer: Session | None) -> None:
         """Tell whoever may hold a key, and forget that they may."""
         holders = self._holders[key]
         self._holders.discard(key)
         self.items -= len(holders)
-        news = Invalidation([key])
+        invalidation = Invalidation([key])
         for client in holders:
             tracker = self.trackers.get(client)
             if tracker is None or tracker.prefixes is not None:
                 continue
-            if not (tracker.no_loop and tracker.session is changer):
-                self._tell_in_time(tracker, news)
+            if not (tracker.no_loop and self._sessions[tracker] is writer):
+                self._send_or_hold(tracker, invalidation)
 
-    def _all_gone(self) -> None:
+    def _invalidate_all(self) -> None:
         """The data were flushed, or others have taken their place."""
-        news = Invalidation(None)
+        invalidation = Invalidation(None)
         for tracker in list(self.trackers.values()):
-            self._tell_in_time(tracker, news)
+            self._send_or_hold(tracker, invalidation)
         self._forget_keys()
 
     def _forget_keys(self) -> None:
@@ -247,38 +192,40 @@ class Tracking:
 
     # --- telling -----------------------------------------------------------------------------------
 
-    def _tell_in_time(self, tracker: Tracker, news: Invalidation) -> None:
-        if tracker.session is self.running:
-            tracker.pending.append(news)
+    def _send_or_hold(self, tracker: Tracker, invalidation: Invalidation) -> None:
+        if self._sessions[tracker] is self.running:
+            tracker.pending.append(invalidation)
         else:
-            self._tell(tracker, news)
+            self._send(tracker, invalidation)
 
-    def tell_pending(self, tracker: Tracker) -> None:
+    def send_pending(self, tracker: Tracker) -> None:
         """The client's reply is queued: now it may hear what its command invalidated."""
         pending, tracker.pending = tracker.pending, []
-        for news in pending:
-            self._tell(tracker, news)
+        for invalidation in pending:
+            self._send(tracker, invalidation)
 
     def broadcast(self) -> None:
         """Tell of the keys that changed in this turn, prefix by prefix."""
         self.has_news = False
-        for prefix in sorted(self._audiences):
-            audience = self._audiences[prefix]
-            changed, audience.changed = audience.changed, {}
-            news = Invalidation(sorted(changed))
-            for tracker in list(audience.trackers):
+        for prefix in sorted(self._broadcasts):
+            broadcast = self._broadcasts[prefix]
+            changed, broadcast.changed = broadcast.changed, {}
+            invalidation = Invalidation(sorted(changed))
+            for tracker in list(broadcast.trackers):
                 if not tracker.no_loop:
-                    told = news
+                    message = invalidation
                 else:
-                    told = Invalidation(sorted(key for key in changed if changed[key] is not tracker.session))
-                if told.keys:
-                    self._tell(tracker, told)
+                    message = Invalidation(
+                        sorted(key for key in changed if changed[key] is not self._sessions[tracker])
+                    )
+                if message.keys:
+                    self._send(tracker, message)
 
-    def _tell(self, tracker: Tracker, news: Invalidation) -> None:
+    def _send(self, tracker: Tracker, invalidation: Invalidation) -> None:
         """Send a message to the client itself, or to the one it redirects to, if that can take it."""
-        receiver = tracker.session
+        receiver = self._sessions[tracker]
         if tracker.redirect:
-            target = self.server.sessions.get(tracker.redirect)
+            target = self._context.sessions.get(tracker.redirect)
             if target is None or target.closing:
                 tracker.is_broken = True
                 if receiver.resp == 3:
@@ -288,8 +235,8 @@ class Tracking:
         if receiver.closing:
             return
         if receiver.resp == 3:
-            receiver.send_bytes(news.push)
+            receiver.send_bytes(invalidation.push)
         elif tracker.redirect and receiver.subscriptions is not None:
-            receiver.send_bytes(news.message)
-        if self.server.client_eviction.limit:
-            self.server.client_eviction.touched.add(receiver)
+            receiver.send_bytes(invalidation.message)
+        if self._client_eviction.limit:
+            self._client_eviction.touched.add(receiver)

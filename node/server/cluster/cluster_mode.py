@@ -198,7 +198,7 @@ class ClusterMode:
                     return  # one look is enough for all steps of a turn: a tool may move thousands of slots
                 self._is_topology_stale = False
                 self._update_gates()
-                server.blocked_on_keys.send_away()
+                server.blocked_on_keys.redirect_clients()
                 server.pubsub.leave_slots(self._is_ours)
             case DeliverPublish(channel, message, sharded):
                 if sharded:

@@ -18,14 +18,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
+from shoal.node.server.context import ServerContext
 
 REMEMBERED = 4096
 
@@ -46,17 +43,17 @@ class _Arrival:
 class ImportedKeys:
     """The latest arrivals in slots that are being imported, the earliest first."""
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
         self._by_key: dict[bytes, _Arrival] = {}
-        if server.config.cluster_enabled:
-            server.keyspace.on_restored = lambda key, value: self.note(key_slot(key), {key: value})
+        if self._context.config.cluster_enabled:
+            self._context.keyspace.on_restored = lambda key, value: self.note(key_slot(key), {key: value})
 
     def note(self, slot: int, values: Mapping[bytes, Value]) -> None:
         """These keys have just been stored. A stream's consumer groups change unseen, so it is left out."""
-        if not (self._server.config.cluster_enabled and self._is_importing(slot)):
+        if not (self._context.config.cluster_enabled and self._is_importing(slot)):
             return
-        database = self._server.keyspace.databases[0]
+        database = self._context.keyspace.databases[0]
         self._forget(key for key in values if key in self._by_key)
         for key, value in values.items():
             if not isinstance(value, Stream):
@@ -71,17 +68,17 @@ class ImportedKeys:
             arrival is not None and not arrival.is_changed for arrival in arrivals
         )
 
-    def tidy(self) -> None:
+    def tick(self) -> None:
         """Forget what came into slots that are closed."""
         if self._by_key:
             self._forget([key for key, one in self._by_key.items() if not self._is_importing(one.slot)])
 
     def _forget(self, keys: Iterable[bytes]) -> None:
-        database = self._server.keyspace.databases[0]
+        database = self._context.keyspace.databases[0]
         for key in list(keys):
             database.unwatch(key, self._by_key.pop(key))
 
     def _is_importing(self, slot: int) -> bool:
         """Which slots are open is known only when the data are loaded; until then it may be any."""
-        cluster = self._server.cluster
+        cluster = self._context.cluster
         return cluster is None or slot in cluster.view.importing

@@ -17,18 +17,15 @@ while it was cut off, and told us of late.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import key_slot
-from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import OK, CommandError
-from shoal.node.server.clients.blocked_clients import BlockReason
-from shoal.node.server.session import Session
-
-if TYPE_CHECKING:
-    from shoal.cluster.view import Node as ClusterNode
-    from shoal.node.server.server import Server
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.clients.client_state import BlockReason
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import MigrateKeys
+from shoal.node.server.runner import CommandRunner
 
 CONNECT_ERROR = "IOERR error or timeout connecting to the client"
 WRITE_ERROR = "IOERR error or timeout writing to target instance"
@@ -37,78 +34,65 @@ REPLACED_ERROR = "IOERR the target was failed over meanwhile: the keys were sent
 FAILOVER_ERROR = "IOERR a failover began meanwhile: the keys were sent, but not deleted here"
 
 
-@dataclass(frozen=True, slots=True)
-class MigrateKeys:
-    """An effect: send these keys to another node, and call `finish` with what it said.
+class KeysInFlight:
+    """Protects keys from writes while MIGRATE sends them, and deletes them afterwards."""
 
-    The values are the dataset's own: nobody writes to them while they are `held`.
-    """
+    def __init__(
+        self,
+        context: ServerContext,
+        runner: CommandRunner,
+        blocked: BlockedClients,
+        blocked_on_keys: BlockedOnKeys,
+    ) -> None:
+        self._context = context
+        self._runner = runner
+        self._blocked = blocked
+        self._blocked_on_keys = blocked_on_keys
 
-    session: Session
-    host: str
-    port: int
-    database: int
-    timeout_ms: int
-    keys: tuple[MovingKey, ...]
-    along: tuple[MovingKey, ...] = ()
-    """Keys nobody asked for that go as well if that costs nothing more, see `emptying`."""
-    copy: bool = False
-    replace: bool = False
-    credentials: tuple[bytes, ...] = ()
-    towards: ClusterNode | None = None
-    """The node at this address, if the keys' slot is open towards it."""
+    def begin(self, request: MigrateKeys) -> None:
+        """Hold writes to the keys, and the client, until the move is over."""
+        self._context.gates.migrating_keys |= frozenset(request.names)
+        self._context.effects.append(request)
 
-    @property
-    def names(self) -> list[bytes]:
-        """Every key that is on its way, those that go along included."""
-        return [moving.key for moving in (*self.keys, *self.along)]
+    def give_up(self) -> None:
+        """The data are another's from now on: what is on its way is not ours to delete when it arrives."""
+        self._context.gates.migrating_keys = frozenset()
+        self._blocked_on_keys.release()
 
+    def is_held(self, request: MigrateKeys) -> bool:
+        """Whether the keys are still as they were when the move began: until it ends or is given up."""
+        return self._context.gates.migrating_keys.issuperset(request.names)
 
-def begin(server: Server, request: MigrateKeys) -> None:
-    """Hold writes to the keys, and the client, until the move is over."""
-    server.gates.migrating_keys |= frozenset(request.names)
-    server.effects.append(request)
-
-
-def give_up(server: Server) -> None:
-    """The data are another's from now on: what is on its way is not ours to delete when it arrives."""
-    server.gates.migrating_keys = frozenset()
-    server.blocked_on_keys.release()
-
-
-def is_held(server: Server, request: MigrateKeys) -> bool:
-    """Whether the keys are still as they were when the move began: until it ends or is given up."""
-    return server.gates.migrating_keys.issuperset(request.names)
-
-
-def _was_replaced(server: Server, request: MigrateKeys) -> bool:
-    """Whether the target's replica took over: it may lack what the target stored while it was cut off."""
-    if server.cluster is None or request.towards is None:
-        return False
-    return server.cluster.view.migrating.get(key_slot(request.names[0])) not in (None, request.towards)
-
-
-def finish(server: Server, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
-    """The move is over: delete the keys the target confirmed, answer, and let held writes go on."""
-    database = request.session.db
-    held = server.gates.migrating_keys.intersection(restored)
-    server.gates.migrating_keys -= frozenset(request.names)
-    if not request.copy and restored and _was_replaced(server, request):
-        error = error or REPLACED_ERROR
-    elif not request.copy and restored and (server.pause.failover_until_ms or not held):
-        error = error or FAILOVER_ERROR
-    elif not request.copy and restored:
-        gone = (
-            database.delete_all(key_slot(restored[0]), restored)
-            if server.cluster is not None  # where all keys of one command are in one slot
-            else [key for key in restored if database.delete(key)]
+    def _was_replaced(self, request: MigrateKeys) -> bool:
+        """Whether the target's replica took over: it may lack what the target stored while it was cut off."""
+        if self._context.cluster is None or request.towards is None:
+            return False
+        return self._context.cluster.view.migrating.get(key_slot(request.names[0])) not in (
+            None,
+            request.towards,
         )
-        for key in gone:
-            database.changed(key, "del")
-        if gone:
-            server.propagation.record_deletion(database.index, *gone)
-            server.propagation.propagate_recorded()
-    server.blocked_on_keys.release()
-    server.blocked.end_wait(request.session, OK if error is None else CommandError(error))
-    for session in server.blocked.waiting_for(BlockReason.MIGRATE):
-        server.blocked.unblock(session)
+
+    def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
+        """The move is over: delete the keys the target confirmed, answer, and let held writes go on."""
+        database = request.session.db
+        held = self._context.gates.migrating_keys.intersection(restored)
+        self._context.gates.migrating_keys -= frozenset(request.names)
+        if not request.copy and restored and self._was_replaced(request):
+            error = error or REPLACED_ERROR
+        elif not request.copy and restored and (self._context.gates.pause.failover_until_ms or not held):
+            error = error or FAILOVER_ERROR
+        elif not request.copy and restored:
+            gone = (
+                database.delete_all(key_slot(restored[0]), restored)
+                if self._context.cluster is not None  # where all keys of one command are in one slot
+                else [key for key in restored if database.delete(key)]
+            )
+            for key in gone:
+                database.changed(key, "del")
+            if gone:
+                self._runner.propagation.record_deletion(database.index, *gone)
+        self._blocked_on_keys.release()
+        self._runner.finish_blocked(request.session, OK if error is None else CommandError(error))
+        self._blocked.run_pending(request.session)
+        for session in self._blocked.waiting_for(BlockReason.MIGRATE):
+            self._blocked.unblock(session)

@@ -14,18 +14,14 @@ is no Shoal node) stay, and are moved when they are named. Whoever picks keys ot
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from shoal.cluster.view import Node
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.persistence.restore_keys_payload import MovingKey
+from shoal.node.server.context import ServerContext
+from shoal.node.server.session import Session
 
-if TYPE_CHECKING:
-    from shoal.cluster.view import Node
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
-
-MOST_KEYS = 256
-MOST_BYTES = 128 * 1024
+MAX_KEYS = 256
+MAX_BYTES = 128 * 1024
 """What one move takes along at most, so that neither node's turn gets long by it."""
 REMEMBERED_SLOTS = 256
 """For how many slots a client may have keys listed before it moves the first of them."""
@@ -39,32 +35,36 @@ def note_listed(session: Session, slot: int, keys: list[bytes]) -> None:
     session.listed[slot] = keys
 
 
-def open_towards(server: Server, slot: int, host: str, port: int) -> Node | None:
+def open_towards(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
     """The node at this address, if the slot is on its way there."""
-    towards = server.cluster.view.migrating.get(slot) if server.cluster is not None else None
+    towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
     return towards if towards is not None and (host, port) == (towards.ip, towards.tcp_port) else None
 
 
-def is_emptying(session: Session, slot: int, keys: list[bytes], host: str, port: int) -> bool:
+def is_emptying(
+    context: ServerContext, session: Session, slot: int, keys: list[bytes], host: str, port: int
+) -> bool:
     """Whether moving these keys there is a step of emptying an open slot."""
-    if not session.server.config.cluster_migrate_ahead or session.listed is None:
+    if not context.config.cluster_migrate_ahead or session.listed is None:
         return False
-    if open_towards(session.server, slot, host, port) is None:
+    if open_towards(context, slot, host, port) is None:
         return False
     return session.listed.pop(slot, None) == keys
 
 
-def keys_along(session: Session, slot: int, named: list[bytes]) -> tuple[MovingKey, ...]:
+def keys_along(
+    context: ServerContext, session: Session, slot: int, named: list[bytes]
+) -> tuple[MovingKey, ...]:
     """More keys of the slot, up to the share that goes along."""
     database = session.db
     # Taken from where the next question would begin, so that going along leaves no holes in the table.
-    _cursor, candidates = database.tables[slot].scan(0, MOST_KEYS + len(named))
-    left = set(named) | session.server.gates.migrating_keys
+    _cursor, candidates = database.tables[slot].scan(0, MAX_KEYS + len(named))
+    left = set(named) | context.gates.migrating_keys
     along: list[MovingKey] = []
     size = 0
-    for key, value in database.peek_all(slot, [key for key in candidates if key not in left][:MOST_KEYS]):
+    for key, value in database.peek_all(slot, [key for key in candidates if key not in left][:MAX_KEYS]):
         size += len(key) + value_bytes(value, _SAMPLES)
-        if size > MOST_BYTES:
+        if size > MAX_BYTES:
             break
         along.append(MovingKey(key, database.remaining_ms(key), value))
     return tuple(along)

@@ -11,7 +11,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply, SetReply
 from shoal.node.server.acl.lines import AclError
 from shoal.node.server.acl.selectors import Selector
 from shoal.node.server.acl.users import DEFAULT
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 PASSWORD_BITS = 256
 PASSWORD_MAX_BITS = 4096
@@ -51,7 +51,7 @@ help_command("ACL", since="6.0.0")
     arguments=(Arg("username"), Arg("rule", optional=True, multiple=True)),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def acl_setuser(session: Session, name: bytes, *rules: bytes) -> Reply:
+def acl_setuser(session: ServerSession, name: bytes, *rules: bytes) -> Reply:
     session.server.acl.set_user(name, rules, session)
     return OK
 
@@ -67,7 +67,7 @@ def acl_setuser(session: Session, name: bytes, *rules: bytes) -> Reply:
     arguments=(Arg("username", multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def acl_deluser(session: Session, *names: bytes) -> Reply:
+def acl_deluser(session: ServerSession, *names: bytes) -> Reply:
     if DEFAULT in names:
         raise CommandError("ERR The 'default' user cannot be removed")
     return session.server.acl.delete(names, session)
@@ -87,7 +87,7 @@ def acl_deluser(session: Session, *names: bytes) -> Reply:
     ),
     arguments=(Arg("username"),),
 )
-def acl_getuser(session: Session, name: bytes) -> Reply:
+def acl_getuser(session: ServerSession, name: bytes) -> Reply:
     user = session.server.acl.users.get(name)
     if user is None:
         return None
@@ -116,7 +116,7 @@ def _permissions(selector: Selector) -> dict[bytes, Reply]:
     complexity=_PER_USER,
     summary="Returns the names of all users.",
 )
-def acl_users(session: Session) -> Reply:
+def acl_users(session: ServerSession) -> Reply:
     return sorted(session.server.acl.users)
 
 
@@ -129,7 +129,7 @@ def acl_users(session: Session) -> Reply:
     complexity=_PER_USER,
     summary="Returns every user as a line of an ACL file.",
 )
-def acl_list(session: Session) -> Reply:
+def acl_list(session: ServerSession) -> Reply:
     return [*session.server.acl.lines]
 
 
@@ -142,7 +142,7 @@ def acl_list(session: Session) -> Reply:
     complexity="O(1)",
     summary="Returns the name of this connection's user.",
 )
-def acl_whoami(session: Session) -> Reply:
+def acl_whoami(session: ServerSession) -> Reply:
     return session.user.name
 
 
@@ -156,7 +156,7 @@ def acl_whoami(session: Session) -> Reply:
     summary="Checks whether a user may run a command, without running it.",
     arguments=(Arg("username"), Arg("command"), Arg("arg", optional=True, multiple=True)),
 )
-def acl_dryrun(session: Session, name: bytes, *line: bytes) -> Reply:
+def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     argv = list(line)
     acl, table = session.server.acl, session.server.dispatcher.table
     user = acl.users.get(name)
@@ -182,7 +182,7 @@ def acl_dryrun(session: Session, name: bytes, *line: bytes) -> Reply:
     summary="Returns all command categories, or the commands in one.",
     arguments=(Arg("categoryname", optional=True),),
 )
-def acl_cat(session: Session, *category: bytes) -> Reply:
+def acl_cat(session: ServerSession, *category: bytes) -> Reply:
     catalogue = session.server.acl.catalogue
     if not category:
         return [name.encode() for name in catalogue.categories]
@@ -204,7 +204,7 @@ def acl_cat(session: Session, *category: bytes) -> Reply:
     summary="Returns a cryptographically random password.",
     arguments=(Arg("bits", "integer", optional=True),),
 )
-def acl_genpass(session: Session, *size: bytes) -> Reply:
+def acl_genpass(session: ServerSession, *size: bytes) -> Reply:
     if len(size) > 1:
         raise bad_arguments("GENPASS")
     bits = require_integer(size[0]) if size else PASSWORD_BITS
@@ -232,7 +232,7 @@ def acl_genpass(session: Session, *size: bytes) -> Reply:
     complexity=_PER_USER,
     summary="Replaces all users with those in the ACL file.",
 )
-def acl_load(session: Session) -> Reply:
+def acl_load(session: ServerSession) -> Reply:
     _require_file(session)
     try:
         session.server.acl.load(session)
@@ -251,7 +251,7 @@ def acl_load(session: Session) -> Reply:
     summary="Writes all users to the ACL file.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def acl_save(session: Session) -> Reply:
+def acl_save(session: ServerSession) -> Reply:
     _require_file(session)
     server = session.server
     try:
@@ -262,7 +262,7 @@ def acl_save(session: Session) -> Reply:
     return OK
 
 
-def _require_file(session: Session) -> None:
+def _require_file(session: ServerSession) -> None:
     if not session.server.config.aclfile:
         raise CommandError(_NO_FILE)
 

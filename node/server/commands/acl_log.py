@@ -8,7 +8,7 @@ from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, Reply
 from shoal.node.server.acl.log import LogEntry
 from shoal.node.server.commands.acl import bad_arguments
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 DEFAULT_COUNT = 10
 
@@ -23,7 +23,7 @@ DEFAULT_COUNT = 10
     summary="Returns or clears the log of denied commands and failed logins.",
     arguments=(one_of("operation", Arg("count", "integer"), token("RESET"), optional=True),),
 )
-def acl_log(session: Session, *args: bytes) -> Reply:
+def acl_log(session: ServerSession, *args: bytes) -> Reply:
     log = session.server.acl.log
     if len(args) > 1:
         raise bad_arguments("LOG")

@@ -10,14 +10,14 @@ from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
 from shoal.node.server.clients.client_list import (
     SYNTAX_ERROR,
-    all_clients,
     checked_type,
     describe,
     parse_kill_filter,
     type_of,
 )
+from shoal.node.server.clients.client_state import ReplyMode
 from shoal.node.server.commands.connection import checked_name
-from shoal.node.server.session import ReplyMode, Session
+from shoal.node.server.server_session import ServerSession
 
 UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
@@ -44,7 +44,7 @@ help_command("CLIENT", since="5.0.0")
     complexity="O(1)",
     summary="Returns this connection's ID.",
 )
-def client_id(session: Session) -> Reply:
+def client_id(session: ServerSession) -> Reply:
     return session.id
 
 
@@ -58,7 +58,7 @@ def client_id(session: Session) -> Reply:
     summary="Returns this connection's line of CLIENT LIST.",
     tips=("nondeterministic_output",),
 )
-def client_info(session: Session) -> Reply:
+def client_info(session: ServerSession) -> Reply:
     return Verbatim(describe(session, b"CLIENT", b"INFO") + b"\n")
 
 
@@ -94,8 +94,8 @@ def client_info(session: Session) -> Reply:
     ),
     tips=("nondeterministic_output",),
 )
-def client_list(session: Session, *options: bytes) -> Reply:
-    sessions = [client for client in all_clients(session.server) if not client.closing or client is session]
+def client_list(session: ServerSession, *options: bytes) -> Reply:
+    sessions = [client for client in session.server.all_clients() if not client.closing or client is session]
     if options:
         keyword = options[0].lower()
         if keyword == b"type" and len(options) == 2:
@@ -175,12 +175,12 @@ def _client_id(text: bytes) -> int:
         ("7.4.0", "Added the `MAXAGE` filter."),
     ),
 )
-def client_kill(session: Session, *args: bytes) -> Reply:
+def client_kill(session: ServerSession, *args: bytes) -> Reply:
     is_old_style = len(args) == 1
     filters = (b"ADDR", args[0], b"SKIPME", b"no") if is_old_style else args
     wanted = parse_kill_filter(filters, session.server.acl.users)
     primary_link = session.server.replication.primary_link
-    victims = [client for client in all_clients(session.server) if wanted.matches(client, session)]
+    victims = [client for client in session.server.all_clients() if wanted.matches(client, session)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()
@@ -204,7 +204,7 @@ def client_kill(session: Session, *args: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns this connection's name.",
 )
-def client_getname(session: Session) -> Reply:
+def client_getname(session: ServerSession) -> Reply:
     return session.name or None
 
 
@@ -219,7 +219,7 @@ def client_getname(session: Session) -> Reply:
     arguments=(Arg("connection-name"),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def client_setname(session: Session, name: bytes) -> Reply:
+def client_setname(session: ServerSession, name: bytes) -> Reply:
     session.name = checked_name(name)
     return OK
 
@@ -235,7 +235,7 @@ def client_setname(session: Session, name: bytes) -> Reply:
     arguments=(one_of("attr", Arg("libname", token="LIB-NAME"), Arg("libver", token="LIB-VER")),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def client_setinfo(session: Session, attribute: bytes, value: bytes) -> Reply:
+def client_setinfo(session: ServerSession, attribute: bytes, value: bytes) -> Reply:
     keyword = attribute.lower()
     if keyword not in (b"lib-name", b"lib-ver"):
         raise CommandError(f"ERR Unrecognized option '{attribute.decode('utf-8', 'replace')}'")
@@ -259,7 +259,7 @@ def client_setinfo(session: Session, attribute: bytes, value: bytes) -> Reply:
     summary="Turns replies on or off, or skips the next one.",
     arguments=(one_of("on_off_skip", token("ON"), token("OFF"), token("SKIP")),),
 )
-def client_reply(session: Session, mode: bytes) -> Reply:
+def client_reply(session: ServerSession, mode: bytes) -> Reply:
     keyword = mode.lower()
     if keyword == b"on":
         session.reply_mode = ReplyMode.ON
@@ -288,7 +288,7 @@ def client_reply(session: Session, mode: bytes) -> Reply:
     ),
     history=(("6.2.0", "`CLIENT PAUSE WRITE` mode added along with the `mode` option."),),
 )
-def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
+def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     keyword = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
     if keyword not in (b"write", b"all"):
         raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
@@ -309,7 +309,7 @@ def client_pause(session: Session, timeout: bytes, *mode: bytes) -> Reply:
     complexity="O(N) Where N is the number of paused clients",
     summary="Ends a pause that CLIENT PAUSE started.",
 )
-def client_unpause(session: Session) -> Reply:
+def client_unpause(session: ServerSession) -> Reply:
     session.server.pause.operator_until_ms = 0
     session.server.blocked.resume_paused()
     return OK
@@ -325,7 +325,7 @@ def client_unpause(session: Session) -> Reply:
     summary="Sets whether this connection is exempt from client eviction.",
     arguments=(_ON_OFF,),
 )
-def client_no_evict(session: Session, switch: bytes) -> Reply:
+def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     session.no_evict = _is_on(switch)
     return OK
 
@@ -340,7 +340,7 @@ def client_no_evict(session: Session, switch: bytes) -> Reply:
     summary="Sets whether this connection leaves the last access of keys unchanged.",
     arguments=(_ON_OFF,),
 )
-def client_no_touch(session: Session, switch: bytes) -> Reply:
+def client_no_touch(session: ServerSession, switch: bytes) -> Reply:
     session.no_touch = _is_on(switch)
     return OK
 
@@ -365,7 +365,7 @@ def _is_on(switch: bytes) -> bool:
         one_of("timeout_error", token("TIMEOUT"), token("ERROR"), optional=True),
     ),
 )
-def client_unblock(session: Session, client: bytes, *how: bytes) -> Reply:
+def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
     number = parse_integer(client)
     if number is None:
         raise CommandError("ERR value is not an integer or out of range")

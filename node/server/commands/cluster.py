@@ -12,7 +12,7 @@ from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.migrate_ahead import note_listed
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 DISABLED = "ERR This instance has cluster support disabled"
 _READ = Flag.STALE
@@ -27,7 +27,7 @@ container(
 help_command("CLUSTER", since="5.0.0")
 
 
-def cluster_of(session: Session) -> ClusterMode:
+def cluster_of(session: ServerSession) -> ClusterMode:
     """Return the server's cluster mode, or raise CommandError if it is disabled."""
     if session.server.cluster is None:
         raise CommandError(DISABLED)
@@ -47,7 +47,7 @@ def cluster_of(session: Session) -> ClusterMode:
     summary="Returns the cluster's state, epochs and message counts.",
     tips=("nondeterministic_output",),
 )
-def cluster_info(session: Session) -> Reply:
+def cluster_info(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     text = reports.cluster_info(cluster.view, link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded)
     return Verbatim(text)
@@ -63,7 +63,7 @@ def cluster_info(session: Session) -> Reply:
     summary="Returns one line per known node, in the format of nodes.conf.",
     tips=("nondeterministic_output",),
 )
-def cluster_nodes(session: Session) -> Reply:
+def cluster_nodes(session: ServerSession) -> Reply:
     return Verbatim(reports.cluster_nodes(cluster_of(session).view))
 
 
@@ -80,7 +80,7 @@ def cluster_nodes(session: Session) -> Reply:
     replaced_by="`CLUSTER SHARDS`",
     history=(("4.0.0", "Shows node ids."), ("7.0.0", "Shows further ways to reach a node.")),
 )
-def cluster_slots(session: Session) -> Reply:
+def cluster_slots(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     return reports.cluster_slots(cluster.view, cluster.settings.preferred_endpoint_type)
 
@@ -95,7 +95,7 @@ def cluster_slots(session: Session) -> Reply:
     summary="Returns each shard with its slots and nodes.",
     tips=("nondeterministic_output",),
 )
-def cluster_shards(session: Session) -> Reply:
+def cluster_shards(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     return reports.cluster_shards(cluster.view, cluster.settings.preferred_endpoint_type)
 
@@ -110,7 +110,7 @@ def cluster_shards(session: Session) -> Reply:
     summary="Returns this node's links on the cluster bus.",
     tips=("nondeterministic_output",),
 )
-def cluster_links(session: Session) -> Reply:
+def cluster_links(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     return reports.cluster_links(cluster.view, session.server.link_buffer)
 
@@ -124,7 +124,7 @@ def cluster_links(session: Session) -> Reply:
     complexity="O(1)",
     summary="Returns this node's ID.",
 )
-def cluster_myid(session: Session) -> Reply:
+def cluster_myid(session: ServerSession) -> Reply:
     return cluster_of(session).view.myself.id.encode()
 
 
@@ -138,7 +138,7 @@ def cluster_myid(session: Session) -> Reply:
     summary="Returns the ID of this node's shard.",
     tips=("nondeterministic_output",),
 )
-def cluster_myshardid(session: Session) -> Reply:
+def cluster_myshardid(session: ServerSession) -> Reply:
     return cluster_of(session).view.myself.shard_primary.shard_id.encode()
 
 
@@ -153,7 +153,7 @@ def cluster_myshardid(session: Session) -> Reply:
     arguments=(Arg("node-id"),),
     tips=("nondeterministic_output",),
 )
-def cluster_replicas(session: Session, node_id: bytes) -> Reply:
+def cluster_replicas(session: ServerSession, node_id: bytes) -> Reply:
     view = cluster_of(session).view
     node = _known_node(session, node_id)
     if not node.is_primary:
@@ -174,7 +174,7 @@ def cluster_replicas(session: Session, node_id: bytes) -> Reply:
     deprecated_since="5.0.0",
     replaced_by="`CLUSTER REPLICAS`",
 )
-def cluster_slaves(session: Session, node_id: bytes) -> Reply:
+def cluster_slaves(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_replicas(session, node_id)
 
 
@@ -189,12 +189,12 @@ def cluster_slaves(session: Session, node_id: bytes) -> Reply:
     arguments=(Arg("node-id"),),
     tips=("nondeterministic_output",),
 )
-def cluster_count_failure_reports(session: Session, node_id: bytes) -> Reply:
+def cluster_count_failure_reports(session: ServerSession, node_id: bytes) -> Reply:
     node = _known_node(session, node_id)
     return cluster_of(session).machine.count_failure_reports(node, session.keyspace.steady_ms)
 
 
-def _known_node(session: Session, node_id: bytes) -> Node:
+def _known_node(session: ServerSession, node_id: bytes) -> Node:
     node = cluster_of(session).view.nodes.get(node_id.decode("latin-1"))
     if node is None:
         raise CommandError(f"ERR Unknown node {node_id.decode('utf-8', 'replace')}")
@@ -214,7 +214,7 @@ def _known_node(session: Session, node_id: bytes) -> Node:
     summary="Returns the slot that a key hashes to.",
     arguments=(Arg("key"),),
 )
-def cluster_keyslot(session: Session, key: bytes) -> Reply:
+def cluster_keyslot(session: ServerSession, key: bytes) -> Reply:
     return key_slot(key)
 
 
@@ -228,7 +228,7 @@ def cluster_keyslot(session: Session, key: bytes) -> Reply:
     summary="Returns how many keys this node holds in a slot.",
     arguments=(Arg("slot", "integer"),),
 )
-def cluster_countkeysinslot(session: Session, slot: bytes) -> Reply:
+def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
     cluster_of(session)
     number = require_integer(slot)
     if not 0 <= number < SLOT_COUNT:
@@ -247,7 +247,7 @@ def cluster_countkeysinslot(session: Session, slot: bytes) -> Reply:
     arguments=(Arg("slot", "integer"), Arg("count", "integer")),
     tips=("nondeterministic_output",),
 )
-def cluster_getkeysinslot(session: Session, slot: bytes, count: bytes) -> Reply:
+def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> Reply:
     cluster = cluster_of(session)
     number, limit = require_integer(slot), require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
@@ -273,7 +273,7 @@ def cluster_getkeysinslot(session: Session, slot: bytes, count: bytes) -> Reply:
     summary="Lets this connection read from a replica.",
     acl={"connection"},
 )
-def readonly(session: Session) -> Reply:
+def readonly(session: ServerSession) -> Reply:
     cluster_of(session)
     session.readonly = True
     return OK
@@ -289,7 +289,7 @@ def readonly(session: Session) -> Reply:
     summary="Cancels READONLY, so that a replica redirects this connection's reads.",
     acl={"connection"},
 )
-def readwrite(session: Session) -> Reply:
+def readwrite(session: ServerSession) -> Reply:
     cluster_of(session)
     session.readonly = False
     return OK
@@ -305,7 +305,7 @@ def readwrite(session: Session) -> Reply:
     summary="Lets the next command reach a slot that is being imported.",
     acl={"connection"},
 )
-def asking(session: Session) -> Reply:
+def asking(session: ServerSession) -> Reply:
     cluster_of(session)
     session.asking = True
     return OK

@@ -17,7 +17,7 @@ from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.commands.cluster import cluster_of
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
 
@@ -37,7 +37,7 @@ _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
     ),
     history=(("4.0.0", "Added the optional `cluster_bus_port` argument."),),
 )
-def cluster_meet(session: Session, ip: bytes, port: bytes, *bus_port: bytes) -> Reply:
+def cluster_meet(session: ServerSession, ip: bytes, port: bytes, *bus_port: bytes) -> Reply:
     cluster = cluster_of(session)
     if len(bus_port) > 1:
         raise CommandError("ERR wrong number of arguments for 'cluster|meet' command")
@@ -60,7 +60,7 @@ def cluster_meet(session: Session, ip: bytes, port: bytes, *bus_port: bytes) -> 
     summary="Removes a node from this node's view and ignores gossip about it for a while.",
     arguments=(Arg("node-id"),),
 )
-def cluster_forget(session: Session, node_id: bytes) -> Reply:
+def cluster_forget(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_of(session).request(Forget(node_id.decode("latin-1")))
 
 
@@ -74,7 +74,7 @@ def cluster_forget(session: Session, node_id: bytes) -> Reply:
     summary="Makes this node a replica of a primary.",
     arguments=(Arg("node-id"),),
 )
-def cluster_replicate(session: Session, node_id: bytes) -> Reply:
+def cluster_replicate(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_of(session).request(Replicate(node_id.decode("latin-1")))
 
 
@@ -88,7 +88,7 @@ def cluster_replicate(session: Session, node_id: bytes) -> Reply:
     summary="Makes this replica take over from its primary.",
     arguments=(one_of("options", token("FORCE"), token("TAKEOVER"), optional=True),),
 )
-def cluster_failover(session: Session, *options: bytes) -> Reply:
+def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     modes = {(): FailoverMode.NORMAL, (b"force",): FailoverMode.FORCE, (b"takeover",): FailoverMode.TAKEOVER}
     mode = modes.get(tuple(option.lower() for option in options))
@@ -108,7 +108,7 @@ def cluster_failover(session: Session, *options: bytes) -> Reply:
     summary="Makes this node forget its cluster and, with HARD, take a new ID.",
     arguments=(one_of("hard_soft", token("HARD"), token("SOFT"), optional=True),),
 )
-def cluster_reset(session: Session, *options: bytes) -> Reply:
+def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     args = tuple(option.lower() for option in options)
     if args not in ((), (b"hard",), (b"soft",)):
@@ -126,7 +126,7 @@ def cluster_reset(session: Session, *options: bytes) -> Reply:
     summary="Raises this node's config epoch above all others, without a vote.",
     tips=("nondeterministic_output",),
 )
-def cluster_bumpepoch(session: Session) -> Reply:
+def cluster_bumpepoch(session: ServerSession) -> Reply:
     return cluster_of(session).request(BumpEpoch())
 
 
@@ -140,7 +140,7 @@ def cluster_bumpepoch(session: Session) -> Reply:
     summary="Gives a fresh node its config epoch.",
     arguments=(Arg("config-epoch", "integer"),),
 )
-def cluster_set_config_epoch(session: Session, epoch: bytes) -> Reply:
+def cluster_set_config_epoch(session: ServerSession, epoch: bytes) -> Reply:
     cluster = cluster_of(session)
     number = require_integer(epoch)
     if number < 0:
@@ -157,5 +157,5 @@ def cluster_set_config_epoch(session: Session, epoch: bytes) -> Reply:
     complexity="O(1)",
     summary="Writes nodes.conf to disk now.",
 )
-def cluster_saveconfig(session: Session) -> Reply:
+def cluster_saveconfig(session: ServerSession) -> Reply:
     return cluster_of(session).save()

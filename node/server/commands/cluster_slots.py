@@ -21,7 +21,7 @@ from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.commands.cluster import cluster_of
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
 _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
@@ -37,7 +37,7 @@ _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slo
     summary="Assigns unowned slots to this node.",
     arguments=(Arg("slot", "integer", multiple=True),),
 )
-def cluster_addslots(session: Session, *slots: bytes) -> Reply:
+def cluster_addslots(session: ServerSession, *slots: bytes) -> Reply:
     return cluster_of(session).request(AddSlots(tuple(_slot(slot) for slot in slots)))
 
 
@@ -51,7 +51,7 @@ def cluster_addslots(session: Session, *slots: bytes) -> Reply:
     summary="Assigns ranges of unowned slots to this node.",
     arguments=(_RANGE,),
 )
-def cluster_addslotsrange(session: Session, *bounds: bytes) -> Reply:
+def cluster_addslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
     cluster = cluster_of(session)
     return cluster.request(AddSlots(_slots_in_ranges("addslotsrange", bounds)))
 
@@ -66,7 +66,7 @@ def cluster_addslotsrange(session: Session, *bounds: bytes) -> Reply:
     summary="Marks slots as unowned in this node's view.",
     arguments=(Arg("slot", "integer", multiple=True),),
 )
-def cluster_delslots(session: Session, *slots: bytes) -> Reply:
+def cluster_delslots(session: ServerSession, *slots: bytes) -> Reply:
     return cluster_of(session).request(DelSlots(tuple(_slot(slot) for slot in slots)))
 
 
@@ -80,7 +80,7 @@ def cluster_delslots(session: Session, *slots: bytes) -> Reply:
     summary="Marks ranges of slots as unowned in this node's view.",
     arguments=(_RANGE,),
 )
-def cluster_delslotsrange(session: Session, *bounds: bytes) -> Reply:
+def cluster_delslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
     cluster = cluster_of(session)
     return cluster.request(DelSlots(_slots_in_ranges("delslotsrange", bounds)))
 
@@ -94,7 +94,7 @@ def cluster_delslotsrange(session: Session, *bounds: bytes) -> Reply:
     complexity="O(1)",
     summary="Releases all of this node's slots, provided that it holds no keys.",
 )
-def cluster_flushslots(session: Session) -> Reply:
+def cluster_flushslots(session: ServerSession) -> Reply:
     return cluster_of(session).request(FlushSlots())
 
 
@@ -117,7 +117,7 @@ def cluster_flushslots(session: Session) -> Reply:
         ),
     ),
 )
-def cluster_setslot(session: Session, slot: bytes, action: bytes, *rest: bytes) -> Reply:
+def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
     cluster = cluster_of(session)
     request = _request(_slot(slot), action.lower(), rest)
     if session.is_primary_link:

@@ -10,7 +10,7 @@ from shoal.node.commands.spec import Arg, CommandSpec, Flag, KeyUse
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply, SetReply, Status
 from shoal.node.server.commands.command_docs import command_docs, command_info, use_names
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ALWAYS = Flag.LOADING | Flag.STALE
 _UNORDERED = ("nondeterministic_output_order",)
@@ -30,7 +30,7 @@ _PER_ARGUMENT = "O(N) where N is the number of arguments to the command"
     acl={"connection"},
     tips=_UNORDERED,
 )
-def all_commands(session: Session) -> Reply:
+def all_commands(session: ServerSession) -> Reply:
     return [command_info(spec) for spec in COMMANDS.values()]
 
 
@@ -44,7 +44,7 @@ def all_commands(session: Session) -> Reply:
     summary="Returns how many commands the server has.",
     acl={"connection"},
 )
-def command_count(session: Session) -> Reply:
+def command_count(session: ServerSession) -> Reply:
     return len(COMMANDS)
 
 
@@ -61,7 +61,7 @@ def command_count(session: Session) -> Reply:
     acl={"connection"},
     tips=_UNORDERED,
 )
-def command_info_(session: Session, *names: bytes) -> Reply:
+def command_info_(session: ServerSession, *names: bytes) -> Reply:
     if not names:
         return all_commands(session)
     found = [_find(name) for name in names]
@@ -80,7 +80,7 @@ def command_info_(session: Session, *names: bytes) -> Reply:
     acl={"connection"},
     tips=_UNORDERED,
 )
-def command_docs_(session: Session, *names: bytes) -> Reply:
+def command_docs_(session: ServerSession, *names: bytes) -> Reply:
     specs = [_find(name) for name in names] if names else list(COMMANDS.values())
     return {spec.full_name.encode(): command_docs(spec) for spec in specs if spec}
 
@@ -109,7 +109,7 @@ def command_docs_(session: Session, *names: bytes) -> Reply:
     acl={"connection"},
     tips=_UNORDERED,
 )
-def command_list(session: Session, *options: bytes) -> Reply:
+def command_list(session: ServerSession, *options: bytes) -> Reply:
     if not options:
         return [spec.full_name.encode() for spec in _with_subcommands()]
     if len(options) != 3 or options[0].lower() != b"filterby":
@@ -137,7 +137,7 @@ def command_list(session: Session, *options: bytes) -> Reply:
     acl={"connection"},
     arguments=(Arg("command"), Arg("arg", optional=True, multiple=True)),
 )
-def command_getkeys(session: Session, *argv: bytes) -> Reply:
+def command_getkeys(session: ServerSession, *argv: bytes) -> Reply:
     return [key for key, _ in _keys(argv)]
 
 
@@ -152,7 +152,7 @@ def command_getkeys(session: Session, *argv: bytes) -> Reply:
     acl={"connection"},
     arguments=(Arg("command"), Arg("arg", optional=True, multiple=True)),
 )
-def command_getkeysandflags(session: Session, *argv: bytes) -> Reply:
+def command_getkeysandflags(session: ServerSession, *argv: bytes) -> Reply:
     return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(argv)]
 
 

@@ -8,7 +8,7 @@ from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.commands.slowlog import describe_entries, parse_count
 from shoal.node.server.monitoring.slowlog import Slowlog
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
 _TYPE = one_of("type", token("SLOW"), token("LARGE-REQUEST"), token("LARGE-REPLY"))
@@ -22,7 +22,7 @@ container(
 help_command("COMMANDLOG", since="8.1.0")
 
 
-def _log(session: Session, name: bytes) -> Slowlog:
+def _log(session: ServerSession, name: bytes) -> Slowlog:
     logs = session.server.command_logs.by_type
     if name.lower() not in logs:
         raise CommandError("ERR type should be one of the following: slow, large-request, large-reply")
@@ -40,7 +40,7 @@ def _log(session: Session, name: bytes) -> Slowlog:
     arguments=(Arg("count", "integer"), _TYPE),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
 )
-def commandlog_get(session: Session, count: bytes, name: bytes) -> Reply:
+def commandlog_get(session: ServerSession, count: bytes, name: bytes) -> Reply:
     limit = parse_count(count)
     return describe_entries(_log(session, name), limit)
 
@@ -56,7 +56,7 @@ def commandlog_get(session: Session, count: bytes, name: bytes) -> Reply:
     arguments=(_TYPE,),
     tips=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
 )
-def commandlog_len(session: Session, name: bytes) -> Reply:
+def commandlog_len(session: ServerSession, name: bytes) -> Reply:
     return len(_log(session, name).entries)
 
 
@@ -71,6 +71,6 @@ def commandlog_len(session: Session, name: bytes) -> Reply:
     arguments=(_TYPE,),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def commandlog_reset(session: Session, name: bytes) -> Reply:
+def commandlog_reset(session: ServerSession, name: bytes) -> Reply:
     _log(session, name).entries.clear()
     return OK

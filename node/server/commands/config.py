@@ -13,7 +13,7 @@ from shoal.node.server.config.config_file import split_line
 from shoal.node.server.config.config_rewrite import hints_about, rewritten
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 
@@ -37,7 +37,7 @@ help_command("CONFIG", since="5.0.0")
     history=(("7.0.0", "Added the ability to pass multiple pattern parameters in one call"),),
     arguments=(block("parameter", Arg("parameter"), multiple=True),),
 )
-def config_get(session: Session, *patterns: bytes) -> Reply:
+def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     config = session.server.config
     found: dict[str, bytes] = {}  # the reply spells a name as the client did
     for pattern in patterns:
@@ -65,7 +65,7 @@ def config_get(session: Session, *patterns: bytes) -> Reply:
     arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def config_set(session: Session, *args: bytes) -> Reply:
+def config_set(session: ServerSession, *args: bytes) -> Reply:
     if len(args) % 2:
         raise CommandError("ERR syntax error")
     names = [name.decode("utf-8", "replace") for name in args[::2]]
@@ -80,7 +80,7 @@ def config_set(session: Session, *args: bytes) -> Reply:
     return OK
 
 
-def _refuse_unchangeable(session: Session, names: list[str]) -> None:
+def _refuse_unchangeable(session: ServerSession, names: list[str]) -> None:
     """Raise CommandError for the first directive that is unknown, unchangeable or repeated."""
     seen: set[str] = set()
     for name in names:
@@ -123,7 +123,7 @@ def _refusal(name: str, reason: str) -> CommandError:
     summary="Resets the counters that INFO reports.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def config_resetstat(session: Session) -> Reply:
+def config_resetstat(session: ServerSession) -> Reply:
     session.server.reset_statistics()
     return OK
 
@@ -138,7 +138,7 @@ def config_resetstat(session: Session) -> Reply:
     summary="Brings the configuration file up to date with the running configuration.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def config_rewrite(session: Session) -> Reply:
+def config_rewrite(session: ServerSession) -> Reply:
     return rewrite_config(session.server)
 
 

@@ -9,7 +9,7 @@ from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, PONG, CommandError, Reply, Status, quoted
 from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.commands.module import loaded_modules
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 from shoal.node.server.versions import REDIS_VERSION
 
 NO_PASSWORD_SET = (
@@ -31,7 +31,7 @@ _HANDSHAKE = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.NO_AUT
     arguments=(Arg("message", optional=True),),
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
 )
-def ping(session: Session, *message: bytes) -> Reply:
+def ping(session: ServerSession, *message: bytes) -> Reply:
     if len(message) > 1:
         raise CommandError("ERR wrong number of arguments for 'ping' command")
     if session.subscriptions is not None and session.resp == 2:
@@ -49,7 +49,7 @@ def ping(session: Session, *message: bytes) -> Reply:
     summary="Returns its argument.",
     arguments=(Arg("message"),),
 )
-def echo(session: Session, message: bytes) -> Reply:
+def echo(session: ServerSession, message: bytes) -> Reply:
     return message
 
 
@@ -63,7 +63,7 @@ def echo(session: Session, message: bytes) -> Reply:
     summary="Switches this connection to another database.",
     arguments=(Arg("index", "integer"),),
 )
-def select(session: Session, index: bytes) -> Reply:
+def select(session: ServerSession, index: bytes) -> Reply:
     number = parse_int32(index)
     if session.server.cluster is not None and number != 0:
         raise CommandError("ERR SELECT is not allowed in cluster mode")
@@ -83,7 +83,7 @@ def select(session: Session, index: bytes) -> Reply:
     arguments=(Arg("username", optional=True, since="6.0.0"), Arg("password")),
     history=(("6.0.0", "Added ACL style (username and password)."),),
 )
-def auth(session: Session, *args: bytes) -> Reply:
+def auth(session: ServerSession, *args: bytes) -> Reply:
     if len(args) > 2:
         raise CommandError("ERR syntax error")
     acl = session.server.acl
@@ -119,7 +119,7 @@ def auth(session: Session, *args: bytes) -> Reply:
         ),
     ),
 )
-def hello(session: Session, *args: bytes) -> Reply:
+def hello(session: ServerSession, *args: bytes) -> Reply:
     resp = session.resp
     if args:
         version = parse_integer(args[0])
@@ -150,7 +150,7 @@ def hello(session: Session, *args: bytes) -> Reply:
     }
 
 
-def _hello_options(session: Session, args: tuple[bytes, ...]) -> bytes | None:
+def _hello_options(session: ServerSession, args: tuple[bytes, ...]) -> bytes | None:
     """Parse AUTH and SETNAME, then authenticate. Return the name. The last of each option wins."""
     name: bytes | None = None
     login: tuple[bytes, bytes] | None = None
@@ -188,7 +188,7 @@ def checked_name(name: bytes) -> bytes:
     deprecated_since="7.2.0",
     replaced_by="just closing the connection",
 )
-def quit_(session: Session, *ignored: bytes) -> Reply:
+def quit_(session: ServerSession, *ignored: bytes) -> Reply:
     session.close_after_reply()
     return OK
 
@@ -202,6 +202,6 @@ def quit_(session: Session, *ignored: bytes) -> Reply:
     complexity="O(1)",
     summary="Restores this connection's initial state.",
 )
-def reset(session: Session) -> Reply:
+def reset(session: ServerSession) -> Reply:
     session.reset()
     return Status(b"RESET")

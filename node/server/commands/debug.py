@@ -35,10 +35,10 @@ from shoal.node.resp.replies import (
     Verbatim,
     quoted,
 )
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.commands.config import rewrite_config
 from shoal.node.server.effects import LoadAof, LoadSnapshot, ReplaceSnapshot
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _DUMP_FOOTER_BYTES = 10
 _RELOAD_SLICE = 1 << 20
@@ -60,7 +60,7 @@ Subcommand = Callable[..., Reply]
     summary="Groups the subcommands that inspect the server and inject faults for tests.",
     internal=True,
 )
-def debug(session: Session, name: bytes, *args: bytes) -> Reply:
+def debug(session: ServerSession, name: bytes, *args: bytes) -> Reply:
     session.require_permission("DEBUG", session.server.config.enable_debug_command)
     found = _SUBCOMMANDS.get(name.lower())
     if found is None or not found[1] <= len(args) <= found[2]:
@@ -70,7 +70,7 @@ def debug(session: Session, name: bytes, *args: bytes) -> Reply:
     return found[0](session, *args)
 
 
-def _sleep(session: Session, seconds: bytes) -> Reply:
+def _sleep(session: ServerSession, seconds: bytes) -> Reply:
     length = max(parse_float(seconds) or 0.0, 0.0)
     session.server.host.sleep(length)
     if not session.is_script:
@@ -79,27 +79,27 @@ def _sleep(session: Session, seconds: bytes) -> Reply:
     return OK
 
 
-def _segfault(session: Session) -> Reply:
+def _segfault(session: ServerSession) -> Reply:
     session.server.host.fault()
     return OK
 
 
-def _set_active_expire(session: Session, switch: bytes) -> Reply:
+def _set_active_expire(session: ServerSession, switch: bytes) -> Reply:
     session.server.active_expiry.is_on = switch != b"0"
     return OK
 
 
-def _pause_cron(session: Session, switch: bytes) -> Reply:
+def _pause_cron(session: ServerSession, switch: bytes) -> Reply:
     session.server.cron_is_paused = switch != b"0"
     return OK
 
 
-def _disable_deny_scripts(session: Session, switch: bytes) -> Reply:
-    session.server.scripts.may_run_any_command = switch != b"0"
+def _disable_deny_scripts(session: ServerSession, switch: bytes) -> Reply:
+    session.server.scripts.calls.may_run_any_command = switch != b"0"
     return OK
 
 
-def _drop_cluster_packets(session: Session, kind: bytes) -> Reply:
+def _drop_cluster_packets(session: ServerSession, kind: bytes) -> Reply:
     """Drop all incoming packets of one type. -1 stops dropping."""
     number = require_integer(kind)
     if session.server.cluster is not None:
@@ -107,12 +107,12 @@ def _drop_cluster_packets(session: Session, kind: bytes) -> Reply:
     return OK
 
 
-def _rewrite_whole_config(session: Session) -> Reply:
+def _rewrite_whole_config(session: ServerSession) -> Reply:
     """Rewrite every directive, so that a restart tests whether each can be read back."""
     return rewrite_config(session.server, with_defaults=True)
 
 
-def _check_dataset(session: Session) -> Reply:
+def _check_dataset(session: ServerSession) -> Reply:
     """Check the invariants of every key. Like DEBUG DIGEST, this blocks the server."""
     try:
         check_dataset(session.keyspace)
@@ -121,15 +121,15 @@ def _check_dataset(session: Session) -> Reply:
     return OK
 
 
-def _digest(session: Session) -> Reply:
+def _digest(session: ServerSession) -> Reply:
     return Status(keyspace_digest(session.keyspace).hex().encode())
 
 
-def _digest_value(session: Session, *keys: bytes) -> Reply:
+def _digest_value(session: ServerSession, *keys: bytes) -> Reply:
     return [Status(value_digest(session.db, key).hex().encode()) for key in keys]
 
 
-def _object(session: Session, key: bytes) -> Reply:
+def _object(session: ServerSession, key: bytes) -> Reply:
     value = session.db.tables[key_slot(key)].get(key)  # includes expired keys
     if value is None:
         raise CommandError("ERR no such key")
@@ -142,7 +142,7 @@ def _object(session: Session, key: bytes) -> Reply:
     )
 
 
-def _populate(session: Session, count: bytes, prefix: bytes = b"key", size: bytes = b"0") -> Reply:
+def _populate(session: ServerSession, count: bytes, prefix: bytes = b"key", size: bytes = b"0") -> Reply:
     length = _positive(size)
     for number in range(_positive(count)):
         key = b"%b:%d" % (prefix, number)
@@ -161,17 +161,17 @@ def _positive(text: bytes) -> int:
     return number
 
 
-def _log(session: Session, message: bytes) -> Reply:
+def _log(session: ServerSession, message: bytes) -> Reply:
     text = f"DEBUG LOG: {message.decode('utf-8', 'replace')}"
     session.server.effects.append(Note(Level.WARNING, text))
     return OK
 
 
-def _error(session: Session, message: bytes) -> Reply:
+def _error(session: ServerSession, message: bytes) -> Reply:
     raise CommandError(message)
 
 
-def _change_replication_id(session: Session) -> Reply:
+def _change_replication_id(session: ServerSession) -> Reply:
     """Force a full sync for replicas that reconnect."""
     history = session.server.replication.history
     history.replid = session.rng.randbytes(20).hex()
@@ -179,7 +179,7 @@ def _change_replication_id(session: Session) -> Reply:
     return OK
 
 
-def _reload(session: Session, *options: bytes) -> Reply:
+def _reload(session: ServerSession, *options: bytes) -> Reply:
     """Save and reload the dataset: in memory, or through the snapshot file if any option is given.
 
     NOSAVE loads the existing file, NOFLUSH keeps the current keys, and MERGE lets the file overwrite them.
@@ -214,30 +214,30 @@ def _reload(session: Session, *options: bytes) -> Reply:
     return OK
 
 
-def _wait_for_loading(session: Session) -> None:
+def _wait_for_loading(session: ServerSession) -> None:
     """Block the client until its reload ends. Concurrent loads are rejected: they would mix their data."""
     if session.server.loading:
         raise CommandError("LOADING Redis is loading the dataset in memory")
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
 
 
-def _load_aof(session: Session) -> Reply:
+def _load_aof(session: ServerSession) -> Reply:
     _wait_for_loading(session)
     session.server.effects.append(LoadAof(session))
     return NO_REPLY
 
 
-def _aof_flush_sleep(session: Session, microseconds: bytes) -> Reply:
+def _aof_flush_sleep(session: ServerSession, microseconds: bytes) -> Reply:
     session.server.aof.flush_sleep_seconds = require_integer(microseconds) / 1_000_000
     return OK
 
 
-def _skip_checksums(session: Session, switch: bytes) -> Reply:
+def _skip_checksums(session: ServerSession, switch: bytes) -> Reply:
     session.keyspace.trusts_payloads = switch != b"0"
     return OK
 
 
-def _replicate(session: Session, *args: bytes) -> Reply:
+def _replicate(session: ServerSession, *args: bytes) -> Reply:
     """Send a command to the replicas without running or validating it."""
     replication = session.server.replication
     if replication.has_stream:
@@ -246,17 +246,17 @@ def _replicate(session: Session, *args: bytes) -> Reply:
     return OK
 
 
-def _accept(session: Session, *args: bytes) -> Reply:
+def _accept(session: ServerSession, *args: bytes) -> Reply:
     """Ignore a switch for Redis's internals, so that its test suite can run."""
     return OK
 
 
-def _stringmatch_len(session: Session, length: bytes, pattern: bytes) -> Reply:
+def _stringmatch_len(session: ServerSession, length: bytes, pattern: bytes) -> Reply:
     """Match a pattern against `length` letters, to expose exponential backtracking."""
     return int(glob_match(pattern, b"a" * _positive(length)))
 
 
-def _protocol(session: Session, name: bytes) -> Reply:
+def _protocol(session: ServerSession, name: bytes) -> Reply:
     kind = name.lower()
     if kind == b"push":
         if session.resp == 2:
@@ -290,7 +290,7 @@ _SAMPLES: dict[bytes, Reply] = {
 _ATTRIBUTE = b"|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n"
 
 
-def _help(session: Session) -> Reply:
+def _help(session: ServerSession) -> Reply:
     lines = [b"DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     lines += [name.upper() + usage.encode() for name, (_, _, _, usage) in sorted(_SUBCOMMANDS.items())]
     return [Status(line) for line in lines]

@@ -10,7 +10,7 @@ from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.persistence.functions_payload import dump_functions, restore_functions
 from shoal.node.resp.replies import OK, CommandError, Pairs, Reply, SetReply, Status
 from shoal.node.server.scripting.functions import Library
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _FCALL = Flag.NOSCRIPT | Flag.SKIP_MONITOR | Flag.NO_MANDATORY_KEYS | Flag.STALE
 _CHANGES = Flag.NOSCRIPT | Flag.WRITE
@@ -35,7 +35,7 @@ _ARGUMENTS = (
     arguments=_ARGUMENTS,
     summary="Runs a library function.",
 )
-def fcall(session: Session, name: bytes, key_count: bytes, *args: bytes) -> Reply:
+def fcall(session: ServerSession, name: bytes, key_count: bytes, *args: bytes) -> Reply:
     return _call(session, name, key_count, args, False)
 
 
@@ -50,11 +50,13 @@ def fcall(session: Session, name: bytes, key_count: bytes, *args: bytes) -> Repl
     arguments=_ARGUMENTS,
     summary="Runs a library function that does not write.",
 )
-def fcall_ro(session: Session, name: bytes, key_count: bytes, *args: bytes) -> Reply:
+def fcall_ro(session: ServerSession, name: bytes, key_count: bytes, *args: bytes) -> Reply:
     return _call(session, name, key_count, args, True)
 
 
-def _call(session: Session, name: bytes, key_count: bytes, args: tuple[bytes, ...], read_only: bool) -> Reply:
+def _call(
+    session: ServerSession, name: bytes, key_count: bytes, args: tuple[bytes, ...], read_only: bool
+) -> Reply:
     scripts = session.server.scripts
     function = scripts.functions.find(name)
     if function is None:
@@ -89,7 +91,7 @@ help_command("FUNCTION", since="7.0.0")
     arguments=(token("REPLACE", optional=True), Arg("function-code")),
     summary="Adds or replaces a function library.",
 )
-def function_load(session: Session, *args: bytes) -> Reply:
+def function_load(session: ServerSession, *args: bytes) -> Reply:
     *options, code = args
     for option in options:
         if option.lower() != b"replace":
@@ -108,7 +110,7 @@ def function_load(session: Session, *args: bytes) -> Reply:
     arguments=(Arg("library-name"),),
     summary="Removes a library.",
 )
-def function_delete(session: Session, name: bytes) -> Reply:
+def function_delete(session: ServerSession, name: bytes) -> Reply:
     session.server.scripts.functions.delete(name)
     return OK
 
@@ -124,7 +126,7 @@ def function_delete(session: Session, name: bytes) -> Reply:
     arguments=(one_of("async", token("ASYNC"), token("SYNC"), optional=True),),
     summary="Removes every library.",
 )
-def function_flush(session: Session, *mode: bytes) -> Reply:
+def function_flush(session: ServerSession, *mode: bytes) -> Reply:
     if len(mode) > 1:
         raise CommandError(
             "ERR unknown subcommand or wrong number of arguments for 'flush'. Try FUNCTION HELP."
@@ -149,7 +151,7 @@ def function_flush(session: Session, *mode: bytes) -> Reply:
     ),
     summary="Returns the libraries and their functions.",
 )
-def function_list(session: Session, *options: bytes) -> Reply:
+def function_list(session: ServerSession, *options: bytes) -> Reply:
     pattern: bytes | None = None
     with_code = False
     args = iter(options)
@@ -198,7 +200,7 @@ def _describe(library: Library, *, with_code: bool) -> Reply:
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
     summary="Returns the running function and the numbers of libraries and functions.",
 )
-def function_stats(session: Session) -> Reply:
+def function_stats(session: ServerSession) -> Reply:
     server = session.server
     libraries = server.scripts.functions.libraries
     run = server.scripts.busy
@@ -225,7 +227,7 @@ def function_stats(session: Session) -> Reply:
     tips=("request_policy:all_shards", "response_policy:one_succeeded"),
     summary="Stops the running function unless it has written.",
 )
-def function_kill(session: Session) -> Reply:
+def function_kill(session: ServerSession) -> Reply:
     session.server.scripts.kill(function=True)
     return OK
 
@@ -239,7 +241,7 @@ def function_kill(session: Session) -> Reply:
     complexity="O(N) where N is the number of functions",
     summary="Returns all libraries as a payload for FUNCTION RESTORE.",
 )
-def function_dump(session: Session) -> Reply:
+def function_dump(session: ServerSession) -> Reply:
     return dump_functions(session.keyspace.functions)
 
 
@@ -257,7 +259,7 @@ def function_dump(session: Session) -> Reply:
     ),
     summary="Loads the libraries in a FUNCTION DUMP payload.",
 )
-def function_restore(session: Session, payload: bytes, *policy: bytes) -> Reply:
+def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> Reply:
     if len(policy) > 1:
         raise CommandError(
             "ERR unknown subcommand or wrong number of arguments for 'restore'. Try FUNCTION HELP."

@@ -6,7 +6,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import Reply, Verbatim
 from shoal.node.server.commands.info_sections import info_text
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 
 @command(
@@ -22,7 +22,7 @@ from shoal.node.server.session import Session
     acl={"dangerous"},
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),
 )
-def info(session: Session, *sections: bytes) -> Reply:
+def info(session: ServerSession, *sections: bytes) -> Reply:
     wanted = [section.decode("utf-8", "replace") for section in sections]
     return Verbatim(info_text(session.server, wanted).encode("utf-8", "surrogateescape"))
 
@@ -37,6 +37,6 @@ def info(session: Session, *sections: bytes) -> Reply:
     summary="Returns the current Unix time as seconds and microseconds.",
     tips=("nondeterministic_output",),
 )
-def time(session: Session) -> Reply:
+def time(session: ServerSession) -> Reply:
     seconds, microseconds = divmod(session.time_of_day_us(), 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]

@@ -14,7 +14,7 @@ from shoal import __version__
 from shoal.node.commands.registry import PLUG_INS
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.commands.info_constants import constant_fields
-from shoal.node.server.eviction import EMPTY_SERVER_BYTES
+from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.latency import percentile_us
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.persistence.rdb_state import Loading
@@ -160,12 +160,12 @@ def _script_memory(server: Server) -> Fields:
 
 def _memory(server: Server) -> Fields:
     facts, config = server.host.facts(), server.config
-    used = server.eviction.reported_bytes()
-    peak = server.eviction.peak_bytes
-    overhead = min(server.eviction.overhead_bytes(), used)
+    used = server.memory.reported_bytes()
+    peak = server.memory.peak_bytes
+    overhead = min(server.memory.overhead_bytes(), used)
     dataset = used - overhead
-    backlog_bytes = server.eviction.backlog_bytes
-    held = used + server.eviction.startup_bytes
+    backlog_bytes = server.memory.backlog_bytes
+    held = used + server.memory.startup_bytes
     return [
         ("used_memory", used),
         ("used_memory_human", human_bytes(used)),
@@ -176,7 +176,7 @@ def _memory(server: Server) -> Fields:
         ("used_memory_peak_perc", f"{used * 100 / peak if peak else 0:.2f}%"),
         ("used_memory_overhead", overhead),
         ("used_memory_startup", EMPTY_SERVER_BYTES),
-        ("used_memory_interpreter", server.eviction.startup_bytes),
+        ("used_memory_interpreter", server.memory.startup_bytes),
         ("used_memory_dataset", dataset),
         ("used_memory_dataset_perc", f"{dataset * 100 / used if used else 0:.2f}%"),
         ("total_system_memory", facts.system_memory_bytes),
@@ -187,7 +187,7 @@ def _memory(server: Server) -> Fields:
         *_script_memory(server),
         ("mem_fragmentation_ratio", f"{facts.resident_bytes / held if held else 1:.2f}"),
         ("mem_fragmentation_bytes", facts.resident_bytes - held),
-        ("mem_not_counted_for_evict", server.eviction.uncounted_bytes()),
+        ("mem_not_counted_for_evict", server.memory.uncounted_bytes()),
         ("mem_clients_normal", _unsent_bytes(server, to_replicas=False)),
         ("mem_clients_slaves", _unsent_bytes(server, to_replicas=True)),
         ("mem_replication_backlog", backlog_bytes),
@@ -329,7 +329,7 @@ def _stats(server: Server) -> Fields:
         ("tracking_total_items", server.tracking.items),
         ("tracking_total_prefixes", server.tracking.prefixes),
         ("unexpected_error_replies", 0),
-        ("total_error_replies", server.error_counts.total()),
+        ("total_error_replies", server.statistics.error_counts.total()),
         ("total_reads_processed", statistics.reads),
         ("total_writes_processed", statistics.writes),
         ("eventloop_cycles", statistics.turns),
@@ -369,7 +369,10 @@ def _commandstats(server: Server) -> Fields:
 
 
 def _errorstats(server: Server) -> Fields:
-    return [(f"errorstat_{code}", f"count={count}") for code, count in sorted(server.error_counts.items())]
+    return [
+        (f"errorstat_{code}", f"count={count}")
+        for code, count in sorted(server.statistics.error_counts.items())
+    ]
 
 
 def _latencystats(server: Server) -> Fields:

@@ -11,7 +11,7 @@ from shoal.node.resp.replies import CommandError, Pairs, Reply, Verbatim, quoted
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.monitoring.latency import LatencyEvent, cumulative
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _TIPS = ("nondeterministic_output", "request_policy:all_nodes", "response_policy:special")
@@ -37,7 +37,7 @@ help_command("LATENCY", since="2.8.13")
     summary="Returns each event's latest spike, with its time, and the worst one.",
     tips=_TIPS,
 )
-def latency_latest(session: Session) -> Reply:
+def latency_latest(session: ServerSession) -> Reply:
     return [
         [name.encode(), *event.samples[-1], event.worst_ms]
         for name, event in session.server.latency.events.items()
@@ -55,7 +55,7 @@ def latency_latest(session: Session) -> Reply:
     arguments=(Arg("event"),),
     tips=_TIPS,
 )
-def latency_history(session: Session, event: bytes) -> Reply:
+def latency_history(session: ServerSession, event: bytes) -> Reply:
     found = session.server.latency.events.get(event.decode("utf-8", "replace"))
     return [list(sample) for sample in found.samples] if found else []
 
@@ -71,7 +71,7 @@ def latency_history(session: Session, event: bytes) -> Reply:
     arguments=(Arg("event", optional=True, multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:agg_sum"),
 )
-def latency_reset(session: Session, *events: bytes) -> Reply:
+def latency_reset(session: ServerSession, *events: bytes) -> Reply:
     return session.server.latency.reset([event.decode("utf-8", "replace") for event in events])
 
 
@@ -86,7 +86,7 @@ def latency_reset(session: Session, *events: bytes) -> Reply:
     arguments=(Arg("event"),),
     tips=_TIPS,
 )
-def latency_graph(session: Session, event: bytes) -> Reply:
+def latency_graph(session: ServerSession, event: bytes) -> Reply:
     found = session.server.latency.events.get(event.decode("utf-8", "replace"))
     if found is None:
         raise CommandError(b"ERR No samples available for event '%b'" % quoted(event))
@@ -136,7 +136,7 @@ def _age(seconds: int) -> str:
     summary="Returns a plain-text diagnosis of the recorded spikes.",
     tips=_TIPS,
 )
-def latency_doctor(session: Session) -> Reply:
+def latency_doctor(session: ServerSession) -> Reply:
     server = session.server
     return Verbatim("\n".join(_findings(server)).encode() + b"\n")
 
@@ -174,7 +174,7 @@ def _findings(server: Server) -> Iterator[str]:
     arguments=(Arg("command", optional=True, multiple=True),),
     tips=_TIPS,
 )
-def latency_histogram(session: Session, *commands: bytes) -> Reply:
+def latency_histogram(session: ServerSession, *commands: bytes) -> Reply:
     wanted = [name.decode("utf-8", "replace").lower() for name in commands]
     return {
         entry.spec.full_name.encode(): _distribution(entry)

@@ -11,9 +11,9 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
-from shoal.node.server.eviction import EMPTY_SERVER_BYTES
+from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 DEFAULT_SAMPLES = 5
 MUCH_OVERHEAD = 2
@@ -39,7 +39,7 @@ help_command("MEMORY", since="4.0.0")
     keys=(key_at(2, KeyUse.RO),),
     arguments=(key_arg(), Arg("count", "integer", token="SAMPLES", optional=True)),
 )
-def memory_usage(session: Session, key: bytes, *options: bytes) -> Reply:
+def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
     samples = DEFAULT_SAMPLES
     for name, number in zip_longest(options[::2], options[1::2]):
         if name.lower() != b"samples" or number is None:
@@ -63,9 +63,9 @@ def memory_usage(session: Session, key: bytes, *options: bytes) -> Reply:
     summary="Returns a breakdown of the memory in use.",
     tips=_REPORT_TIPS,
 )
-def memory_stats(session: Session) -> Reply:
+def memory_stats(session: ServerSession) -> Reply:
     server = session.server
-    memory = server.eviction
+    memory = server.memory
     used, keys = memory.reported_bytes(), len(server.keyspace)
     overhead, peak = min(memory.overhead_bytes(), used), memory.peak_bytes
     dataset, resident = used - overhead, server.host.facts().resident_bytes
@@ -96,7 +96,7 @@ def memory_stats(session: Session) -> Reply:
     summary="Returns a plain-text diagnosis of memory usage.",
     tips=_REPORT_TIPS,
 )
-def memory_doctor(session: Session) -> Reply:
+def memory_doctor(session: ServerSession) -> Reply:
     findings = list(_findings(session.server)) or ["Nothing about this server's memory looks unusual."]
     return Verbatim("\n".join(findings).encode() + b"\n")
 
@@ -124,7 +124,7 @@ def _findings(server: Server) -> Iterator[str]:
     summary="Returns a note that allocator statistics are unavailable.",
     tips=_REPORT_TIPS,
 )
-def memory_malloc_stats(session: Session) -> Reply:
+def memory_malloc_stats(session: ServerSession) -> Reply:
     return Verbatim(b"Memory comes from Python's allocator, which offers no statistics to show.\n")
 
 
@@ -138,6 +138,6 @@ def memory_malloc_stats(session: Session) -> Reply:
     summary="Collects garbage and releases free memory to the system where possible.",
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
 )
-def memory_purge(session: Session) -> Reply:
+def memory_purge(session: ServerSession) -> Reply:
     session.server.host.release_memory()
     return OK

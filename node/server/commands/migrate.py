@@ -10,10 +10,10 @@ from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
-from shoal.node.server.cluster.migrate import MigrateKeys, begin
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.cluster.migrate_ahead import is_emptying, keys_along, open_towards
-from shoal.node.server.session import Session
+from shoal.node.server.effects import MigrateKeys
+from shoal.node.server.server_session import ServerSession
 
 DEFAULT_TIMEOUT_MS = 1000
 _USE = KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE
@@ -93,7 +93,7 @@ def _keys_position(argv: Sequence[bytes]) -> int:
     ),
 )
 def migrate(
-    session: Session,
+    session: ServerSession,
     host: bytes,
     port: bytes,
     key: bytes,
@@ -118,7 +118,9 @@ def migrate(
         return Status(b"NOKEY")
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
     may_take_more = not (copy or session.restricted)
-    migrates_ahead = may_take_more and is_emptying(session, slot, keys, target_host, target_port)
+    migrates_ahead = may_take_more and is_emptying(
+        session.server.context, session, slot, keys, target_host, target_port
+    )
     request = MigrateKeys(
         session=session,
         host=target_host,
@@ -126,14 +128,14 @@ def migrate(
         database=target_database,
         timeout_ms=timeout_ms if timeout_ms > 0 else DEFAULT_TIMEOUT_MS,
         keys=moving,
-        along=keys_along(session, slot, keys) if migrates_ahead else (),
+        along=keys_along(session.server.context, session, slot, keys) if migrates_ahead else (),
         copy=copy,
         replace=replace,
         credentials=credentials,
-        towards=open_towards(session.server, slot, target_host, target_port),
+        towards=open_towards(session.server.context, slot, target_host, target_port),
     )
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
-    begin(session.server, request)
+    session.server.keys_in_flight.begin(request)
     return NO_REPLY
 
 

@@ -7,7 +7,7 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import PLUG_INS, command, container
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT
 _CHANGES = _ADMIN | Flag.NO_ASYNC_LOADING
@@ -42,7 +42,7 @@ def loaded_modules() -> list[Reply]:
     summary="Returns the loaded plug-ins.",
     tips=("nondeterministic_output_order",),
 )
-def module_list(session: Session) -> Reply:
+def module_list(session: ServerSession) -> Reply:
     return loaded_modules()
 
 
@@ -56,7 +56,7 @@ def module_list(session: Session) -> Reply:
     summary="Returns an error, because modules compiled for Redis cannot be loaded.",
     arguments=(Arg("path"), Arg("arg", optional=True, multiple=True)),
 )
-def module_load(session: Session, path: bytes, *args: bytes) -> Reply:
+def module_load(session: ServerSession, path: bytes, *args: bytes) -> Reply:
     return _refuse_to_load(session, path)
 
 
@@ -82,7 +82,7 @@ def module_load(session: Session, path: bytes, *args: bytes) -> Reply:
         Arg("args", "block", token="ARGS", optional=True, multiple=True, arguments=(Arg("arg"),)),
     ),
 )
-def module_loadex(session: Session, path: bytes, *args: bytes) -> Reply:
+def module_loadex(session: ServerSession, path: bytes, *args: bytes) -> Reply:
     return _refuse_to_load(session, path)
 
 
@@ -96,14 +96,14 @@ def module_loadex(session: Session, path: bytes, *args: bytes) -> Reply:
     summary="Returns an error, because plug-ins cannot be unloaded.",
     arguments=(Arg("name"),),
 )
-def module_unload(session: Session, name: bytes) -> Reply:
+def module_unload(session: ServerSession, name: bytes) -> Reply:
     session.require_permission("MODULE", session.server.config.enable_module_command)
     is_loaded = name.decode("utf-8", "replace") in PLUG_INS
     why = "operation not possible." if is_loaded else "no such module with that name"
     raise CommandError(f"ERR Error unloading module: {why}")
 
 
-def _refuse_to_load(session: Session, path: bytes) -> Reply:
+def _refuse_to_load(session: ServerSession, path: bytes) -> Reply:
     session.require_permission("MODULE", session.server.config.enable_module_command)
     name = path.decode("utf-8", "backslashreplace")
     why = f"Module {name} is not loaded: name a Python module by the directive load-commands instead"

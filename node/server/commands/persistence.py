@@ -5,10 +5,10 @@ from __future__ import annotations
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag, token
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.effects import RewriteAof, SaveSnapshot
 from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 IN_PROGRESS = "ERR Background save already in progress"
 REWRITE_IN_PROGRESS = "ERR Background append only file rewriting already in progress"
@@ -27,7 +27,7 @@ REWRITING = (
     complexity="O(N) where N is the total number of keys in all databases",
     summary="Writes a snapshot and replies once it is on disk.",
 )
-def save(session: Session) -> Reply:
+def save(session: ServerSession) -> Reply:
     if session.server.rdb.in_progress_since is not None:
         raise CommandError(IN_PROGRESS)
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
@@ -46,7 +46,7 @@ def save(session: Session) -> Reply:
     arguments=(token("SCHEDULE", optional=True, since="3.2.2"),),
     history=(("3.2.2", "Added the `SCHEDULE` option."),),
 )
-def bgsave(session: Session, *options: bytes) -> Reply:
+def bgsave(session: ServerSession, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].lower() != b"schedule"):
         raise CommandError("ERR syntax error")
     server = session.server
@@ -70,7 +70,7 @@ def bgsave(session: Session, *options: bytes) -> Reply:
     complexity="O(1)",
     summary="Starts rewriting the AOF in the background.",
 )
-def bgrewriteaof(session: Session) -> Reply:
+def bgrewriteaof(session: ServerSession) -> Reply:
     server = session.server
     if server.aof.rewriting_since is not None:
         raise CommandError(REWRITE_IN_PROGRESS)
@@ -94,5 +94,5 @@ def bgrewriteaof(session: Session) -> Reply:
     acl={"admin", "dangerous"},
     tips=("nondeterministic_output",),
 )
-def lastsave(session: Session) -> Reply:
+def lastsave(session: ServerSession) -> Reply:
     return session.server.rdb.last_save_time

@@ -7,8 +7,9 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, ChannelSpec, Flag, KeyUse, all_keys, one_key
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.pubsub import Kind, Listeners
-from shoal.node.server.session import Session
+from shoal.node.server.clients.client_state import Kind
+from shoal.node.server.clients.pubsub import Listeners
+from shoal.node.server.server_session import ServerSession
 
 _SUBSCRIBING = Flag.PUBSUB | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _PUBLISHING = Flag.PUBSUB | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.MAY_REPLICATE
@@ -28,7 +29,7 @@ _INSPECTING = Flag.PUBSUB | Flag.LOADING | Flag.STALE
     channels=ChannelSpec(several=True),
     arguments=(Arg("channel", multiple=True),),
 )
-def subscribe(session: Session, *channels: bytes) -> Reply:
+def subscribe(session: ServerSession, *channels: bytes) -> Reply:
     return session.server.pubsub.subscribe(session, Kind.CHANNEL, channels)
 
 
@@ -42,7 +43,7 @@ def subscribe(session: Session, *channels: bytes) -> Reply:
     summary="Unsubscribes from the given channels, or from all.",
     arguments=(Arg("channel", optional=True, multiple=True),),
 )
-def unsubscribe(session: Session, *channels: bytes) -> Reply:
+def unsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     return session.server.pubsub.unsubscribe(session, Kind.CHANNEL, channels)
 
 
@@ -57,7 +58,7 @@ def unsubscribe(session: Session, *channels: bytes) -> Reply:
     channels=ChannelSpec(several=True, are_patterns=True),
     arguments=(Arg("pattern", "block", multiple=True, arguments=(Arg("pattern", "pattern"),)),),
 )
-def psubscribe(session: Session, *patterns: bytes) -> Reply:
+def psubscribe(session: ServerSession, *patterns: bytes) -> Reply:
     return session.server.pubsub.subscribe(session, Kind.PATTERN, patterns)
 
 
@@ -71,7 +72,7 @@ def psubscribe(session: Session, *patterns: bytes) -> Reply:
     summary="Unsubscribes from the given patterns, or from all.",
     arguments=(Arg("pattern", "pattern", optional=True, multiple=True),),
 )
-def punsubscribe(session: Session, *patterns: bytes) -> Reply:
+def punsubscribe(session: ServerSession, *patterns: bytes) -> Reply:
     return session.server.pubsub.unsubscribe(session, Kind.PATTERN, patterns)
 
 
@@ -87,7 +88,7 @@ def punsubscribe(session: Session, *patterns: bytes) -> Reply:
     channels=ChannelSpec(several=True),
     arguments=(Arg("shardchannel", multiple=True),),
 )
-def ssubscribe(session: Session, *channels: bytes) -> Reply:
+def ssubscribe(session: ServerSession, *channels: bytes) -> Reply:
     if session.in_exec:
         raise CommandError("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
     return session.server.pubsub.subscribe(session, Kind.SHARD, channels)
@@ -104,7 +105,7 @@ def ssubscribe(session: Session, *channels: bytes) -> Reply:
     keys=all_keys(KeyUse.NOT_KEY),
     arguments=(Arg("shardchannel", optional=True, multiple=True),),
 )
-def sunsubscribe(session: Session, *channels: bytes) -> Reply:
+def sunsubscribe(session: ServerSession, *channels: bytes) -> Reply:
     return session.server.pubsub.unsubscribe(session, Kind.SHARD, channels)
 
 
@@ -122,7 +123,7 @@ def sunsubscribe(session: Session, *channels: bytes) -> Reply:
     channels=ChannelSpec(),
     arguments=(Arg("channel"), Arg("message")),
 )
-def publish(session: Session, channel: bytes, message: bytes) -> Reply:
+def publish(session: ServerSession, channel: bytes, message: bytes) -> Reply:
     receivers = session.server.pubsub.publish(channel, message)
     _forward(session, channel, message, sharded=False)
     return receivers
@@ -140,13 +141,13 @@ def publish(session: Session, channel: bytes, message: bytes) -> Reply:
     channels=ChannelSpec(),
     arguments=(Arg("shardchannel"), Arg("message")),
 )
-def spublish(session: Session, channel: bytes, message: bytes) -> Reply:
+def spublish(session: ServerSession, channel: bytes, message: bytes) -> Reply:
     receivers = session.server.pubsub.publish_sharded(channel, message)
     _forward(session, channel, message, sharded=True)
     return receivers
 
 
-def _forward(session: Session, channel: bytes, message: bytes, *, sharded: bool) -> None:
+def _forward(session: ServerSession, channel: bytes, message: bytes, *, sharded: bool) -> None:
     """Forward a message over the cluster bus or, without a cluster, in the replication stream."""
     cluster = session.server.cluster
     if cluster is None:
@@ -176,7 +177,7 @@ help_command("PUBSUB", since="6.2.0")
     summary="Returns the channels that have subscribers.",
     arguments=(Arg("pattern", "pattern", optional=True),),
 )
-def pubsub_channels(session: Session, *pattern: bytes) -> Reply:
+def pubsub_channels(session: ServerSession, *pattern: bytes) -> Reply:
     return _names(session.server.pubsub.channels, pattern, "CHANNELS")
 
 
@@ -190,7 +191,7 @@ def pubsub_channels(session: Session, *pattern: bytes) -> Reply:
     summary="Returns the shard channels that have subscribers.",
     arguments=(Arg("pattern", "pattern", optional=True),),
 )
-def pubsub_shardchannels(session: Session, *pattern: bytes) -> Reply:
+def pubsub_shardchannels(session: ServerSession, *pattern: bytes) -> Reply:
     return _names(session.server.pubsub.shard_channels, pattern, "SHARDCHANNELS")
 
 
@@ -215,7 +216,7 @@ def _names(listeners: Listeners, pattern: tuple[bytes, ...], subcommand: str) ->
     summary="Returns how many subscribers each channel has, excluding patterns.",
     arguments=(Arg("channel", optional=True, multiple=True),),
 )
-def pubsub_numsub(session: Session, *channels: bytes) -> Reply:
+def pubsub_numsub(session: ServerSession, *channels: bytes) -> Reply:
     return _counts(session.server.pubsub.channels, channels)
 
 
@@ -229,7 +230,7 @@ def pubsub_numsub(session: Session, *channels: bytes) -> Reply:
     summary="Returns how many subscribers each shard channel has.",
     arguments=(Arg("shardchannel", optional=True, multiple=True),),
 )
-def pubsub_shardnumsub(session: Session, *channels: bytes) -> Reply:
+def pubsub_shardnumsub(session: ServerSession, *channels: bytes) -> Reply:
     return _counts(session.server.pubsub.shard_channels, channels)
 
 
@@ -250,5 +251,5 @@ def _counts(listeners: Listeners, channels: tuple[bytes, ...]) -> Reply:
     complexity="O(1)",
     summary="Returns how many distinct patterns have subscribers.",
 )
-def pubsub_numpat(session: Session) -> Reply:
+def pubsub_numpat(session: ServerSession) -> Reply:
     return len(session.server.pubsub.patterns)

@@ -13,7 +13,7 @@ from shoal.node.server.clients.blocked_on_replicas import NO_LOCAL_AOF, wait_for
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.replication.replica import Replica
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING
@@ -37,7 +37,7 @@ _PRIMARY = one_of(
     summary="Makes this server a replica of another, or a primary.",
     arguments=(_PRIMARY,),
 )
-def replicaof(session: Session, host: bytes, port: bytes) -> Reply:
+def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     server = session.server
     if server.cluster is not None:
         raise CommandError("ERR REPLICAOF not allowed in cluster mode.")
@@ -71,7 +71,7 @@ def replicaof(session: Session, host: bytes, port: bytes) -> Reply:
     deprecated_since="5.0.0",
     replaced_by="`REPLICAOF`",
 )
-def slaveof(session: Session, host: bytes, port: bytes) -> Reply:
+def slaveof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     return replicaof(session, host, port)
 
 
@@ -96,7 +96,7 @@ def slaveof(session: Session, host: bytes, port: bytes) -> Reply:
         Arg("milliseconds", "integer", token="TIMEOUT", optional=True),
     ),
 )
-def failover(session: Session, *options: bytes) -> Reply:
+def failover(session: ServerSession, *options: bytes) -> Reply:
     server = session.server
     if server.cluster is not None:
         raise CommandError("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.")
@@ -153,7 +153,7 @@ def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | 
     summary="Returns this server's role and offset, with its primary or its replicas.",
     acl={"admin", "dangerous"},
 )
-def role(session: Session) -> Reply:
+def role(session: ServerSession) -> Reply:
     replication = session.server.replication
     primary_link, offset = replication.primary_link, replication.history.offset
     if primary_link is not None:
@@ -185,7 +185,7 @@ def role(session: Session) -> Reply:
     acl={"slow", "connection"},
     tips=("request_policy:all_shards", "response_policy:agg_min"),
 )
-def wait(session: Session, numreplicas: bytes, timeout: bytes) -> Reply:
+def wait(session: ServerSession, numreplicas: bytes, timeout: bytes) -> Reply:
     server = session.server
     if not server.is_primary:
         raise CommandError(
@@ -211,7 +211,7 @@ def wait(session: Session, numreplicas: bytes, timeout: bytes) -> Reply:
     acl={"slow", "connection"},
     tips=("request_policy:all_shards", "response_policy:agg_min"),
 )
-def waitaof(session: Session, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
+def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
     server = session.server
     here = require_integer(numlocal)
     if not 0 <= here <= 1:
@@ -242,7 +242,7 @@ def waitaof(session: Session, numlocal: bytes, numreplicas: bytes, timeout: byte
     summary="Starts replication with a partial resync if possible, or else a full sync.",
     arguments=(Arg("replicationid"), Arg("offset", "integer")),
 )
-def psync(session: Session, replid: bytes, offset: bytes, *request: bytes) -> Reply:
+def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes) -> Reply:
     if session.is_replica_link:
         return NO_REPLY
     replication, name = session.server.replication, replid.decode("latin-1")
@@ -265,7 +265,7 @@ def psync(session: Session, replid: bytes, offset: bytes, *request: bytes) -> Re
     complexity="O(N) where N is the size of the dataset.",
     summary="Starts replication with a full sync, for replicas that lack PSYNC.",
 )
-def sync(session: Session) -> Reply:
+def sync(session: ServerSession) -> Reply:
     if not session.is_replica_link:
         session.server.replication.synchronize_blindly(session)
     return NO_REPLY
@@ -281,7 +281,7 @@ def sync(session: Session) -> Reply:
     summary="Exchanges capabilities and offsets between a replica and its primary.",
     internal=True,
 )
-def replconf(session: Session, *args: bytes) -> Reply:
+def replconf(session: ServerSession, *args: bytes) -> Reply:
     if len(args) % 2:
         raise CommandError("ERR syntax error")
     replication = session.server.replication

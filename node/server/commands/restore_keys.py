@@ -11,7 +11,7 @@ from shoal.node.persistence.aof_writer import restoring
 from shoal.node.persistence.dump_payload import BUSY_KEY, dump, has_deadlines
 from shoal.node.persistence.restore_keys_payload import unpack
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 OTHER_SLOT = "ERR the keys of RESTORE-KEYS have to be in one hash slot"
 
@@ -34,7 +34,7 @@ OTHER_SLOT = "ERR the keys of RESTORE-KEYS have to be in one hash slot"
     internal=True,
     permission_of="restore",
 )
-def restore_keys(session: Session, *args: bytes) -> Reply:
+def restore_keys(session: ServerSession, *args: bytes) -> Reply:
     """Restore all keys or none. After an error, the sender retries them one by one.
 
     Routing uses only the first key, so this function checks that the others are in the same slot.
@@ -64,7 +64,7 @@ def restore_keys(session: Session, *args: bytes) -> Reply:
     return OK
 
 
-def _propagate(session: Session, values: dict[bytes, Value]) -> None:
+def _propagate(session: ServerSession, values: dict[bytes, Value]) -> None:
     """Propagate each key as a RESTORE, or as plain commands if a reader might not know its encoding."""
     for key, value in values.items():
         if session.keyspace.restores_as_commands and has_deadlines(value):

@@ -10,7 +10,7 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _FLAGS = Flag.NOSCRIPT | Flag.SKIP_MONITOR | Flag.MAY_REPLICATE | Flag.NO_MANDATORY_KEYS | Flag.STALE
 _FLAGS_RO = Flag.NOSCRIPT | Flag.SKIP_MONITOR | Flag.NO_MANDATORY_KEYS | Flag.STALE | Flag.READONLY
@@ -38,7 +38,7 @@ _NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
     arguments=(Arg("script"), *_REST),
     summary="Runs a Lua script.",
 )
-def eval_script(session: Session, body: bytes, key_count: bytes, *args: bytes) -> Reply:
+def eval_script(session: ServerSession, body: bytes, key_count: bytes, *args: bytes) -> Reply:
     return _evaluate(session, body, key_count, args, False)
 
 
@@ -53,12 +53,12 @@ def eval_script(session: Session, body: bytes, key_count: bytes, *args: bytes) -
     arguments=(Arg("script"), *_REST),
     summary="Runs a Lua script that does not write.",
 )
-def eval_script_ro(session: Session, body: bytes, key_count: bytes, *args: bytes) -> Reply:
+def eval_script_ro(session: ServerSession, body: bytes, key_count: bytes, *args: bytes) -> Reply:
     return _evaluate(session, body, key_count, args, True)
 
 
 def _evaluate(
-    session: Session, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
+    session: ServerSession, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     if session.debugs_scripts and not session.in_exec:
@@ -67,7 +67,7 @@ def _evaluate(
 
 
 def _load_and_run(
-    session: Session, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
+    session: ServerSession, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     keys = _count_keys(key_count, args)
@@ -87,7 +87,7 @@ def _load_and_run(
     arguments=(Arg("sha1"), *_REST),
     summary="Runs a cached Lua script by its digest.",
 )
-def evalsha(session: Session, digest: bytes, key_count: bytes, *args: bytes) -> Reply:
+def evalsha(session: ServerSession, digest: bytes, key_count: bytes, *args: bytes) -> Reply:
     return _evaluate_cached(session, digest, key_count, args, False)
 
 
@@ -102,12 +102,12 @@ def evalsha(session: Session, digest: bytes, key_count: bytes, *args: bytes) -> 
     arguments=(Arg("sha1"), *_REST),
     summary="Runs a cached Lua script that does not write, by its digest.",
 )
-def evalsha_ro(session: Session, digest: bytes, key_count: bytes, *args: bytes) -> Reply:
+def evalsha_ro(session: ServerSession, digest: bytes, key_count: bytes, *args: bytes) -> Reply:
     return _evaluate_cached(session, digest, key_count, args, True)
 
 
 def _evaluate_cached(
-    session: Session, digest: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
+    session: ServerSession, digest: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     script = scripts.cache.of_digest(digest)
@@ -152,7 +152,7 @@ help_command("SCRIPT", since="5.0.0")
     arguments=(Arg("script"),),
     summary="Compiles and caches a script and returns its digest.",
 )
-def script_load(session: Session, body: bytes) -> Reply:
+def script_load(session: ServerSession, body: bytes) -> Reply:
     scripts = session.server.scripts
     script = scripts.load(body)
     scripts.cache.keep(script)
@@ -170,7 +170,7 @@ def script_load(session: Session, body: bytes) -> Reply:
     arguments=(Arg("sha1", multiple=True),),
     summary="Returns whether each digest names a cached script.",
 )
-def script_exists(session: Session, *digests: bytes) -> Reply:
+def script_exists(session: ServerSession, *digests: bytes) -> Reply:
     cache = session.server.scripts.cache
     return [int(cache.of_digest(digest) is not None) for digest in digests]
 
@@ -185,7 +185,7 @@ def script_exists(session: Session, *digests: bytes) -> Reply:
     arguments=(Arg("sha1"),),
     summary="Returns the source of a cached script.",
 )
-def script_show(session: Session, digest: bytes) -> Reply:
+def script_show(session: ServerSession, digest: bytes) -> Reply:
     script = session.server.scripts.cache.of_digest(digest)
     if script is None:
         raise CommandError("NOSCRIPT No matching script.")
@@ -204,7 +204,7 @@ def script_show(session: Session, digest: bytes) -> Reply:
     arguments=(one_of("async", token("ASYNC"), token("SYNC"), optional=True, since="6.2.0"),),
     summary="Empties the script cache.",
 )
-def script_flush(session: Session, *mode: bytes) -> Reply:
+def script_flush(session: ServerSession, *mode: bytes) -> Reply:
     if len(mode) > 1 or (mode and mode[0].lower() not in (b"async", b"sync")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     session.server.scripts.flush()
@@ -221,7 +221,7 @@ def script_flush(session: Session, *mode: bytes) -> Reply:
     tips=("request_policy:all_shards", "response_policy:one_succeeded"),
     summary="Stops the running script unless it has written.",
 )
-def script_kill(session: Session) -> Reply:
+def script_kill(session: ServerSession) -> Reply:
     session.server.scripts.kill(function=False)
     return OK
 
@@ -236,7 +236,7 @@ def script_kill(session: Session) -> Reply:
     arguments=(one_of("mode", token("YES"), token("SYNC"), token("NO")),),
     summary="Sets whether this connection's next script runs in the debugger.",
 )
-def script_debug(session: Session, mode: bytes) -> Reply:
+def script_debug(session: ServerSession, mode: bytes) -> Reply:
     if session.out:
         raise CommandError("ERR SCRIPT DEBUG must be called outside a pipeline")
     keyword = mode.lower()

@@ -6,9 +6,9 @@ from shoal import __version__
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
-from shoal.node.server.clients.blocked_clients import Blocked, BlockReason
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.effects import AbortShutdown, Shutdown
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _SHUTDOWN_OPTIONS = frozenset({b"nosave", b"save", b"now", b"force", b"abort"})
@@ -38,7 +38,7 @@ POND = """\
         token("ABORT", optional=True, since="7.0.0"),
     ),
 )
-def shutdown(session: Session, *args: bytes) -> Reply:
+def shutdown(session: ServerSession, *args: bytes) -> Reply:
     options = {keyword.lower() for keyword in args}
     if not options <= _SHUTDOWN_OPTIONS or {b"save", b"nosave"} <= options:
         raise CommandError("ERR syntax error")
@@ -66,11 +66,9 @@ def shutdown(session: Session, *args: bytes) -> Reply:
     complexity="O(1)",
     summary="Streams the commands that the server runs to this connection.",
 )
-def monitor(session: Session) -> Reply:
+def monitor(session: ServerSession) -> Reply:
     server = session.server
-    if session not in server.monitors:
-        server.monitors.append(session)
-        server.gates.has_monitors = True
+    server.monitors.add(session)
     return OK
 
 
@@ -84,5 +82,5 @@ def monitor(session: Session) -> Reply:
     summary="Returns a small drawing and the version.",
     arguments=(Arg("version", "integer", token="VERSION", optional=True),),
 )
-def lolwut(session: Session, *options: bytes) -> Reply:
+def lolwut(session: ServerSession, *options: bytes) -> Reply:
     return Verbatim(f"{POND}Shoal ver. {__version__}\n".encode())

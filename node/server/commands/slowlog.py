@@ -8,7 +8,7 @@ from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.monitoring.slowlog import SlowEntry, Slowlog
-from shoal.node.server.session import Session
+from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.LOADING | Flag.STALE
 _BAD_COUNT = "ERR count should be greater than or equal to -1"
@@ -35,7 +35,7 @@ help_command("SLOWLOG", since="6.2.0")
     history=(("4.0.0", "Added client IP address, port and name to the reply."),),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
 )
-def slowlog_get(session: Session, *args: bytes) -> Reply:
+def slowlog_get(session: ServerSession, *args: bytes) -> Reply:
     if len(args) > 1:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.")
     count = parse_count(args[0]) if args else _DEFAULT_COUNT
@@ -77,7 +77,7 @@ def _describe(entry: SlowEntry) -> Reply:
     summary="Returns how many entries the slow log holds.",
     tips=("request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"),
 )
-def slowlog_len(session: Session) -> Reply:
+def slowlog_len(session: ServerSession) -> Reply:
     return len(session.server.command_logs.slow.entries)
 
 
@@ -91,6 +91,6 @@ def slowlog_len(session: Session) -> Reply:
     summary="Empties the slow log.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
-def slowlog_reset(session: Session) -> Reply:
+def slowlog_reset(session: ServerSession) -> Reply:
     session.server.command_logs.slow.entries.clear()
     return OK

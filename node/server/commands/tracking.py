@@ -10,8 +10,9 @@ from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, SetReply
 from shoal.node.server.clients.client_list import SYNTAX_ERROR, redirection
-from shoal.node.server.clients.tracking import Tracker
+from shoal.node.server.clients.client_state import Tracker
 from shoal.node.server.commands.client import COMMON
+from shoal.node.server.server_session import ServerSession
 from shoal.node.server.session import Session
 
 _OFF_FIRST = "before disabling tracking for this client, and then re-enabling it with a different mode."
@@ -47,7 +48,7 @@ class _TrackingOptions:
         token("NOLOOP", optional=True),
     ),
 )
-def client_tracking(session: Session, switch: bytes, *options: bytes) -> Reply:
+def client_tracking(session: ServerSession, switch: bytes, *options: bytes) -> Reply:
     requested = _parse(session, options)
     keyword = switch.lower()
     if keyword == b"on":
@@ -60,7 +61,7 @@ def client_tracking(session: Session, switch: bytes, *options: bytes) -> Reply:
     return OK
 
 
-def _parse(session: Session, options: Sequence[bytes]) -> _TrackingOptions:
+def _parse(session: ServerSession, options: Sequence[bytes]) -> _TrackingOptions:
     requested = _TrackingOptions()
     args = iter(options)
     left = len(options)
@@ -119,7 +120,7 @@ def _check_prefixes(prefixes: Sequence[bytes], existing: Collection[bytes]) -> N
                 raise CommandError(text + b"Prefixes for a single client must not overlap.")
 
 
-def _track(session: Session, requested: _TrackingOptions) -> None:
+def _track(session: ServerSession, requested: _TrackingOptions) -> None:
     tracking = session.server.tracking
     tracker = tracking.begin(session)
     tracking.redirect(tracker, requested.redirect)
@@ -138,7 +139,7 @@ def _track(session: Session, requested: _TrackingOptions) -> None:
     summary="Sets whether the keys that the next command or transaction reads are tracked.",
     arguments=(one_of("mode", token("YES"), token("NO")),),
 )
-def client_caching(session: Session, mode: bytes) -> Reply:
+def client_caching(session: ServerSession, mode: bytes) -> Reply:
     tracker, keyword = session.tracker, mode.lower()
     if tracker is None:
         raise CommandError(
@@ -164,7 +165,7 @@ def client_caching(session: Session, mode: bytes) -> Reply:
     complexity="O(1)",
     summary="Returns the ID of the client that receives this connection's invalidations.",
 )
-def client_getredir(session: Session) -> Reply:
+def client_getredir(session: ServerSession) -> Reply:
     return redirection(session)
 
 
@@ -177,7 +178,7 @@ def client_getredir(session: Session) -> Reply:
     complexity="O(1)",
     summary="Returns this connection's tracking mode, redirection and prefixes.",
 )
-def client_trackinginfo(session: Session) -> Reply:
+def client_trackinginfo(session: ServerSession) -> Reply:
     tracker = session.tracker
     prefixes = sorted((tracker and tracker.prefixes) or ())
     return {

@@ -9,8 +9,9 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, Flag, KeySpec, KeyUse, all_keys, block, key_arg
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, OK, CommandError, Reply
+from shoal.node.server.clients.transaction import Transaction
 from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.session import Session, Transaction
+from shoal.node.server.server_session import ServerSession
 
 _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY
 
@@ -24,7 +25,7 @@ _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUS
     complexity="O(1)",
     summary="Begins a transaction, which queues commands until EXEC.",
 )
-def multi(session: Session) -> Reply:
+def multi(session: ServerSession) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR MULTI calls can not be nested")
     session.transaction = Transaction()
@@ -40,7 +41,7 @@ def multi(session: Session) -> Reply:
     complexity="O(N), when N is the number of queued commands",
     summary="Drops the queued commands and ends the transaction.",
 )
-def discard(session: Session) -> Reply:
+def discard(session: ServerSession) -> Reply:
     if session.transaction is None:
         raise CommandError("ERR DISCARD without MULTI")
     session.end_transaction()
@@ -71,7 +72,7 @@ def _condition_keys(argv: Sequence[bytes]) -> list[int]:
     return found
 
 
-def _conditions_hold(session: Session, argv: Sequence[bytes]) -> bool:
+def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
     """The syntax is checked first: ACL saw no keys in a malformed line, so it must not read any."""
     positions = _condition_keys(argv)
     if not positions:
@@ -102,7 +103,7 @@ def _conditions_hold(session: Session, argv: Sequence[bytes]) -> bool:
     ),
     history=(("9.2.0", "Knows `IFEQ`, `IFNE`, `NX` and `XX`."),),
 )
-def execute(session: Session, *conditions: bytes) -> Reply:
+def execute(session: ServerSession, *conditions: bytes) -> Reply:
     transaction = session.transaction
     if transaction is None:
         raise CommandError("ERR EXEC without MULTI")
@@ -121,7 +122,7 @@ def execute(session: Session, *conditions: bytes) -> Reply:
     return _run_queued((session, transaction))
 
 
-def _run_queued(given: tuple[Session, Transaction]) -> Reply:
+def _run_queued(given: tuple[ServerSession, Transaction]) -> Reply:
     session, transaction = given
     session.in_exec, session.time_us = True, None
     try:
@@ -131,15 +132,15 @@ def _run_queued(given: tuple[Session, Transaction]) -> Reply:
         session.propagated = []  # each command has been recorded on its own; EXEC itself is not
 
 
-def _run_one(session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
+def _run_one(session: ServerSession, entry: CommandEntry, argv: Arguments) -> Reply:
     server = session.server
     if session.restricted:
         try:
             server.acl.check_queued(session, entry.spec, argv)
         except CommandError as error:
-            server.count_error(error)
+            server.statistics.count_error(error)
             return error
-    return server.dispatcher.perform(session, entry, argv)
+    return server.runner.run(session, entry, argv)
 
 
 @command(
@@ -153,7 +154,7 @@ def _run_one(session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
     arguments=(key_arg(multiple=True),),
     summary="Makes the next EXEC abort if any of the keys changes first.",
 )
-def watch(session: Session, *keys: bytes) -> Reply:
+def watch(session: ServerSession, *keys: bytes) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     if session.watched_changed:
@@ -173,6 +174,6 @@ def watch(session: Session, *keys: bytes) -> Reply:
     complexity="O(1)",
     summary="Stops watching all keys.",
 )
-def unwatch(session: Session) -> Reply:
+def unwatch(session: ServerSession) -> Reply:
     session.unwatch()
     return OK

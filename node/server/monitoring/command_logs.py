@@ -8,16 +8,14 @@ in any case. With a lower threshold for replies no command takes the short way.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import SHORT_READ_BYTES, Arguments
 from shoal.node.server.clients.client_limits import CREDIT_BYTES
+from shoal.node.server.command_table import CommandTable
+from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.slowlog import Slowlog
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+from shoal.node.server.session import Session
 
 NEVER = 1 << 62
 
@@ -25,8 +23,9 @@ NEVER = 1 << 62
 class CommandLogs:
     """The three logs of one server, by what COMMANDLOG calls them."""
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
+    def __init__(self, context: ServerContext, table: CommandTable) -> None:
+        self._context = context
+        self._table = table
         self.slow, self.large_requests, self.large_replies = Slowlog(), Slowlog(), Slowlog()
         self.by_type = {
             b"slow": self.slow,
@@ -40,11 +39,11 @@ class CommandLogs:
 
     def apply_config(self) -> None:
         """The thresholds or lengths may have changed."""
-        config = self._server.config
+        config = self._context.config
         self.request_bytes = _threshold(config.commandlog_request_larger_than)
         self.reply_bytes = _threshold(config.commandlog_reply_larger_than)
         self.short_read_bytes = min(SHORT_READ_BYTES, self.request_bytes - 1)
-        self._server.gates.measures_every_reply = self.reply_bytes <= CREDIT_BYTES
+        self._context.gates.measures_every_reply = self.reply_bytes <= CREDIT_BYTES
         self.slow.resize(config.slowlog_max_len)
         self.large_requests.resize(config.commandlog_large_request_max_len)
         self.large_replies.resize(config.commandlog_large_reply_max_len)
@@ -54,7 +53,7 @@ class CommandLogs:
         for argv in commands:
             size = request_size(argv)
             if size >= self.request_bytes:
-                entry = self._server.dispatcher.entries.get(argv[0])
+                entry = self._table.entries.get(argv[0])
                 if entry is None or not entry.spec.flags & Flag.SKIP_SLOWLOG:
                     self.large_requests.note(session, argv, size)
 

@@ -10,17 +10,15 @@ The same clock tells when a client's commands have taken their share of a turn (
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
-
-if TYPE_CHECKING:
-    from shoal.node.server.command_entry import CommandEntry
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
-
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.monitoring.command_logs import CommandLogs
+from shoal.node.server.monitoring.latency import LatencyMonitor
+from shoal.node.server.session import Session
 
 CALLS_TIMED_TOGETHER = 16
 """With so many a run ends where the next client's begins: many quick ones are not to seem a slow one."""
@@ -33,9 +31,11 @@ SHARE_NS = 1_000_000
 class CommandTimer:
     """The time since the clock was last read, and the calls that took it."""
 
-    def __init__(self, server: Server, clock_ns: Callable[[], int]) -> None:
-        self._server = server
-        self.clock_ns = clock_ns
+    def __init__(self, context: ServerContext, command_logs: CommandLogs, latency: LatencyMonitor) -> None:
+        self._context = context
+        self._command_logs = command_logs
+        self._latency = latency
+        self.clock_ns = context.clock_ns
         self.started_ns = 0
         """When the clock was last read: at the end of a command, or at the start of the turn."""
         self.entry: CommandEntry | None = None
@@ -59,16 +59,16 @@ class CommandTimer:
     def begin(self, entry: CommandEntry) -> None:
         """The calls that follow are of another command, or are to be timed alone."""
         if self.calls:
-            self.settle_at(self.clock_ns())
+            self.flush_at(self.clock_ns())
         self.entry = entry
         self.shared_by = entry if entry.shares_clock else None
 
-    def settle(self) -> None:
+    def flush(self) -> None:
         """Read the clock, and put down the time since it was last read to the calls made since."""
-        self.settle_at(self.clock_ns())
+        self.flush_at(self.clock_ns())
 
-    def settle_at(self, now_ns: int) -> None:
-        """`settle` for who has just read the clock."""
+    def flush_at(self, now_ns: int) -> None:
+        """`flush` for who has just read the clock."""
         elapsed, self.started_ns = now_ns - self.started_ns, now_ns
         calls, entry = self.calls, self.entry
         if not calls or entry is None:
@@ -83,45 +83,23 @@ class CommandTimer:
 
     def is_share_over(self, began_ns: int) -> bool:
         """After a call timed alone: whether a client that began then has had its share of the turn."""
-        self.settle()
+        self.flush()
         return self.started_ns - began_ns > SHARE_NS
-
-    def time_call(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
-        """A call ends that was timed alone."""
-        if self.calls:  # it ran others (EXEC): what they took was theirs, and the rest is its own
-            self.settle()
-        self.entry, self.latest, self.calls = entry, (session, argv), 1
-        self.shared_by = None
-        self.settle()
-
-    def add_to_call(
-        self, session: Session, entry: CommandEntry, argv: Sequence[bytes] | None, began_ns: int
-    ) -> None:
-        """A call that waited or was suspended has gone on; that there was one has been counted.
-
-        Has it ended, its words are given, and it is noted if that was slow.
-        """
-        now_ns = self.clock_ns()
-        elapsed_ns, self.started_ns = now_ns - began_ns, now_ns
-        entry.nanoseconds += elapsed_ns
-        if argv is not None and elapsed_ns >= self.slow_after_ns:
-            self.note_slow(session, entry, list(argv), elapsed_ns // 1000)
 
     def note_slow(self, session: Session, entry: CommandEntry, argv: Arguments, microseconds: int) -> None:
         """A command took long: for the slow log, the latency monitor, or both."""
-        server, flags = self._server, entry.spec.flags
-        threshold_us = server.config.slowlog_log_slower_than
+        flags = entry.spec.flags
+        threshold_us = self._context.config.slowlog_log_slower_than
         if 0 <= threshold_us <= microseconds and not flags & Flag.SKIP_SLOWLOG:
-            server.command_logs.slow.note(session, argv, microseconds)
-        threshold_ms = server.config.latency_monitor_threshold
+            self._command_logs.slow.note(session, argv, microseconds)
+        threshold_ms = self._context.config.latency_monitor_threshold
         if 0 < threshold_ms <= microseconds // 1000:
             event = "fast-command" if flags & Flag.FAST else "command"
-            server.latency.note(event, session.now_ms // 1000, microseconds // 1000)
+            self._latency.note(event, session.now_ms // 1000, microseconds // 1000)
 
     def note_spike(self, event: str, began_ns: int) -> None:
         """For the latency monitor: what ends now has taken long, perhaps."""
-        server = self._server
-        threshold_ms = server.config.latency_monitor_threshold
+        threshold_ms = self._context.config.latency_monitor_threshold
         spent_ms = (self.clock_ns() - began_ns) // 1_000_000
         if 0 < threshold_ms <= spent_ms:
-            server.latency.note(event, server.keyspace.now_ms // 1000, spent_ms)
+            self._latency.note(event, self._context.keyspace.now_ms // 1000, spent_ms)

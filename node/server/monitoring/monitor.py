@@ -2,16 +2,35 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.resp.replies import Status
 from shoal.node.server.config.directive_types import in_quotes
+from shoal.node.server.gates import Gates
+from shoal.node.server.monitoring.redaction import redacted
+from shoal.node.server.session import Session
 
-if TYPE_CHECKING:
-    from shoal.node.server.session import Session
 
-REDACTED = b"(redacted)"
+class Monitors:
+    """The clients in MONITOR mode. While there are any, every command takes the slow path."""
+
+    def __init__(self, gates: Gates) -> None:
+        self._gates = gates
+        self.sessions: dict[Session, None] = {}
+
+    def add(self, session: Session) -> None:
+        self.sessions[session] = None
+        self._gates.has_monitors = True
+
+    def remove(self, session: Session) -> None:
+        if session in self.sessions:
+            del self.sessions[session]
+            self._gates.has_monitors = bool(self.sessions)
+
+    def feed(self, session: Session, argv: Arguments) -> None:
+        """Show a command of `session` to every monitor."""
+        line = Status(monitor_line(session, argv))
+        for monitor in self.sessions:
+            monitor.send(line)
 
 
 def monitor_line(session: Session, argv: Arguments) -> bytes:
@@ -19,35 +38,3 @@ def monitor_line(session: Session, argv: Arguments) -> bytes:
     seconds, microseconds = divmod(session.keyspace.unix_us(), 1_000_000)
     words = " ".join(in_quotes(word.decode("utf-8", "surrogateescape")) for word in redacted(argv))
     return f"{seconds}.{microseconds:06d} [{session.db.index} {session.address}] {words}".encode()
-
-
-def redacted(argv: Arguments) -> Arguments:
-    """The words of a command, secrets among them replaced."""
-    name = argv[0].upper()
-    if name == b"AUTH":
-        hidden = list(range(1, len(argv)))
-    elif name in (b"HELLO", b"MIGRATE"):
-        hidden = _after_auth(argv)
-    elif name == b"ACL" and len(argv) > 2 and argv[1].upper() == b"SETUSER":
-        hidden = list(range(2, len(argv)))
-    elif name == b"CONFIG" and len(argv) > 3 and argv[1].upper() == b"SET":
-        hidden = [at + 1 for at in range(2, len(argv) - 1, 2) if _is_sensitive(argv[at])]
-    else:
-        return argv
-    shown = list(argv)
-    for position in hidden:
-        shown[position] = REDACTED
-    return shown
-
-
-def _after_auth(argv: Arguments) -> list[int]:
-    for position, word in enumerate(argv):
-        if word.upper() in (b"AUTH", b"AUTH2"):
-            words = 1 if argv[0].upper() == b"MIGRATE" and word.upper() == b"AUTH" else 2
-            return [at for at in range(position + 1, position + 1 + words) if at < len(argv)]
-    return []
-
-
-def _is_sensitive(name: bytes) -> bool:
-    parameter = DIRECTIVES.get(name.lower().decode("utf-8", "replace"))
-    return parameter is not None and parameter.sensitive

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.monitoring.monitor import redacted
-
-if TYPE_CHECKING:
-    from shoal.node.server.session import Session
+from shoal.node.server.monitoring.redaction import redacted
+from shoal.node.server.session import Session
 
 MAX_SHOWN_ARGUMENTS = 32
 MAX_SHOWN_BYTES = 128

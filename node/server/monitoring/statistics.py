@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
+
+from shoal.node.resp.replies import CommandError
 
 SAMPLE_INTERVAL_MS = 100
 SAMPLES = 16
 """How many intervals the `instantaneous_` rates are averaged over."""
+
+
+MAX_ERROR_CODE_LENGTH = 30
+MAX_ERROR_CODES = 128
+"""Beyond this number, new error codes of scripts are counted under one name, as in Valkey."""
 
 
 class Rate:
@@ -60,9 +67,19 @@ class Statistics:
         self.snapshots_begun = 0
         self.last_writer_start_us = 0
         """How long the turn took over starting the process that writes the latest file."""
-        """Of all data in the background: to disk, for a rewrite, for a replica."""
         self.reads = 0
         self.writes = 0
+        self.error_counts: Counter[str] = Counter()
+
+    def count_error(self, error: CommandError) -> None:
+        """For INFO errorstats. Scripts can make up any number of codes, so theirs are limited."""
+        code, counts = error.code, self.error_counts
+        if error.is_from_script:
+            if b" " not in error.text[: MAX_ERROR_CODE_LENGTH + 1]:
+                code = "ERR"
+            if len(counts) >= MAX_ERROR_CODES and code not in counts:
+                code = "ERRORSTATS_OVERFLOW"
+        counts[code] += 1
 
     def sample(self, steady_ms: int, commands: int) -> None:
         """Note how far the counters are; to be called a few times a second."""

@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level, Note
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.clients.blocked_clients import BlockReason
-from shoal.node.server.cluster import migrate
+from shoal.node.server.clients.client_state import BlockReason
 from shoal.node.server.effects import RoleChanged
 
 if TYPE_CHECKING:
@@ -37,7 +36,7 @@ def follow_primary(server: Server, host: str, port: int) -> None:
         server.gates.is_primary = False
         server.effects.append(RoleChanged())
         _end_waits(server)
-        migrate.give_up(server)
+        server.keys_in_flight.give_up()
     server.replication.follow(host, port)
     if server.cluster is None:
         server.config.replicaof = (host, port)

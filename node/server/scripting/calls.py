@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from binascii import crc_hqx
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from shoal.cluster.routing import Refusal, Request, Serve, route
 from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.command_entry import ANY_SLOT, SERVED
-from shoal.node.server.scripting.runs import EVERYWHERE, TO_LOG, TO_REPLICAS, ScriptRun
-from shoal.node.server.scripting.script_session import ScriptSession
-
-if TYPE_CHECKING:
-    from shoal.node.server.command_entry import CommandEntry
-    from shoal.node.server.scripting.scripts import Scripts
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.command_entry import ANY_SLOT, SERVED, CommandEntry
+from shoal.node.server.command_table import CommandTable
+from shoal.node.server.context import ServerContext
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.scripting.debugger import ScriptDebugger
+from shoal.node.server.scripting.runs import EVERYWHERE, TO_AOF, TO_REPLICAS, ScriptRun
+from shoal.node.server.session import Session
 
 _STALE, _DENYOOM = int(Flag.STALE), int(Flag.DENYOOM)
 _WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
@@ -27,35 +26,49 @@ _WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
 class ScriptCalls:
     """Runs the commands of one server's scripts, in a session of their own."""
 
-    def __init__(self, scripts: Scripts) -> None:
-        self.scripts = scripts
-        self.server = scripts.server
-        self.session = ScriptSession(scripts.server)
-        self.clock_ns = scripts.server.timer.clock_ns
-        self.entries = scripts.server.dispatcher.entries
-        self.keyspace = scripts.server.keyspace
+    def __init__(
+        self,
+        context: ServerContext,
+        session: Session,
+        table: CommandTable,
+        runner: CommandRunner,
+        acl: AccessControl,
+        tracking: Tracking,
+    ) -> None:
+        self._context = context
+        self.session = session
+        self._table = table
+        self._runner = runner
+        self._acl = acl
+        self._tracking = tracking
+        self._keyspace, self._served = context.keyspace, context.gates.served
+        self._entries, self._clock_ns = table.entries, context.clock_ns
+        self.running: ScriptRun | None = None
+        self.debugger: ScriptDebugger | None = None
+        """The debugger of the running script, if it has one."""
+        self.may_run_any_command = False
+        """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
 
     def call(self, words: tuple[bytes, ...]) -> Reply:
         """Run a command for the script that runs; an error is its reply.
 
         As in `Dispatcher.execute_all`, what nothing stands in the way of takes the short way, in place.
         """
-        server, session, run = self.server, self.session, self.scripts.running
+        session, run = self.session, self.running
         if run is None:
             return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
-        entry, count = self.entries.get(words[0]), len(words)
+        entry, count = self._entries.get(words[0]), len(words)
         if (
             entry is None
             or not run.is_plain
             or not entry.min_args <= count <= entry.max_args
             or not entry.runs_in_scripts
-            or (server.gates.served is not None and not _is_served(server.gates.served, run, entry, words))
+            or (self._served is not None and not _is_served(self._served, run, entry, words))
         ):
-            return _call_carefully(server, session, run, list(words))
+            return self._call_checked(run, list(words))
         if entry.changes_data:
             run.wrote = True
-        keyspace, clock_ns, handler = self.keyspace, self.clock_ns, entry.handler
-        changes, began_ns = keyspace.changes, clock_ns()
+        handler, changes, began_ns = entry.handler, self._keyspace.changes, self._clock_ns()
         reply: Reply
         try:
             if count == 2:
@@ -65,18 +78,120 @@ class ScriptCalls:
             else:
                 reply = handler(session, *words[1:])
         except Exception as error:
-            reply = server.dispatcher.failed(entry, error)
-        if keyspace.changes != changes or session.propagated is not None:
-            if keyspace.is_propagating:
-                server.propagation.record(session, words)
-            else:
-                session.propagated = None  # nobody is to hear of it
-        elapsed_ns = clock_ns() - began_ns
-        entry.nanoseconds += elapsed_ns
-        entry.histogram_ns[elapsed_ns.bit_length()] += 1
-        if elapsed_ns >= server.timer.slow_after_ns:
-            server.timer.note_slow(session, entry, list(words), elapsed_ns // 1000)
+            reply = self._runner.failed(entry, error)
+        self._runner.after_call(session, entry, words, changes, began_ns)
         return reply
+
+    def may_run(self, words: Sequence[bytes]) -> bool | bytes:
+        entry, run = self._table.look_up(words), self.running
+        if entry is None:
+            return b"Invalid command passed to redis.acl_check_cmd()"
+        if not entry.min_args <= len(words) <= entry.max_args:
+            return b"Wrong number of args for redis.acl_check_cmd()"
+        if run is None or not run.caller.restricted:
+            return True
+        return self._acl.denial(run.caller.user, entry.spec, words) is None
+
+    def _call_checked(self, run: ScriptRun, words: list[bytes]) -> Reply:
+        """The same, with every check in Redis's order."""
+        entry, debugger = self._table.look_up(words), self.debugger
+        if debugger is not None:
+            debugger.command_called(words)
+        try:
+            if entry is None:
+                raise CommandError(self._unknown_command(words))
+            self._check(run, entry, words)
+        except CommandError as error:
+            self._context.statistics.count_error(error)
+            if entry is not None:
+                entry.rejected_calls += 1
+            if debugger is not None:
+                debugger.command_refused(error.text)
+            return error
+        before, timer = len(self._runner.propagation.operations), self._runner.timer
+        began_ns = timer.started_ns
+        reply = self._runner.run(self.session, entry, words)
+        timer.started_ns = began_ns  # a script's time includes that of its commands
+        if run.caller.tracker is not None:
+            self._tracking.command_ran(run.caller.tracker, entry, words)
+        if run.targets != EVERYWHERE:
+            self._restrict_propagation(run, before)
+        if debugger is not None:
+            debugger.command_answered(reply)
+        return reply
+
+    def _restrict_propagation(self, run: ScriptRun, before: int) -> None:
+        """What a command changed goes only where the script wants it: `redis.set_repl`."""
+        propagation = self._runner.propagation
+        changes = [words for _, words in propagation.operations[before:]]
+        if not run.targets:
+            del propagation.operations[before:]
+        elif run.targets == TO_REPLICAS:
+            propagation.only_for_replicas += changes
+        elif run.targets == TO_AOF:
+            propagation.only_for_aof += changes
+
+    def _unknown_command(self, words: Sequence[bytes]) -> str:
+        if len(words) == 1 and words[0].lower() in self._table.subcommands:
+            return _WRONG_ARITY
+        return "ERR Unknown Redis command called from script"
+
+    def _check(self, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
+        """Raise why this command may not run in this script, in Redis's order."""
+        flags = entry.flag_bits
+        if not entry.min_args <= len(words) <= entry.max_args:
+            raise CommandError(_WRONG_ARITY)
+        if not entry.runs_in_scripts and not self.may_run_any_command:
+            raise CommandError("ERR This Redis command is not allowed from script")
+        if self._context.gates.is_stale_replica and not flags & _STALE:
+            raise CommandError("ERR Can not execute the command on a stale replica")
+        if run.caller.restricted:
+            self._acl.check_in_script(run.caller, entry.spec, words)
+        if run.read_only and entry.is_write:
+            raise CommandError("ERR Write commands are not allowed from read-only scripts.")
+        is_replayed = run.caller.is_primary_link
+        if entry.changes_data and not run.wrote and not is_replayed:
+            self._context.gates.check_writable()
+        if (
+            flags & _DENYOOM
+            and run.was_out_of_memory
+            and not (run.allows_out_of_memory or run.wrote or is_replayed)
+        ):
+            raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
+        if entry.changes_data:
+            run.wrote = True
+        if self._context.cluster is not None and not is_replayed:
+            self._check_slots(run, entry, words)
+
+    def _check_slots(self, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
+        """Keys that were not declared must be served here too, and in one slot unless the script may
+        cross."""
+        cluster = self._context.cluster
+        assert cluster is not None
+        keys = [words[position] for position in entry.spec.key_positions(words)]
+        if not keys:
+            return
+        request = Request(
+            keys,
+            is_write=entry.changes_data,
+            asking=run.caller.asking or bool(entry.spec.flags & Flag.ASKING),
+            readonly=run.caller.readonly,
+        )
+        database = self._context.keyspace.databases[0]
+        decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
+        if decision is Refusal.DOWN_FOR_WRITES:
+            raise CommandError(
+                "ERR Script attempted to execute a write command while the cluster is down and readonly"
+            )
+        if decision is Refusal.DOWN:
+            raise CommandError("ERR Script attempted to execute a command while the cluster is down")
+        if not isinstance(decision, Serve):
+            raise CommandError("ERR Script attempted to access a non local key in a cluster node")
+        slot = key_slot(keys[0])
+        if run.slot is None:
+            run.slot = slot
+        elif run.slot != slot and not run.may_cross_slots:
+            raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
 
 
 def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> bool:
@@ -91,105 +206,3 @@ def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, words: Se
     if run.slot is None:
         run.slot = slot
     return run.slot == slot or run.may_cross_slots
-
-
-def _call_carefully(server: Server, session: Session, run: ScriptRun, words: list[bytes]) -> Reply:
-    """The same, with every check in Redis's order."""
-    entry, debugger = server.dispatcher.table.look_up(words), server.scripts.debugger
-    if debugger is not None:
-        debugger.command_called(words)
-    try:
-        if entry is None:
-            raise CommandError(_unknown(server, words))
-        _check(server, run, entry, words)
-    except CommandError as error:
-        server.count_error(error)
-        if entry is not None:
-            entry.rejected_calls += 1
-        if debugger is not None:
-            debugger.command_refused(error.text)
-        return error
-    before, timer = len(server.propagation.operations), server.timer
-    began_ns, timed_entry = timer.started_ns, timer.entry
-    reply = server.dispatcher.perform(session, entry, words)
-    # What the command took was counted as its own; the script's own time is all of it.
-    timer.started_ns, timer.entry = began_ns, timed_entry
-    if run.caller.tracker is not None:
-        server.tracking.command_ran(run.caller.tracker, entry, words)
-    if run.targets != EVERYWHERE:
-        _keep_back(server, run, before)
-    if debugger is not None:
-        debugger.command_answered(reply)
-    return reply
-
-
-def _keep_back(server: Server, run: ScriptRun, before: int) -> None:
-    """What a command changed goes only where the script wants it: `redis.set_repl`."""
-    propagation = server.propagation
-    changes = [words for _, words in propagation.operations[before:]]
-    if not run.targets:
-        del propagation.operations[before:]
-    elif run.targets == TO_REPLICAS:
-        propagation.only_for_replicas += changes
-    elif run.targets == TO_LOG:
-        propagation.only_for_log += changes
-
-
-def _unknown(server: Server, words: Sequence[bytes]) -> str:
-    if len(words) == 1 and words[0].lower() in server.dispatcher.table.subcommands:
-        return _WRONG_ARITY
-    return "ERR Unknown Redis command called from script"
-
-
-def _check(server: Server, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
-    """Raise why this command may not run in this script, in Redis's order."""
-    flags = entry.flag_bits
-    if not entry.min_args <= len(words) <= entry.max_args:
-        raise CommandError(_WRONG_ARITY)
-    if not entry.runs_in_scripts and not server.scripts.may_run_any_command:
-        raise CommandError("ERR This Redis command is not allowed from script")
-    if server.gates.is_stale_replica and not flags & _STALE:
-        raise CommandError("ERR Can not execute the command on a stale replica")
-    if run.caller.restricted:
-        server.acl.check_in_script(run.caller, entry.spec, words)
-    if run.read_only and entry.is_write:
-        raise CommandError("ERR Write commands are not allowed from read-only scripts.")
-    obeys = run.caller.is_primary_link
-    if entry.changes_data and not run.wrote and not obeys:
-        server.gates.check_writable()
-    if flags & _DENYOOM and run.was_out_of_memory and not (run.allows_out_of_memory or run.wrote or obeys):
-        raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
-    if entry.changes_data:
-        run.wrote = True
-    if server.cluster is not None and not obeys:
-        _check_slots(server, run, entry, words)
-
-
-def _check_slots(server: Server, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
-    """Keys that were not declared must be served here too, and in one slot unless the script may cross."""
-    cluster = server.cluster
-    assert cluster is not None
-    keys = [words[position] for position in entry.spec.key_positions(words)]
-    if not keys:
-        return
-    request = Request(
-        keys,
-        is_write=entry.changes_data,
-        asking=run.caller.asking or bool(entry.spec.flags & Flag.ASKING),
-        readonly=run.caller.readonly,
-    )
-    database = server.keyspace.databases[0]
-    decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
-    if decision is Refusal.DOWN_FOR_WRITES:
-        raise CommandError(
-            "ERR Script attempted to execute a write command while the cluster is down and readonly"
-        )
-    if decision is Refusal.DOWN:
-        raise CommandError("ERR Script attempted to execute a command while the cluster is down")
-    if not isinstance(decision, Serve):
-        raise CommandError("ERR Script attempted to access a non local key in a cluster node")
-    slot = key_slot(keys[0])
-    if run.slot is None:
-        run.slot = slot
-    elif run.slot != slot and not run.may_cross_slots:
-        raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")

@@ -8,17 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import Interpreter, RegisteredFunction
 from shoal.node.scripting.library_header import BAD_NAME, is_name, split_header
 from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
+from shoal.node.server.context import ServerContext
 from shoal.node.server.scripting.runs import Runnable
-
-if TYPE_CHECKING:
-    from shoal.node.server.scripting.scripts import Scripts
+from shoal.node.server.scripting.script_api import ScriptApi
 
 NAME_OF_LIBRARIES = b"@user_function"
 
@@ -43,9 +41,10 @@ class Library:
 class Functions:
     """Every library of a server."""
 
-    def __init__(self, scripts: Scripts) -> None:
-        self._scripts = scripts
-        self._keyspace = scripts.server.keyspace
+    def __init__(self, context: ServerContext, api: ScriptApi) -> None:
+        self._context = context
+        self._api = api
+        self._keyspace = context.keyspace
         self._interpreter: Interpreter | None = None
         self._libraries: dict[bytes, Library] = {}
         self._by_name: dict[bytes, Function] = {}
@@ -56,7 +55,7 @@ class Functions:
     def interpreter(self) -> Interpreter:
         """The Lua state of all libraries; scripts have another."""
         if self._interpreter is None:
-            self._interpreter = self._scripts.new_interpreter()
+            self._interpreter = self._api.new_interpreter()
         return self._interpreter
 
     @property
@@ -68,13 +67,13 @@ class Functions:
     def libraries(self) -> dict[bytes, Library]:
         """By name, in the order in which they were loaded."""
         if self._compiled_from is not self._keyspace.functions:
-            self._compile_anew()
+            self._recompile()
         return self._libraries
 
     def find(self, name: bytes) -> Function | None:
         """The function of that name, however it is spelled."""
         if self._compiled_from is not self._keyspace.functions:
-            self._compile_anew()
+            self._recompile()
         return self._by_name.get(name.lower())
 
     # --- changing them -----------------------------------------------------------------------------
@@ -86,19 +85,19 @@ class Functions:
         if name in libraries and not replace:
             raise CommandError(b"ERR Library '" + name + b"' already exists")
         others = {known: library for known, library in libraries.items() if known != name}
-        self._adopt({**others, name: self._compile(code, others)})
+        self._store({**others, name: self._compile(code, others)})
         return name
 
     def delete(self, name: bytes) -> None:
         """Remove a library."""
         if name not in self.libraries:
             raise CommandError("ERR Library not found")
-        self._adopt({known: library for known, library in self.libraries.items() if known != name})
+        self._store({known: library for known, library in self.libraries.items() if known != name})
 
     def flush(self) -> None:
         """Remove every library, and the Lua state with them."""
         self._interpreter = None
-        self._adopt({})
+        self._store({})
 
     def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> None:
         """Add the libraries of a payload, all or none."""
@@ -109,14 +108,14 @@ class Functions:
                 raise CommandError(b"ERR Library " + name + b" already exists")
             libraries.pop(name, None)
             libraries[name] = self._compile(code, libraries)
-        self._adopt(libraries)
+        self._store(libraries)
 
-    def _adopt(self, libraries: dict[bytes, Library]) -> None:
+    def _store(self, libraries: dict[bytes, Library]) -> None:
         self._keyspace.functions = tuple(library.code for library in libraries.values())
         self._keyspace.changes += 1
-        self._take(libraries)
+        self._index(libraries)
 
-    def _take(self, libraries: dict[bytes, Library]) -> None:
+    def _index(self, libraries: dict[bytes, Library]) -> None:
         self._libraries, self._compiled_from = libraries, self._keyspace.functions
         self._by_name = {
             name.lower(): function
@@ -126,7 +125,7 @@ class Functions:
 
     # --- compiling ---------------------------------------------------------------------------------
 
-    def _compile_anew(self) -> None:
+    def _recompile(self) -> None:
         """The sources were replaced, by a snapshot. One of them that is no library is left out, and told."""
         self._interpreter = None
         libraries: dict[bytes, Library] = {}
@@ -136,14 +135,13 @@ class Functions:
                 libraries[library.name] = library
             except CommandError as error:
                 text = f"A library of functions cannot be loaded: {error}"
-                self._scripts.server.effects.append(Note(Level.WARNING, text))
-        self._take(libraries)
+                self._context.log(Level.WARNING, text)
+        self._index(libraries)
 
     def _compile(self, code: bytes, others: dict[bytes, Library]) -> Library:
         """Run a library's code; the functions it registers must have names that no other library uses."""
         name, source = split_header(code)
         library = Library(name, code)
-        scripts = self._scripts
 
         def accept(registered: RegisteredFunction) -> bytes | None:
             if not is_name(registered.name):
@@ -155,11 +153,11 @@ class Functions:
             library.functions[registered.name] = self._function(registered)
             return None
 
-        scripts.loading_since_ns = scripts.server.timer.clock_ns()
+        self._api.loading_since_ns = self._context.clock_ns()
         try:
             found = self.interpreter.load_library(source, NAME_OF_LIBRARIES, accept)
         finally:
-            scripts.loading_since_ns = None
+            self._api.loading_since_ns = None
         if not found:
             raise CommandError("ERR No functions registered")
         taken = {known.lower() for other in others.values() for known in other.functions}

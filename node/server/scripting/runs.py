@@ -4,22 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-from shoal.cluster.slots import key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import Interpreter, Script
 from shoal.node.scripting.shebang import ScriptFlag
+from shoal.node.server.context import ServerContext
+from shoal.node.server.session import Session
 
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
-
-TO_LOG, TO_REPLICAS = 1, 2
+TO_AOF, TO_REPLICAS = 1, 2
 """The targets of `redis.set_repl`: redis.REPL_AOF and redis.REPL_REPLICA."""
 
-EVERYWHERE = TO_LOG | TO_REPLICAS
+EVERYWHERE = TO_AOF | TO_REPLICAS
 
 BUSY_SCRIPT = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
 BUSY_FUNCTION = "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
@@ -63,11 +59,17 @@ class ScriptRun:
     is_busy = False
     """It takes longer than `busy-reply-threshold`: others are served in between."""
     killed = False
+    was_out_of_memory = False
 
     def __init__(
-        self, script: Runnable, caller: Session, key_count: int, words: Sequence[bytes], read_only: bool
+        self,
+        script: Runnable,
+        caller: Session,
+        key_count: int,
+        words: Sequence[bytes],
+        read_only: bool,
+        started_ns: int,
     ) -> None:
-        server = caller.server
         self.script = script
         self.caller = caller
         self.key_count = key_count
@@ -76,10 +78,9 @@ class ScriptRun:
         self.read_only = read_only
         if not caller.in_exec:
             caller.time_us = None
-        self.started_ns = server.timer.started_ns
-        self.was_out_of_memory = server.gates.is_out_of_memory
-        self.slot = key_slot(words[0]) if key_count and server.cluster is not None else None
-        """Cluster mode: the one slot it may touch; None until that is known."""
+        self.started_ns = started_ns
+        self.slot: int | None = None
+        """In cluster mode, the one slot that the script may access, once that is known."""
 
     @property
     def allows_out_of_memory(self) -> bool:
@@ -110,18 +111,18 @@ def effective_flags(flags: Flag, declared: int) -> Flag:
     return flags
 
 
-def check_may_run(server: Server, run: ScriptRun) -> None:
+def check_may_run(context: ServerContext, run: ScriptRun) -> None:
     """Raise what a script gets that may not begin here and now."""
     flags = run.script.flags
     if flags & _COMPATIBLE:
-        if server.gates.is_stale_replica:
+        if context.gates.is_stale_replica:
             raise CommandError(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
             )
         return
-    if flags & _NO_CLUSTER and server.cluster is not None:
+    if flags & _NO_CLUSTER and context.cluster is not None:
         raise CommandError("ERR Can not run script on cluster, 'no-cluster' flag is set.")
-    if server.gates.is_stale_replica and not flags & _ALLOW_STALE:
+    if context.gates.is_stale_replica and not flags & _ALLOW_STALE:
         raise CommandError(
             "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no'"
             " and 'allow-stale' flag is not set on the script."
@@ -130,23 +131,23 @@ def check_may_run(server: Server, run: ScriptRun) -> None:
         run.read_only = True
         return
     if not run.caller.is_primary_link:
-        _check_may_write(server)
+        _check_may_write(context)
     if run.read_only:
         raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
-    if server.gates.is_out_of_memory and not flags & _ALLOW_OOM:
+    if context.gates.is_out_of_memory and not flags & _ALLOW_OOM:
         raise CommandError(
             "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
         )
 
 
-def _check_may_write(server: Server) -> None:
-    if not server.is_primary:
-        if server.config.replica_read_only:
+def _check_may_write(context: ServerContext) -> None:
+    if not context.gates.is_primary:
+        if context.config.replica_read_only:
             raise CommandError("READONLY Can not run script with write flag on readonly replica")
-    elif server.gates.cannot_save:
+    elif context.gates.cannot_save:
         raise CommandError(
             "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk."
             " Writable scripts are blocked. Use 'no-writes' flag for read only scripts."
         )
     else:
-        server.gates.check_writable()
+        context.gates.check_writable()

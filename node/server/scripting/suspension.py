@@ -14,18 +14,19 @@ commands behind it wait (`ReplaySession`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from greenlet import getcurrent, greenlet
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
-
-if TYPE_CHECKING:
-    from shoal.node.resp.parser import Arguments
-    from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.command_table import CommandTable
+from shoal.node.server.context import ServerContext
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.session import Session
 
 T = TypeVar("T")
 PAUSED = object()
@@ -42,17 +43,28 @@ class Raised:
 class Suspension:
     """Runs the commands of one server that may be suspended; at most one is."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
+    def __init__(
+        self,
+        context: ServerContext,
+        table: CommandTable,
+        runner: CommandRunner,
+        tracking: Tracking,
+        on_end: Callable[[], None],
+    ) -> None:
+        self._context = context
+        self._table = table
+        self._runner = runner
+        self._tracking = tracking
+        self._on_end = on_end
         self._worker: greenlet | None = None
         """The stack on which bodies run."""
-        self._is_at_work = False
+        self._is_worker_busy = False
         """A body runs there now, or is suspended."""
         self._session: Session | None = None
         """Whose command is suspended."""
         self._is_waiting = False
         """It goes on only when it is told to."""
-        self.command: Sequence[bytes] = ()
+        self.command: Arguments = []
         """Its words, as soon as they are told: see `spell`."""
         self._operations: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
         self._now_ms = 0
@@ -68,43 +80,43 @@ class Suspension:
         """Whether the suspended command is to go on as soon as may be."""
         return self._session is not None and not self._is_waiting
 
-    def run(self, session: Session, body: Callable[[T], Reply], given: T) -> Reply:
+    def run(self, session: Session, body: Callable[[T], Reply], argument: T) -> Reply:
         """Run a command's body; NO_REPLY if it was suspended, and the client is told when it ends."""
-        if self._is_at_work:
-            return body(given)  # part of a transaction that is being run so already
-        began_ns = self.server.timer.started_ns
+        if self._is_worker_busy:
+            return body(argument)  # part of a transaction that is being run so already
+        began_ns = self._runner.timer.started_ns
         worker = self._worker
         if worker is None:
             worker = self._worker = greenlet(self._work)
-        self._is_at_work = True
-        outcome = worker.switch(body, given)
+        self._is_worker_busy = True
+        outcome = worker.switch(body, argument)
         if outcome is PAUSED:
             self._suspend(session, began_ns)
             return NO_REPLY
-        self._is_at_work = False
+        self._is_worker_busy = False
         if type(outcome) is Raised:
             raise outcome.error
         return outcome  # type: ignore[no-any-return]
 
-    def _work(self, body: Callable[[Any], Reply], given: Any) -> None:
+    def _work(self, body: Callable[[Any], Reply], argument: Any) -> None:
         """One body after the other: a stack that lasts is cheaper than one for each."""
         switch_back = getcurrent().parent.switch
         while True:
             outcome: Reply | Raised
             try:
-                outcome = body(given)
+                outcome = body(argument)
             except Exception as error:
                 outcome = Raised(error)
-            body, given = switch_back(outcome)
+            body, argument = switch_back(outcome)
 
     def _suspend(self, session: Session, began_ns: int) -> None:
         self._session, self._began_ns = session, began_ns
-        self._keep()
+        self._save_state()
         session.propagated = []
         session.begin_suspension()
-        self.server.gates.is_script_suspended = True
+        self._context.gates.is_script_suspended = True
 
-    def spell(self, session: Session, argv: Sequence[bytes]) -> None:
+    def set_command(self, session: Session, argv: Arguments) -> None:
         """A client waits, for its suspended command perhaps, which it typed like this."""
         if session is self._session:
             self.command = argv
@@ -124,40 +136,37 @@ class Suspension:
         self._is_waiting = False
 
     def resume(self) -> None:
-        """Run the suspended command until it pauses or ends; then its client has its reply."""
-        server, worker, session = self.server, self._worker, self._session
-        propagation = server.propagation
+        """Run the suspended command until it pauses again or finishes."""
+        worker, session = self._worker, self._session
         assert worker is not None and session is not None
-        entry = server.dispatcher.table.look_up(self.command)
-        assert entry is not None
-        keyspace = server.keyspace
+        keyspace, propagation, tracking = self._context.keyspace, self._runner.propagation, self._tracking
         now_ms, keyspace.now_ms = keyspace.now_ms, self._now_ms
         expiry_mode, keyspace.expiry_mode = keyspace.expiry_mode, self._expiry_mode
         operations, propagation.operations = propagation.operations, self._operations
-        server.tracking.running = session
+        tracking.running = session
         outcome = worker.switch()
-        server.tracking.running = None
+        tracking.running = None
         if outcome is PAUSED:
-            self._keep()
+            self._save_state()
         keyspace.now_ms, keyspace.expiry_mode = now_ms, expiry_mode
-        if outcome is PAUSED:
-            propagation.operations = operations
-            return
-        self._is_at_work, self._session = False, None
-        reply: Reply = outcome
-        if type(outcome) is Raised:
-            reply = server.dispatcher.failed(entry, outcome.error)
         propagation.operations = operations + propagation.operations
-        session.propagated = None
-        if propagation.operations:
-            propagation.propagate_recorded(session)
-        server.timer.add_to_call(session, entry, self.command, self._began_ns)
-        server.gates.is_script_suspended = False
-        session.end_suspension(reply)
-        server.suspension_ended()
+        if outcome is not PAUSED:
+            self._finish(session, outcome)
 
-    def _keep(self) -> None:
+    def _finish(self, session: Session, outcome: Reply | Raised) -> None:
+        runner, entry = self._runner, self._table.look_up(self.command)
+        assert entry is not None
+        self._is_worker_busy, self._session = False, None
+        reply = runner.failed(entry, outcome.error) if isinstance(outcome, Raised) else outcome
+        changes = self._context.keyspace.changes  # the commands that it ran have recorded their own
+        runner.after_call(session, entry, self.command, changes, self._began_ns, is_resumed=True)
+        self._context.gates.is_script_suspended = False
+        runner.finish_blocked(session, NO_REPLY if session.closing else reply)
+        session.end_suspension(reply)
+        self._on_end()
+
+    def _save_state(self) -> None:
         """Keep back what the command has changed so far, and what it sees of the time."""
-        propagation = self.server.propagation
+        propagation = self._runner.propagation
         self._operations, propagation.operations = propagation.operations, []
-        self._now_ms, self._expiry_mode = self.server.keyspace.now_ms, self.server.keyspace.expiry_mode
+        self._now_ms, self._expiry_mode = self._context.keyspace.now_ms, self._context.keyspace.expiry_mode

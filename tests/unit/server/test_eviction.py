@@ -13,8 +13,8 @@ import pytest
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings, LfuTable
 from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.server.command_entry import WRITES
-from shoal.node.server.eviction import EMPTY_SERVER_BYTES
 from shoal.node.server.host import NoHost
+from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.server import Server
 from tests.unit.server.client import NOW_MS, Client, World, fields
@@ -57,7 +57,7 @@ def client(world: World) -> Client:
 def limit(world: World, policy: str, extra_bytes: int, **directives: int) -> None:
     """Allow so many bytes beyond what is used now."""
     options = [word for name, value in directives.items() for word in (name.replace("_", "-"), value)]
-    allowed = max(world.server.eviction.used_bytes() + extra_bytes, 1)
+    allowed = max(world.server.memory.used_bytes() + extra_bytes, 1)
     assert world.client()("CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", allowed, *options) == "OK"
 
 
@@ -90,7 +90,7 @@ def test_memory_stays_below_the_limit_and_only_keys_that_may_go_do(
     limit(world, policy, 30_000)
     fill(client, 200, "EX", 1000)
     world.pass_time(1)
-    assert world.server.eviction.used_bytes() <= world.server.config.maxmemory
+    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
     assert client("DBSIZE") < 60
     assert remaining(client, kept) == set(kept)
     assert world.server.keyspace.evicted > 150
@@ -196,7 +196,7 @@ def test_a_command_that_grows_beyond_its_words_is_measured_before_the_next(
     client("SETRANGE", "big", 20_000, "x")
     client("SET", "k", 1)
     assert client("EXISTS", "big", "k") == 2
-    assert world.server.eviction.used_bytes() <= world.server.config.maxmemory
+    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
 
 
 def test_far_from_the_limit_writes_take_the_short_way_and_little_is_measured(
@@ -229,7 +229,7 @@ def test_what_has_come_of_unfinished_commands_makes_keys_go_with_the_next_turn(
     for other in others * 2:
         other.send(b"x" * 2_000)
         world.pass_time(1)
-        assert world.server.eviction.used_bytes() <= world.server.config.maxmemory
+        assert world.server.memory.used_bytes() <= world.server.config.maxmemory
     assert len(remaining(client, keys)) < 30
 
 
@@ -282,7 +282,7 @@ def test_much_to_evict_takes_several_turns(world: World, client: Client) -> None
     assert 20 < client("DBSIZE") < 100
     while world.server.wants_turn:
         world.pass_time(1)
-    assert world.server.eviction.used_bytes() <= world.server.config.maxmemory
+    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
 
 
 # --- how often keys are used -----------------------------------------------------------------------------

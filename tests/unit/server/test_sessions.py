@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.server import COMMANDS_PER_CLIENT_PER_TURN
+from shoal.node.server.client_input import COMMANDS_PER_CLIENT_PER_TURN
 from tests.unit.server.client import World
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.runtime.process.heap import heap_meter
-from shoal.node.server.clients.client_eviction import output_bytes
+from shoal.node.server.clients.client_memory import output_bytes
 from tests.unit.server.client import Client, World, fields
 
 KIB = 1024
@@ -29,7 +29,7 @@ def unfinished(client: Client, kibibytes: int) -> None:
 
 def gone(world: World, *clients: Client) -> list[bool]:
     """Whether each is hung up on at the end of this turn."""
-    world.server.client_eviction.settle()
+    world.server.client_eviction.enforce()
     return [client.is_hung_up for client in clients]
 
 

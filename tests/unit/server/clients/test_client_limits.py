@@ -21,16 +21,18 @@ def hung_up_on(world: World) -> list[Session]:
 def test_there_is_room_for_maxclients_and_the_refused_are_counted() -> None:
     world = World(maxclients=2)
     client = world.client()
-    assert refusal(world.server, "127.0.0.1:1") is None
+    assert world.server.client_limits.refusal("127.0.0.1:1") is None
     world.client()
-    assert refusal(world.server, "127.0.0.1:1") == TOO_MANY_CLIENTS
+    assert world.server.client_limits.refusal("127.0.0.1:1") == TOO_MANY_CLIENTS
     assert "rejected_connections:1\r\n" in client("INFO", "stats")
 
 
 def test_without_a_password_only_this_machine_is_let_in_unless_told_otherwise() -> None:
     server = World().server
-    assert refusal(server, "10.1.2.3:1") == PROTECTED
-    assert [refusal(server, local) for local in ("127.0.0.9:1", "[::1]:1", "shoal.sock:0")] == [None] * 3
+    assert server.client_limits.refusal("10.1.2.3:1") == PROTECTED
+    assert [server.client_limits.refusal(local) for local in ("127.0.0.9:1", "[::1]:1", "shoal.sock:0")] == [
+        None
+    ] * 3
     assert refusal(World(requirepass="secret").server, "10.1.2.3:1") is None
     assert refusal(World(protected_mode=False).server, "10.1.2.3:1") is None
 
@@ -104,12 +106,12 @@ def test_up_to_a_limit_answers_pile_up(directive: str, limit: str) -> None:
     client("SET", "big", "x" * (1 << 20))
     for _ in range(45):
         client.send(b"GET big\r\n")
-        world.server.client_eviction.settle()
+        world.server.client_eviction.enforce()
     assert client.session.out_bytes > 45 << 20
     for _ in range(10):
         client.send(b"GET big\r\n")
         world.server.client_eviction.touched.add(client.session)
-        world.server.client_eviction.settle()
+        world.server.client_eviction.enforce()
     assert client.is_hung_up
 
 

@@ -159,7 +159,7 @@ def test_a_replica_tells_of_what_its_primary_changes(world: World) -> None:
     reader("GET", "k")
     stream = world.client()
     stream.session.is_primary_link = True
-    world.server.dispatcher.apply(stream.session, [b"SET", b"k", b"1"])
+    world.server.replay.apply(stream.session, [b"SET", b"k", b"1"])
     assert reader.received() == [["invalidate", ["k"]]]
 
 

@@ -22,13 +22,13 @@ class Counted(Member):
         super().__init__(A)
         self.careful = 0
         dispatcher = self.server.dispatcher
-        carefully = dispatcher.execute_carefully
+        carefully = dispatcher.execute_checked
 
         def counted(session, argv):
             self.careful += 1
             carefully(session, argv)
 
-        dispatcher.execute_carefully = counted
+        dispatcher.execute_checked = counted
         self.set_cluster_ok(True)
         self.ours = channel_of(self, A, "ours")
         self.also_ours = channel_of(self, A, "more")

@@ -6,7 +6,8 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster.migrate import FAILOVER_ERROR, REPLACED_ERROR, MigrateKeys, finish
+from shoal.node.server.cluster.migrate import FAILOVER_ERROR, REPLACED_ERROR
+from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server import Server
 from tests.cluster.stage import A, B, E
 from tests.unit.server.client import Client, World
@@ -30,7 +31,7 @@ def keys_of(server: Server) -> list[bytes]:
 
 def test_a_key_that_arrived_is_deleted(world: World) -> None:
     client = world.client()
-    finish(world.server, begin_move(client), [b"k"], None)
+    world.server.keys_in_flight.finish(begin_move(client), [b"k"], None)
     assert client.received() == ["OK"] and keys_of(world.server) == []
 
 
@@ -38,7 +39,7 @@ def test_a_node_demoted_meanwhile_deletes_nothing(world: World) -> None:
     client = world.client()
     request = begin_move(client)
     world.server.follow_primary("127.0.0.1", 7002)
-    finish(world.server, request, [b"k"], None)
+    world.server.keys_in_flight.finish(request, [b"k"], None)
     assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
 
 
@@ -46,7 +47,7 @@ def test_nothing_is_deleted_while_the_stream_must_stand_still(world: World) -> N
     client = world.client()
     request = begin_move(client)
     world.server.pause.failover_until_ms = world.server.keyspace.now_ms + 1000
-    finish(world.server, request, [b"k"], None)
+    world.server.keys_in_flight.finish(request, [b"k"], None)
     assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
     assert not world.server.gates.migrating_keys
 
@@ -62,5 +63,5 @@ def test_a_key_stays_whose_target_was_failed_over_before_it_answered(
     client.send(encode_command((b"MIGRATE", b"10.0.0.2", b"7000", KEY, b"0", b"1000")))
     request = next(effect for effect in member.server.effects if isinstance(effect, MigrateKeys))
     view.mark_migrating(slot, view.nodes[successor])
-    finish(member.server, request, [KEY], None)
+    member.server.keys_in_flight.finish(request, [KEY], None)
     assert client.received() == [reply] and keys_of(member.server) == left

@@ -3,8 +3,8 @@
 from typing import Any
 
 from shoal.node.server.commands.info_sections import human_bytes
-from shoal.node.server.eviction import EMPTY_SERVER_BYTES
 from shoal.node.server.host import NoHost, ProcessFacts
+from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.latency import percentile_us
 from tests.unit.server.client import Client, World, fields
 
@@ -95,7 +95,7 @@ class BigHost(NoHost):
 def test_memory_is_what_the_system_says() -> None:
     world = World()
     world.server.host = BigHost()
-    world.server.eviction.startup_bytes = 1 << 20
+    world.server.memory.startup_bytes = 1 << 20
     found = info(world.client(), "memory", "server")
     assert (found["used_memory"], found["used_memory_human"]) == (str(3 << 20), "3.00M")
     data = (3 << 20) - EMPTY_SERVER_BYTES

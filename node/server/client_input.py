@@ -1,0 +1,212 @@
+"""Parses what clients send and shares each turn fairly among them.
+
+Complete commands go to the `Dispatcher`. Input that cannot run yet stays in the session: parsed in `pending`,
+unparsed in `read_ahead`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from shoal.node.resp.parser import Arguments, QueryBufferExceeded, parse_short
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.clients.client_eviction import ClientEviction
+from shoal.node.server.clients.client_limits import ClientLimits
+from shoal.node.server.context import ServerContext
+from shoal.node.server.dispatch import Dispatcher
+from shoal.node.server.eviction import Eviction
+from shoal.node.server.monitoring.command_logs import CommandLogs
+from shoal.node.server.scripting.scripts import Scripts
+from shoal.node.server.session import Session
+
+COMMANDS_PER_CLIENT_PER_TURN = 1000
+"""After so many commands a client waits for the next turn, so that a long pipeline starves nobody. It waits
+sooner if they take longer than `timer.SHARE_NS`."""
+
+PARSE_BYTES = 64 * 1024
+"""How many bytes of what was read ahead become commands at a time: about a share of a turn."""
+
+READ_ON_BYTES = 1024 * 1024
+"""How many of a large argument are read, or taken apart, in one turn."""
+
+LEFT_OVER_NS = 5_000_000
+"""How long a turn goes on with commands left over from earlier ones, before it looks at what is new."""
+
+
+class ClientInput:
+    """The input side of all clients."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        dispatcher: Dispatcher,
+        client_limits: ClientLimits,
+        client_eviction: ClientEviction,
+        command_logs: CommandLogs,
+        eviction: Eviction,
+        scripts: Scripts,
+    ) -> None:
+        self._context = context
+        self._dispatcher = dispatcher
+        self._client_limits = client_limits
+        self._client_eviction = client_eviction
+        self._command_logs = command_logs
+        self._eviction = eviction
+        self._scripts = scripts
+        self.busy: set[Session] = set()
+        """The clients that had commands left over when this turn began. The runtime does not read them."""
+
+    def receive(self, session: Session, data: bytes) -> None:
+        """Bytes came from a client: run the commands they complete, up to the client's share of the turn."""
+        self.receive_all([(session, data)])
+
+    def receive_all(self, received: Iterable[tuple[Session, bytes]]) -> None:
+        """Bytes came from some clients: what each sent is taken apart before anything of it is run.
+
+        With a limit to their memory each is done with before the next: who takes too much then goes at once.
+        The commonest read, one short command, does not go by way of `feed`: a GET is a fiftieth cheaper so.
+        """
+        statistics, steady_ms = self._context.statistics, self._context.keyspace.steady_ms
+        credit = self._client_limits.credit_bytes
+        is_limited, reads, input_bytes = bool(self._client_eviction.limit), 0, 0
+        large_bytes, short_bytes = self._command_logs.request_bytes, self._command_logs.short_read_bytes
+        batch: list[tuple[Session, Sequence[Arguments]]] = []
+        for session, data in received:
+            if session.closing:
+                continue
+            session.last_seen_ms = steady_ms
+            reads += 1
+            size = len(data)
+            input_bytes += size
+            if (
+                session.pending
+                or session.read_ahead
+                or session.blocked is not None
+                or session.out_bytes > credit
+                or is_limited
+            ) and self._defer(session, data):
+                self._eviction.kept_bytes += size
+                continue
+            parser = session.parser
+            if size <= short_bytes and parser.at_boundary and (command := parse_short(data)) is not None:
+                commands: Sequence[Arguments] = (command,)
+            else:
+                length = size if parser.at_boundary else size + parser.buffered
+                commands = parser.feed(data)
+                if length >= large_bytes:
+                    self._command_logs.note_requests(session, commands)
+                if not parser.at_boundary:
+                    self._eviction.kept_bytes += size
+                if (
+                    len(commands) > COMMANDS_PER_CLIENT_PER_TURN
+                    or parser.has_more
+                    or parser.error is not None
+                ):
+                    session.pending.extend(commands)
+                    self.run_pending(session)
+                    continue
+            if commands:
+                batch.append((session, commands))
+                if is_limited:
+                    self._run(batch)
+                    batch.clear()
+        statistics.reads += reads
+        statistics.input_bytes += input_bytes
+        self._run(batch)
+
+    def _run(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> None:
+        for session in self._dispatcher.execute_all(batch):
+            self._after_share(session)
+
+    def _defer(self, session: Session, data: bytes) -> bool:
+        """Put aside what a client sends while earlier commands of it wait; whether that is so."""
+        if self._client_eviction.limit:
+            self._client_eviction.before_input(session, data)
+            if session.closing:
+                return True
+        if session.pending or session.read_ahead or session.blocked is not None:
+            session.read_ahead += data
+            self._client_limits.put_aside.append(session)
+            if session.debugs_scripts:
+                self._scripts.debugger_input(session)
+            return True
+        if session.out_bytes > self._client_limits.credit_bytes and not self._client_limits.may_continue(
+            session
+        ):
+            session.read_ahead += data
+            self._context.run_later(session)
+            return True
+        return False
+
+    def run_left_over(self) -> None:
+        """Give everybody with commands left over a share of this turn, as far as there is time for it."""
+        self.busy = set(self._context.runnable)
+        clock_ns = self._context.clock_ns
+        until_ns = clock_ns() + LEFT_OVER_NS
+        for _ in range(len(self._context.runnable)):
+            self.run_pending(self._context.runnable.popitem(last=False)[0])
+            if clock_ns() > until_ns:
+                return
+
+    def run_pending(self, session: Session) -> None:
+        """Go on with a client's waiting commands, up to its share of a turn."""
+        pending = session.pending
+        if not self._client_limits.may_continue(session):
+            return  # whoever ends the wait, or sends the rest, calls again
+        if self._client_eviction.limit:
+            self._client_eviction.touched.add(session)
+        if _should_parse_more(session):
+            part = _next_part(session)
+            length = len(part) + session.parser.buffered
+            commands = session.parser.feed(part)
+            if length >= self._command_logs.request_bytes:
+                self._command_logs.note_requests(session, commands)
+            pending.extend(commands)
+        share = [pending.popleft() for _ in range(min(COMMANDS_PER_CLIENT_PER_TURN, len(pending)))]
+        self._dispatcher.execute_all([(session, share)])
+        self._after_share(session)
+
+    def _after_share(self, session: Session) -> None:
+        """A client has had its share of the turn, or was stopped earlier: see to what else it has sent."""
+        if session.closing:
+            session.forget_input()
+        elif session.has_input:
+            self._context.run_later(session)
+        elif session.parser.error is not None:
+            self._refuse_protocol(session)
+
+    def _refuse_protocol(self, session: Session) -> None:
+        """The client broke the protocol: say so and close, once everything before the break is done."""
+        error = session.parser.error
+        if session.closing or session.blocked is not None:
+            return
+        if isinstance(error, QueryBufferExceeded):
+            self._context.statistics.clients_that_sent_too_much += 1
+            self._context.drop(session, "its unfinished command exceeds client-query-buffer-limit")
+            return
+        session.send(CommandError(f"ERR Protocol error: {error}".encode("latin-1")))
+        session.close_after_reply()
+
+
+def _should_parse_more(session: Session) -> bool:
+    """Whether to take apart more of what a client sent: there is nothing to run, or too little for a turn.
+
+    The second has what came in several reads while it waited run like what came in one. An AUTH among the
+    commands changes how those behind it are read, so there it has to run first.
+    """
+    if not session.pending:
+        return session.has_input
+    if session.parser.restricted or session.parser.has_more:
+        return False
+    return bool(session.read_ahead) and len(session.pending) < COMMANDS_PER_CLIENT_PER_TURN
+
+
+def _next_part(session: Session) -> bytes:
+    """What the parser gets next of what was read ahead: nothing while it has more of what it got before."""
+    parser = session.parser
+    if parser.has_more:
+        return b""
+    size = max(PARSE_BYTES, min(parser.lacking, READ_ON_BYTES))
+    part = bytes(session.read_ahead[:size])
+    del session.read_ahead[:size]
+    return part

@@ -1,0 +1,67 @@
+"""Estimates the memory that a client uses.
+
+That is its unprocessed input, its unsent output, its queued commands, and its watched keys, subscriptions and
+tracking prefixes.
+"""
+
+from __future__ import annotations
+
+from sys import getsizeof
+
+from shoal.node.server.session import Session
+
+PIECES_SAMPLED = 100
+ALLOCATION_STEP = 16
+"""Objects take a multiple of this."""
+
+LARGEST_POOLED_BYTES, HEADER_BYTES = 512, 8
+"""CPython has pools of its own for small objects. The C library, which has the rest, adds a header."""
+
+SESSION_BYTES = 2048
+"""What a client takes that does nothing, about."""
+
+NAME_BYTES = 200
+"""What it takes to remember a key, a channel or a prefix for a client, about."""
+
+
+def output_bytes(session: Session) -> int:
+    """What waits to be sent to a client, with what keeping it in pieces takes, estimated from some."""
+    out = session.out
+    if not out:
+        return session.out_bytes
+    sample = out[:: -(-len(out) // PIECES_SAMPLED)]
+    kept = sum(_allocated(getsizeof(piece)) - len(piece) for piece in sample)
+    return session.out_bytes + kept * len(out) // len(sample) + getsizeof(out)
+
+
+def _allocated(size: int) -> int:
+    """How much an object of such a size takes."""
+    header = HEADER_BYTES if size > LARGEST_POOLED_BYTES else 0
+    return -(-(size + header) // ALLOCATION_STEP) * ALLOCATION_STEP
+
+
+def input_bytes(session: Session) -> int:
+    """What came from a client and is no complete command yet, or waits to be run."""
+    waiting = sum(len(word) for words in session.pending for word in words)
+    return session.parser.buffered + len(session.read_ahead) + waiting
+
+
+def queued_bytes(session: Session) -> int:
+    """The commands of a transaction."""
+    return session.transaction.queued_bytes if session.transaction is not None else 0
+
+
+def client_bytes(session: Session) -> int:
+    """Everything together."""
+    names = len(session.watched)
+    if session.subscriptions is not None:
+        names += sum(map(len, session.subscriptions.names.values()))
+    if session.tracker is not None and session.tracker.prefixes is not None:
+        names += len(session.tracker.prefixes)
+    return (
+        SESSION_BYTES
+        + input_bytes(session)
+        + output_bytes(session)
+        + queued_bytes(session)
+        + NAME_BYTES * names
+    )

@@ -1,0 +1,65 @@
+"""Queues the reply of a command that took the slow path, blocked or was suspended."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NO_REPLY, Pushes, Reply
+from shoal.node.server.clients.client_state import ReplyMode
+from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import CloseSession
+from shoal.node.server.monitoring.command_logs import CommandLogs
+from shoal.node.server.session import Session
+
+
+class Replies:
+    """Queues replies. `tracking` and `pubsub` hold back a client's own pushes until its reply is queued."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        command_logs: CommandLogs,
+        tracking: Tracking,
+        pubsub: PubSub,
+        on_replica_reply: Callable[[Session, CommandEntry | None, Reply], None],
+    ) -> None:
+        self._context = context
+        self.command_logs = command_logs
+        self.tracking = tracking
+        self.pubsub = pubsub
+        self._on_replica_reply = on_replica_reply
+
+    def send(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
+        """Queue a reply as CLIENT REPLY says, and let the one-shot ASKING lapse."""
+        if session.blocked is not None:
+            return  # its command is not over
+        if session.asking and (entry is None or entry.spec.name != "ASKING") and session.transaction is None:
+            session.asking = False
+        tracker = session.tracker
+        if tracker is not None and tracker.caching and _ends_caching(session, entry):
+            tracker.caching = False
+        if session.is_replica_link:
+            if reply is not NO_REPLY:  # it would stand in the middle of the stream
+                self._on_replica_reply(session, entry, reply)
+                self._context.effects.append(CloseSession(session))
+            return
+        mode = session.reply_mode
+        if reply is not NO_REPLY and (mode is ReplyMode.ON or type(reply) is Pushes):
+            before = session.out_bytes
+            session.send(reply)
+            self.command_logs.note_reply(session, argv, session.out_bytes - before)
+        if mode is ReplyMode.SKIP_NEXT:
+            session.reply_mode = ReplyMode.SKIP
+        elif mode is ReplyMode.SKIP:
+            session.reply_mode = ReplyMode.ON
+        if tracker is not None and tracker.pending:
+            self.tracking.send_pending(tracker)
+
+
+def _ends_caching(session: Session, entry: CommandEntry | None) -> bool:
+    """Whether CLIENT CACHING lapses with this command: with the next, or with the next transaction's EXEC."""
+    return session.transaction is None and (entry is None or not entry.spec.name.startswith("CLIENT|"))

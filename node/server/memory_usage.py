@@ -1,0 +1,104 @@
+"""How much memory a server uses, for INFO, MEMORY and `maxmemory`.
+
+Measuring scans the allocator's pools, which takes about a millisecond for a few hundred megabytes. So INFO
+reuses a recent measurement if the heap is large and little can have changed. Otherwise an agent that polls
+every second would cost clients more as the dataset grows.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from shoal.node.server.clients.client_memory import output_bytes
+from shoal.node.server.context import ServerContext
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.replication.replication import Replication
+from shoal.node.server.scripting.scripts import Scripts
+
+EMPTY_SERVER_BYTES = 64 << 10
+"""What a server without data and clients counts: the heap may shrink below what it was at the start."""
+
+EXACT_BELOW_BYTES = 64 << 20
+"""With less in use measuring takes so little that whoever asks has it done anew."""
+
+CACHE_MS_PER_MEGABYTE = 7
+"""How long what was measured may be told, so that this takes a thousandth of the time at most."""
+
+CACHE_SHARE = 50
+"""It is measured anew earlier if a fiftieth of it may have changed."""
+
+
+class Measurement(NamedTuple):
+    """What was measured last, and how things stood then."""
+
+    used: int
+    at_ms: int
+    received: int
+    keys: int
+
+
+class MemoryUsage:
+    """The memory of one server, in bytes."""
+
+    def __init__(
+        self, context: ServerContext, replication: Replication, aof: AofState, scripts: Scripts
+    ) -> None:
+        self._context = context
+        self._replication = replication
+        self._aof = aof
+        self._scripts = scripts
+        self.peak_bytes = 0
+        self.startup_bytes = 0
+        """What the interpreter and the program held before there was any data; not counted as used."""
+        self._last = Measurement(0, 0, 0, 0)
+
+    def used_bytes(self) -> int:
+        """What is in use for data, clients, buffers and scripts: measured now."""
+        grown = max(self._context.host.heap_bytes() - self.startup_bytes, 0)
+        used = EMPTY_SERVER_BYTES + grown
+        self.peak_bytes = max(self.peak_bytes, used)
+        self._last = Measurement(used, *self._activity())
+        return used
+
+    def reported_bytes(self) -> int:
+        """`used_bytes`; of a large heap as it was a moment ago, if not much has come or gone since."""
+        measured = self._last
+        steady_ms, received, keys = self._activity()
+        may_have_changed = received - measured.received > measured.used // CACHE_SHARE
+        may_have_changed |= abs(keys - measured.keys) > measured.keys // CACHE_SHARE
+        is_old = steady_ms - measured.at_ms > (measured.used >> 20) * CACHE_MS_PER_MEGABYTE
+        if measured.used < EXACT_BELOW_BYTES or may_have_changed or is_old:
+            return self.used_bytes()
+        return measured.used
+
+    def _activity(self) -> tuple[int, int, int]:
+        return (
+            self._context.keyspace.steady_ms,
+            self._context.statistics.input_bytes,
+            len(self._context.keyspace),
+        )
+
+    def uncounted_bytes(self) -> int:
+        """What waits for replicas and for the disk. To count it would be to evict because of evictions."""
+        attached = self._replication.attached
+        longest = max((output_bytes(replica.session) for replica in attached), default=0)  # they share pieces
+        longest = max(longest, self.backlog_bytes)
+        counted = self._context.config.repl_backlog_size
+        return max(longest - counted, 0) + self._aof.unwritten_bytes
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The stream that is kept for replicas that come back."""
+        backlog = self._replication.history.backlog
+        return len(backlog) if backlog is not None else 0
+
+    def overhead_bytes(self) -> int:
+        """What is used for other things than the data: clients, buffers, scripts."""
+        unsent = sum(session.out_bytes for session in self._context.sessions.values())
+        return (
+            EMPTY_SERVER_BYTES
+            + unsent
+            + self.backlog_bytes
+            + self._aof.unwritten_bytes
+            + self._scripts.memory_bytes
+        )

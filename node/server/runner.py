@@ -1,0 +1,184 @@
+"""Runs a command that has passed the gates, and does everything that must follow it.
+
+There are two steps, whether the command comes from a client, a script, the primary or the AOF:
+
+1. `after_call` follows every call of a handler, also inside a transaction or script. It records the changes,
+   tracks the keys that were read and measures the call.
+2. `finish` follows the outermost command. It propagates the recorded changes as one unit, queues the reply
+   and serves the clients that are blocked on the changed keys.
+
+The fast path in `dispatch.py` has the only inlined copy. `tests/unit/server/test_runner.py` compares the two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from traceback import format_exc
+
+from shoal.cluster.effects import Level
+from shoal.node.commands.spec import Flag
+from shoal.node.persistence.errors import RdbError
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.clients.replies import Replies
+from shoal.node.server.clients.transaction import keys_of
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.monitoring.command_timing import CommandTimer
+from shoal.node.server.monitoring.monitor import Monitors
+from shoal.node.server.propagation import Propagation
+from shoal.node.server.session import Session
+
+
+class CommandRunner:
+    """Calls the command handlers of one server."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        timer: CommandTimer,
+        propagation: Propagation,
+        replies: Replies,
+        blocked_on_keys: BlockedOnKeys,
+        monitors: Monitors,
+    ) -> None:
+        self._context = context
+        self.timer = timer
+        self.propagation = propagation
+        self.replies = replies
+        self._blocked_on_keys = blocked_on_keys
+        self._monitors = monitors
+        self._keyspace, self._blocked = context.keyspace, blocked_on_keys.clients
+        self._tracking, self._pubsub = replies.tracking, replies.pubsub
+        self.ready_keys = blocked_on_keys.ready
+
+    # --- calling a handler -------------------------------------------------------------------------
+
+    def run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
+        """`call` for a client or its script: also honours MONITOR and CLIENT NO-TOUCH."""
+        monitors = self._monitors
+        if entry.script_at and monitors.sessions:
+            monitors.feed(session, argv)
+        if session.no_touch and not entry.is_write and entry.spec.name != "TOUCH":
+            reply = self._call_without_touching(session, entry, argv)
+        else:
+            reply = self.call(session, entry, argv)
+        if monitors.sessions and not entry.spec.flags & (Flag.ADMIN | Flag.SKIP_MONITOR):
+            monitors.feed(session, argv)  # afterwards, so that EXEC follows the commands that it ran
+        return reply
+
+    def call(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
+        """Call a command's handler. An error that it raises becomes the reply."""
+        timer, changes = self.timer, self._keyspace.changes
+        reply: Reply
+        timer.flush()
+        session.last_entry = entry
+        try:
+            reply = entry.handler(session, *argv[entry.skip :])
+        except Exception as error:
+            reply = self.failed(entry, error)
+        # EXEC has run other commands. They restarted the timer, so their time is not counted twice.
+        session.last_entry = entry
+        timer.started_ns = self.after_call(session, entry, argv, changes, timer.started_ns)
+        return reply
+
+    def _call_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
+        """Run a command that reads, and let its keys look as long unread as before: CLIENT NO-TOUCH."""
+        db = session.db
+        before = [(key, db.access_table(key).get(key)) for key in keys_of(session.transaction, entry, argv)]
+        reply = self.call(session, entry, argv)
+        for key, last_access in before:
+            if last_access is not None:
+                db.restore_access(key, last_access)
+        return reply
+
+    def _retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:
+        """Retry the command of a client that is blocked on keys. Returns whether it has finished."""
+        entry, blocked, timer = session.last_entry, session.blocked, self.timer
+        assert entry is not None and blocked is not None
+        timer.flush()
+        changes = self._keyspace.changes
+        self._tracking.running = session
+        try:
+            reply = attempt()
+        except Exception as error:
+            reply = self.failed(entry, error)
+        self._tracking.running = None
+        argv = [] if reply is NO_REPLY else blocked.argv
+        timer.started_ns = self.after_call(session, entry, argv, changes, timer.started_ns, is_resumed=True)
+        if reply is NO_REPLY:
+            self.finish(session, entry, argv, reply)
+            return False
+        self.finish_blocked(session, reply)
+        return True
+
+    def failed(self, entry: CommandEntry, error: Exception) -> CommandError:
+        """Count an error. One no handler should raise goes to the log; its client is internal, others go
+        on."""
+        if not isinstance(error, CommandError):
+            internal = CommandError(f"ERR internal error in '{entry.spec.full_name}' command, see the log")
+            self._context.log(Level.WARNING, f"{internal}\n{format_exc()}")
+            error = internal
+        if isinstance(error.__cause__, RdbError):
+            text = f"'{entry.spec.full_name}' was given bad data, integrity check failed: {error.__cause__}"
+            self._context.log(Level.WARNING, text)
+        entry.failed_calls += 1
+        if not error.counted:
+            self._context.statistics.count_error(error)
+        return error
+
+    # --- what follows a command --------------------------------------------------------------------
+
+    def after_call(
+        self,
+        session: Session,
+        entry: CommandEntry,
+        argv: Arguments | tuple[bytes, ...],
+        changes: int,
+        began_ns: int,
+        is_resumed: bool = False,
+    ) -> int:
+        """Record, track and measure a call. Returns the time at which it ended.
+
+        `changes` is `Keyspace.changes` before the call. A command that blocks or is suspended is counted at
+        once, but enters the slow log only when it finishes. Its later calls have `is_resumed` set, and an
+        empty `argv` if the client stays blocked.
+        """
+        if not self._keyspace.is_propagating:
+            session.propagated = None
+        elif self._keyspace.changes != changes or session.propagated is not None:
+            self.propagation.record(session, argv)
+        if not session.plain and session.tracker is not None and argv:
+            self._tracking.command_ran(session.tracker, entry, argv)
+        timer = self.timer
+        now_ns = timer.clock_ns()
+        elapsed_ns = now_ns - began_ns
+        entry.nanoseconds += elapsed_ns
+        if not is_resumed:
+            entry.histogram_ns[elapsed_ns.bit_length()] += 1
+        if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
+            timer.note_slow(session, entry, list(argv), elapsed_ns // 1000)
+        return now_ns
+
+    def finish(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
+        """Propagate what a command changed, queue its reply and serve blocked clients."""
+        if self.propagation.operations:
+            self.propagation.propagate_recorded(session, entry)
+        if session.takes_replies:
+            self.replies.send(session, entry, argv, reply)
+            if self._pubsub.held:
+                self._pubsub.send_held()
+        if self.ready_keys:
+            self.serve_blocked()
+
+    def finish_blocked(self, session: Session, reply: Reply) -> None:
+        """Unblock a client and `finish` its command. The caller decides when its next commands run."""
+        blocked = self._blocked.forget(session)
+        self.finish(session, session.last_entry, [] if blocked is None else blocked.argv, reply)
+
+    def serve_blocked(self) -> None:
+        """Serve the clients that are blocked on `ready_keys`."""
+        if self.timer.calls:
+            self.timer.flush()
+        self._blocked_on_keys.serve(self._retry)

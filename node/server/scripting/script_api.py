@@ -1,0 +1,108 @@
+"""The server's side of the Lua API: the `redis` table, random numbers and the time limit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cluster.effects import Level
+from shoal.node.scripting.interpreter import Interpreter
+from shoal.node.scripting.lrand48 import Lrand48
+from shoal.node.server.context import ServerContext
+from shoal.node.server.monitoring.command_timing import CommandTimer
+from shoal.node.server.scripting.calls import ScriptCalls
+from shoal.node.server.scripting.debugger import ScriptDebugger
+from shoal.node.server.scripting.runs import ScriptRun
+from shoal.node.server.scripting.suspension import Suspension
+from shoal.node.server.versions import REDIS_VERSION
+
+LOAD_LIMIT_NS = 500_000_000
+"""How long a library may take to register its functions."""
+
+_LOAD_TIMEOUT = b"FUNCTION LOAD timeout"
+_KILLED = b"Script killed by user with SCRIPT KILL..."
+
+_LEVELS = (Level.DEBUG, Level.VERBOSE, Level.NOTICE, Level.WARNING)
+
+
+class ScriptApi:
+    """Implements the interpreter's `Caller` protocol, which documents the methods."""
+
+    def __init__(
+        self, context: ServerContext, calls: ScriptCalls, suspension: Suspension, timer: CommandTimer
+    ) -> None:
+        self._context = context
+        self._calls = calls
+        self._suspension = suspension
+        self._timer = timer
+        self.call = calls.call
+        self._random = Lrand48(context.rng.getrandbits(32))
+        self.loading_since_ns: int | None = None
+        """When the library that is being loaded started to run."""
+
+    def new_interpreter(self) -> Interpreter:
+        """A Lua state of its own, whose scripts run commands here."""
+        major, minor, patch = map(int, REDIS_VERSION.split("."))
+        number = major << 16 | minor << 8 | patch
+        deprecated = self._context.config.lua_enable_deprecated_api
+        return Interpreter(self, REDIS_VERSION, number, deprecated_api=deprecated)
+
+    @property
+    def debugger(self) -> ScriptDebugger | None:
+        return self._calls.debugger
+
+    def may_run(self, words: Sequence[bytes]) -> bool | bytes:
+        return self._calls.may_run(words)
+
+    @property
+    def resp(self) -> int:
+        return self._calls.session.resp
+
+    @resp.setter
+    def resp(self, version: int) -> None:
+        self._calls.session.resp = version
+
+    def look_up(self) -> bytes | None:
+        run, now_ns = self._calls.running, self._timer.clock_ns()
+        if run is None:
+            began_ns = self.loading_since_ns
+            return _LOAD_TIMEOUT if began_ns is not None and now_ns - began_ns > LOAD_LIMIT_NS else None
+        threshold_ms = self._context.config.busy_reply_threshold
+        elapsed_ms = (now_ns - run.started_ns) // 1_000_000
+        if not threshold_ms or elapsed_ms < threshold_ms:
+            return None
+        if not run.is_busy:
+            run.is_busy = True
+            self._log_slow(run, elapsed_ms)
+        self._suspension.pause()
+        run.is_plain = run.is_plain and self._context.gates.is_open_for_busy_script
+        if not run.killed:
+            return None
+        self._context.log(Level.WARNING, "Lua script killed by user with SCRIPT KILL.")
+        return _KILLED
+
+    def _log_slow(self, run: ScriptRun, elapsed_ms: int) -> None:
+        how, name = (
+            "FUNCTION" if run.script.is_function else "SCRIPT",
+            run.script.name.decode(errors="replace"),
+        )
+        text = (
+            f"Slow script detected: still in execution after {elapsed_ms} milliseconds. You can try"
+            f" killing the script using the {how} KILL command. Script name is: {name}."
+        )
+        self._context.log(Level.WARNING, text)
+
+    def log(self, level: int, text: bytes) -> None:
+        self._context.log(_LEVELS[level], text.decode("utf-8", "replace"))
+
+    def set_repl(self, targets: int) -> None:
+        if self._calls.running is not None:
+            self._calls.running.targets, self._calls.running.is_plain = targets, False
+
+    def cpu_seconds(self) -> float:
+        return self._context.host.cpu_seconds()
+
+    def random(self) -> int:
+        return self._random.next()
+
+    def seed(self, seed: int) -> None:
+        self._random.seed(seed)

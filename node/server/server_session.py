@@ -1,0 +1,138 @@
+"""The sessions that a `Server` creates: for clients, for scripts and for replayed commands.
+
+Command handlers reach every part of the server through `session.server`. The parts themselves know only
+the base class, `Session`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from shoal.node.commands.call import KeyWait
+from shoal.node.commands.registry import find
+from shoal.node.resp.replies import NO_REPLY, Reply
+from shoal.node.server.clients.client_state import Blocked, BlockReason
+from shoal.node.server.config.directive_types import ULONG_MAX
+from shoal.node.server.session import Session
+
+if TYPE_CHECKING:
+    from shoal.node.server.server import Server
+
+MIN_ELEMENT_BYTES = len(b"$0\r\n\r\n")
+
+
+class ServerSession(Session):
+    """A client of a server."""
+
+    __slots__ = ()
+
+    def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
+        super().__init__(server.keyspace, server.rng, server.encoding_limits, server.acl.default)
+        self.server = server
+        self.id, self.address, self.local_address = session_id, address, local_address
+        self.limit_input()
+
+    def reset(self) -> None:
+        self.server.monitors.remove(self)
+        self.server.pubsub.forget(self)
+        self.server.tracking.end(self)
+        super().reset()
+
+    def limit_input(self) -> None:
+        config = self.server.config
+        self.parser.limit(config.proto_max_bulk_len, config.client_query_buffer_limit)
+
+    def send_bytes(self, data: bytes) -> None:
+        if not self.out:
+            self.server.outgoing.append(self)
+        self.out.append(data)
+        self.out_bytes += len(data)
+        if self.out_bytes > self.server.client_limits.credit_bytes:
+            self.server.client_limits.check_output(self)
+
+    def close_after_reply(self) -> None:
+        self.closing = True
+        self.forget_input()
+        self.server.closing.append(self)
+
+    @property
+    def is_clustered(self) -> bool:
+        return self.server.cluster is not None
+
+    def may_answer_with(self, elements: int) -> bool:
+        """See `Call`. Earlier replies of the same transaction count only once EXEC has finished."""
+        return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
+
+    def may_read_every_key(self, *words: bytes) -> bool:
+        if not self.restricted:
+            return True
+        spec = find(list(words))
+        return spec is not None and self.server.acl.may_read_every_key(self.user, spec, words)
+
+    def wait_for_keys(self, wait: KeyWait) -> Reply:
+        if self.in_exec or self.is_primary_link:
+            return wait.no_wait_reply
+        self.server.blocked_on_keys.block(self, wait)
+        return NO_REPLY
+
+    def wake_waiters(self, key: bytes) -> None:
+        self.server.blocked_on_keys.wake(self.db, key)
+
+    def begin_suspension(self) -> None:
+        self.server.blocked.block(self, Blocked(BlockReason.SCRIPT))
+
+    def end_suspension(self, reply: Reply) -> None:
+        self.server.run_pending(self)
+
+
+class ScriptSession(ServerSession):
+    """The session in which scripts run commands. It is not the caller's, so a SELECT ends with the script."""
+
+    __slots__ = ()
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server, 0, "lua", "")
+        self.authenticated = self.in_exec = True
+
+    @property
+    def is_script(self) -> bool:
+        return True
+
+    @property
+    def client(self) -> Session:
+        run = self.server.scripts.running
+        return self if run is None else run.caller
+
+    def may_answer_with(self, elements: int) -> bool:
+        """Replies go to the script, which has no output limit."""
+        return True
+
+    def send_bytes(self, data: bytes) -> None:
+        """There is no connection to push anything to."""
+
+
+class ReplaySession(ServerSession):
+    """The session for commands from the primary or the AOF. See `Replay`."""
+
+    __slots__ = ("_on_end",)
+
+    takes_replies = False
+
+    def __init__(
+        self, server: Server, session_id: int, address: str, on_end: Callable[[Reply], None]
+    ) -> None:
+        super().__init__(server, session_id, address, "")
+        self._on_end = on_end
+        self.is_primary_link = True
+        self.parser.restrict(False)
+
+    def limit_input(self) -> None:
+        """The limits for clients do not apply: these writes have been accepted already."""
+        self.parser.limit(ULONG_MAX, ULONG_MAX)
+
+    def begin_suspension(self) -> None:
+        """The caller of `Replay.apply` holds back the following commands."""
+
+    def end_suspension(self, reply: Reply) -> None:
+        self._on_end(reply)
