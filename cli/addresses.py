@@ -29,7 +29,7 @@ class Address:
 
 @dataclass(frozen=True, slots=True)
 class Seeds:
-    """Nodes of one cluster, of which any will do, and the login that a URL brought along."""
+    """Alternative entry points to one cluster, with the credentials from a URL."""
 
     addresses: tuple[Address, ...]
     user: str | None = None
@@ -37,7 +37,7 @@ class Seeds:
 
 
 def parse_address(text: str) -> Address:
-    """`HOST:PORT`, or a port of this machine. Raises ValueError, which says what an address looks like."""
+    """Parse `HOST:PORT`, or a bare port on this machine. Raises ValueError with a usage hint."""
     host, colon, port = text.partition("@")[0].rpartition(":")
     if not colon and _is_port(port):
         return Address(_LOCAL_HOST, int(port))
@@ -48,7 +48,7 @@ def parse_address(text: str) -> Address:
 
 
 def parse_seeds(text: str) -> Seeds:
-    """An address, several with commas between them, or a URL. Raises ValueError as `parse_address`."""
+    """Parse a URL or comma-separated addresses. Raises ValueError with a usage hint."""
     if "://" in text:
         return _parse_url(text)
     return Seeds(tuple(parse_address(part.strip()) for part in text.split(",")))

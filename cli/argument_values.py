@@ -1,4 +1,4 @@
-"""What the words of the command line become: addresses, numbers, ranges of slots, weights."""
+"""Argument types for argparse: addresses, numbers, slot ranges and weights."""
 
 from __future__ import annotations
 
@@ -12,17 +12,16 @@ from shoal.cluster.slots import SLOT_COUNT
 
 
 def address(text: str) -> Address:
-    """An address; argparse tells its user what is wrong with another text."""
     try:
         return parse_address(text)
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from None
 
 
-def integer(text: str, least: int, most: int) -> int:
+def integer(text: str, minimum: int, maximum: int) -> int:
     """A plain decimal number within bounds."""
-    if not (text.isascii() and text.isdigit() and len(text) < 10 and least <= int(text) <= most):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number from {least} to {most}")
+    if not (text.isascii() and text.isdigit() and len(text) < 10 and minimum <= int(text) <= maximum):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number from {minimum} to {maximum}")
     return int(text)
 
 
@@ -37,17 +36,16 @@ def positive(text: str) -> int:
 
 
 def port(text: str) -> int:
-    """A TCP port."""
     return integer(text, 1, 65535)
 
 
 def slot_amount(text: str) -> int:
-    """How many slots: at least one."""
+    """A number of slots, at least one."""
     return integer(text, 1, SLOT_COUNT)
 
 
 def ranges(text: str) -> Sequence[SlotRange]:
-    """`0-99,200`: slots, single or from first to last."""
+    """Single slots and inclusive ranges, such as `0-99,200`."""
     ranges: list[SlotRange] = []
     for part in text.split(","):
         first, dash, last = (word.strip() for word in part.partition("-"))
@@ -58,7 +56,7 @@ def ranges(text: str) -> Sequence[SlotRange]:
 
 
 def weight(text: str) -> tuple[str, Fraction]:
-    """`NODE=WEIGHT`, the weight exact."""
+    """`NODE=WEIGHT`. The weight is parsed as an exact fraction."""
     node, _, weight = text.rpartition("=")
     try:
         value = (
@@ -83,7 +81,7 @@ def percentage(text: str) -> float:
 
 
 class SeedAction(argparse.Action):
-    """Any nodes of the cluster; also `HOST PORT`, as for redis-cli. A URL may set user and password."""
+    """Parses seed addresses, including redis-cli's `HOST PORT` form. A URL may also set the credentials."""
 
     def __call__(
         self,

@@ -1,7 +1,7 @@
-"""The command line: what can be typed, and its help.
+"""The definitions of all commands and options, with their help texts.
 
-Names of cluster options are those of `redis-cli --cluster`, and its longer spelling (`--cluster-yes` for
-`--yes`) is understood everywhere.
+Cluster options are named as in `redis-cli --cluster`. Its longer spelling, such as `--cluster-yes` for
+`--yes`, also works.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def build_parser() -> CommandLine:
 def _command(
     commands: argparse._SubParsersAction[argparse.ArgumentParser], name: str, summary: str, examples: str
 ) -> argparse.ArgumentParser:
-    """A command with what all have: its examples, --json and the login."""
+    """Add a command with its examples and the common options: --json and the credentials."""
     parser = commands.add_parser(
         name,
         help=summary,
@@ -68,7 +68,7 @@ def _command(
 
 
 def _option(parser: argparse.ArgumentParser, *names: str, **settings: object) -> None:
-    """An option under its names, each also with the `cluster-` prefix redis-cli wants."""
+    """Add an option under each name, with and without redis-cli's `cluster-` prefix."""
     spellings = [f"--{prefix}{name}" for prefix in ("", "cluster-") for name in names]
     parser.add_argument(*spellings, dest=names[0].replace("-", "_"), **settings)  # type: ignore[arg-type]
 
@@ -174,7 +174,7 @@ def _add_fix(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 
 
 def _transfer_options(parser: argparse.ArgumentParser) -> None:
-    """How keys go from node to node."""
+    """Add the options that control MIGRATE."""
     _option(
         parser, "timeout", type=positive, default=60000, metavar="MS",
         help="milliseconds one transfer may take (default 60000)",
@@ -340,10 +340,10 @@ def _add_file_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
 
 
 def _seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
-    """Any node of the cluster. It may be left out where no other words could be taken for it."""
-    told = "any node of the cluster, or several with commas between them; a port alone means this machine"
+    """Add the seed argument. It is optional if it is the only positional argument (`alone`)."""
+    help_text = "any node of the cluster, or several with commas between them; a port alone means this machine"
     if alone:
-        told += "; default: the cluster that shoal up started"
+        help_text += "; default: the cluster that shoal up started"
     parser.add_argument(
-        "seeds", nargs="*" if alone else None, action=SeedAction, metavar="HOST:PORT", help=told
+        "seeds", nargs="*" if alone else None, action=SeedAction, metavar="HOST:PORT", help=help_text
     )

@@ -1,4 +1,4 @@
-"""A small client for one server: connect, authenticate, call singly or pipelined, all in bounded time."""
+"""A minimal client for one server, with authentication, pipelining and a timeout on every operation."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ _RECEIVE_BYTES = 65536
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """How to authenticate with every node; without a password nothing is sent."""
+    """The login for all nodes. Without a password, no AUTH is sent."""
 
     user: str | None = None
     password: str | None = None
     options: str = "-a (and --user)"
-    """How a user gives these on the command line."""
+    """The command-line options that set these credentials, for error messages."""
 
 
 def encode_command(command: Command) -> bytes:
@@ -42,34 +42,34 @@ def encode_command(command: Command) -> bytes:
 
 
 class Connection:
-    """One authenticated connection. Tasks that share it take turns, one pipeline at a time."""
+    """An authenticated connection. Tasks may share it; their pipelines run one at a time."""
 
     def __init__(self, address: Address, stream: trio.SocketStream) -> None:
         self.address = address
         self._stream = stream
         self._parser = ReplyParser()
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
         self._ready: list[Reply] = []
         self.is_usable = True
-        """False once replies may come that nobody waits for any more: they would answer the next command."""
+        """False after an interrupted call, whose late replies would be mistaken for those of the next."""
 
     @property
     def peer_ip(self) -> str:
-        """The numeric address the connection leads to; nodes meet by it, they do not resolve names."""
+        """The server's IP address. CLUSTER MEET needs it, because nodes do not resolve names."""
         return str(self._stream.socket.getpeername()[0])
 
     async def call(self, *command: Argument, timeout: float = CALL_TIMEOUT) -> Reply:
-        """The reply to one command. Raises ReplyError for an error, ConnectionLostError if none comes."""
+        """Send one command and return its reply. Raises ReplyError or ConnectionLostError."""
         (reply,) = await self.call_many([command], timeout=timeout)
         if isinstance(reply, ReplyError):
             raise reply
         return reply
 
     async def call_many(self, commands: Sequence[Command], *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
-        """The replies to pipelined commands in order, errors as values. `timeout` is in seconds."""
+        """Send a pipeline and return its replies, with errors as values. `timeout` is in seconds."""
         if not commands:
             return []
-        async with self._turn:
+        async with self._lock:
             return await self._exchange(commands, timeout)
 
     async def _exchange(self, commands: Sequence[Command], timeout: float) -> list[Reply]:
@@ -99,7 +99,7 @@ class Connection:
         return replies
 
     def take_over(self) -> trio.SocketStream:
-        """The bare stream, for what does not consist of commands and replies. No reply may be outstanding."""
+        """Return the socket for traffic other than commands and replies. No reply may be pending."""
         return self._stream
 
     async def aclose(self) -> None:
@@ -109,7 +109,7 @@ class Connection:
 async def connect(
     address: Address, credentials: Credentials, *, timeout: float = CONNECT_TIMEOUT
 ) -> Connection:
-    """An authenticated connection. Raises ConnectionLostError or ReplyError with what to do next."""
+    """Connect and authenticate. Raises ConnectionLostError or ReplyError with advice for the user."""
     try:
         with trio.fail_after(timeout):
             stream = await trio.open_tcp_stream(address.host, address.port)
@@ -132,7 +132,7 @@ async def connect(
 
 @asynccontextmanager
 async def connected(address: Address, credentials: Credentials) -> AsyncIterator[Connection]:
-    """`connect`, closed at the end of the block."""
+    """Like `connect`, but closes the connection at the end of the block."""
     connection = await connect(address, credentials)
     try:
         yield connection
@@ -163,7 +163,7 @@ async def _authenticate(connection: Connection, credentials: Credentials, timeou
 
 
 def _reason(problem: BaseException) -> str:
-    """The operating system's reason, also when trio joined the failures of several addresses."""
+    """Extract the operating system's error text, even from trio's group of failures for several addresses."""
     while isinstance(problem.__cause__, BaseException):
         problem = problem.__cause__
     if isinstance(problem, BaseExceptionGroup):

@@ -1,4 +1,4 @@
-"""Is the cluster sound? Pure checks over what all nodes say; the report words are those of redis-cli."""
+"""Health checks over the views of all nodes: agreement, open slots and coverage. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _DETAILS_SHOWN = 5
 
 @dataclass(frozen=True, slots=True)
 class OpenSlot:
-    """A slot marked as on its way from `source` to `target`; a move in good order is marked at both ends."""
+    """A slot that is moving from `source` to `target`. In a normal migration, both ends mark it."""
 
     slot: int
     source: str
@@ -26,7 +26,7 @@ class OpenSlot:
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """The outcome of all checks. `multiple_owners`: by slot, who claims it or holds keys of it."""
+    """The result of all checks. `multiple_owners` maps a slot to the nodes that claim it or hold its keys."""
 
     disagreeing: tuple[str, ...]
     open_slots: tuple[OpenSlot, ...]
@@ -36,7 +36,7 @@ class Health:
 
     @property
     def agreed_and_covered(self) -> bool:
-        """What any further change needs; open slots may be what that change is to close."""
+        """Whether slots may be moved. Open slots are allowed, because the move may close them."""
         return not (self.disagreeing or self.uncovered)
 
     @property
@@ -45,7 +45,7 @@ class Health:
 
 
 def check(view: ClusterView, counts: KeyCounts | None = None) -> Health:
-    """`counts`, if given, show also the nodes that hold keys of slots that are not theirs."""
+    """Run all checks. With `counts`, also find nodes that hold keys of slots that they do not own."""
     owners = view.owners()
     return Health(
         disagreeing=tuple(_disagreements(view)),
@@ -71,7 +71,7 @@ def _multiple_owners(view: ClusterView, counts: KeyCounts) -> dict[int, list[str
 
 
 def find_open_slots(view: ClusterView) -> list[OpenSlot]:
-    """Every move that is under way, marks of both ends joined, by slot."""
+    """Pair up the marks of sources and targets. The result is sorted by slot."""
     marks: dict[tuple[int, str, str], set[str]] = {}
     for node in view.primaries:
         for slot, target in node.line.migrating:
@@ -85,7 +85,7 @@ def find_open_slots(view: ClusterView) -> list[OpenSlot]:
 
 
 def _disagreements(view: ClusterView) -> list[str]:
-    """One sentence for each node whose idea of the owners is not the most common one."""
+    """Describe each node whose slot map differs from the most common one."""
     views = {node.id: node.slot_owners() for node in view.nodes}
     common, _ = Counter(views.values()).most_common(1)[0]
     expected = _owner_by_slot(common)
@@ -169,7 +169,7 @@ def _report_owners(health: Health, printer: Printer) -> None:
 
 
 def print_node(view: ClusterView, node: Node, printer: Printer, indent: str = "") -> None:
-    """Two or three lines about a node, in the shape scripts know."""
+    """Print a node in redis-cli's format."""
     kind, role = ("M", "master") if node.is_primary else ("S", "slave")
     printer.line(f"{indent}{kind}: {node.id} {node.address}")
     printer.line(f"{indent}   slots:{format_ranges(node.line.ranges)} ({node.slot_count} slots) {role}")
@@ -181,7 +181,7 @@ def print_node(view: ClusterView, node: Node, printer: Printer, indent: str = ""
 
 
 def print_summary(view: ClusterView, printer: Printer, *, whole: bool = True) -> None:
-    """Keys, slots and replicas of each primary, and the totals; no [OK] unless it is the whole cluster."""
+    """Print each primary's keys, slots and replicas, then the totals. [OK] appears only if `whole`."""
     primaries = view.primaries
     for node in primaries:
         replicas = len(view.replicas_of(node.id))

@@ -1,4 +1,4 @@
-"""Forms a cluster out of empty nodes, with as little waiting as the protocol allows."""
+"""Form a cluster from empty nodes, as quickly as the protocol allows."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def require_empty(links: Sequence[Connection]) -> None:
 
 
 async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
-    """Make the empty nodes one cluster. Returns when each replica knows its primary and all nodes agree."""
+    """Join empty nodes into one cluster. Returns when all nodes agree on slots and roles."""
     order = [address for shard in shards for address in (shard.primary, *shard.replicas)]
     await _assign_slots_and_epochs(links, shards, order)
     nodes = {address: await read_node(links[address]) for address in order}
@@ -57,10 +57,9 @@ async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
 
 
 async def _assign_slots_and_epochs(links: Links, shards: Sequence[Shard], order: Sequence[Address]) -> None:
-    """Slots to the primaries, and to every node its own config epoch.
+    """Assign slots to the primaries and a distinct config epoch to every node.
 
-    Without that all nodes would start at epoch 0 and the first thing they did together would be to
-    settle collisions one by one.
+    Otherwise all nodes would start at epoch 0 and have to resolve the collisions one by one.
     """
     ranges = {shard.primary: (shard.first, shard.last) for shard in shards}
 
@@ -85,7 +84,7 @@ async def _add_slots(link: Connection, first: int, last: int) -> None:
 
 
 async def _introduce(links: Links, nodes: Mapping[Address, Node]) -> None:
-    """Let nodes meet. In a small cluster everybody meets everybody, which spares waiting for gossip."""
+    """Send CLUSTER MEET. In a small cluster all pairs meet, which avoids waiting for gossip."""
     order = list(nodes)
     mesh = len(order) <= _FULL_MESH_UP_TO
 
@@ -117,31 +116,31 @@ async def _replicate(link: Connection, primary_id: str) -> None:
 
 
 async def _wait_for_agreement(links: Links, nodes: Mapping[Address, Node]) -> None:
-    """Until every node knows all nodes past their handshake and all tell the same owners and roles."""
-    news = NewsBearer()
+    """Wait until all nodes know each other and report the same slot owners and roles."""
+    nudger = NewsBearer()
     while True:
         texts = await for_each(list(links.values()), _nodes_text)
         views = dict(zip(links, (parse_cluster_nodes(text) for text in texts), strict=True))
         if is_agreed(list(views.values()), len(nodes)):
             return
-        await news.carry(links, views)
+        await nudger.carry(links, views)
         await trio.sleep(POLL_SECONDS)
 
 
 class NewsBearer:
-    """Makes nodes learn each other's slots and roles sooner than they would by themselves.
+    """Speeds up gossip with redundant CLUSTER MEET commands.
 
-    News of slots and roles travels with pings, and a node pings another only about once in half a node
-    timeout: left alone, even a small cluster may need many seconds to agree. But a node that is told to
-    MEET another sends it a full header at once, and the other, if it knows the sender already, takes that
-    as news like any other. So whoever is seen wrongly by somebody is made to meet that node again.
+    Slots and roles spread with pings, and a node pings each peer only about once per half node timeout. Even
+    a small cluster can take many seconds to agree. CLUSTER MEET makes a node send its header at once, and a
+    peer that already knows the node applies it like any other. So we have each node meet the peers whose view
+    of it is stale.
     """
 
     def __init__(self) -> None:
         self._last: dict[tuple[Address, Address], float] = {}
 
     async def carry(self, links: Links, views: Views) -> None:
-        """One round; to be called again while the nodes still disagree."""
+        """Send one round of MEETs. Call this repeatedly until the nodes agree."""
         now = trio.current_time()
         for subject, viewer in find_misseen(views):
             if now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
@@ -151,10 +150,9 @@ class NewsBearer:
 
 
 def is_agreed(views: Sequence[Sequence[NodeLine]], count: int) -> bool:
-    """All views hold `count` nodes, with the same owners and roles.
+    """Whether all views have `count` nodes with the same slots and roles.
 
-    A handshake under way does not count: it may be a second one with a node that is known already, which
-    a node drops by itself, but sometimes only after a node timeout.
+    Pending handshakes are ignored. A duplicate handshake with a known node can last a whole node timeout.
     """
     shapes = {
         tuple(sorted(_shape(line) for line in view if line.is_reachable_in_principle)) for view in views
@@ -163,7 +161,7 @@ def is_agreed(views: Sequence[Sequence[NodeLine]], count: int) -> bool:
 
 
 def find_misseen(views: Views) -> list[tuple[Address, Address]]:
-    """Pairs of a node and another that knows it, but with other slots or another role than it has."""
+    """Return the (subject, viewer) pairs in which the viewer has the subject's slots or role wrong."""
     pairs: list[tuple[Address, Address]] = []
     for subject, own_view in views.items():
         truth = next(line for line in own_view if line.is_myself)
@@ -188,7 +186,7 @@ def parse_info(text: str) -> dict[str, str]:
 
 
 async def read_state(link: Connection) -> dict[str, str]:
-    """CLUSTER INFO and the replication section of INFO, joined."""
+    """Return the fields of CLUSTER INFO and INFO replication."""
     replies = await link.call_many([("CLUSTER", "INFO"), ("INFO", "replication")])
     state: dict[str, str] = {}
     for reply in replies:
@@ -199,18 +197,18 @@ async def read_state(link: Connection) -> dict[str, str]:
 
 
 def sees_whole_cluster(state: Mapping[str, str]) -> bool:
-    """The node accepts commands: it sees an owner for every slot."""
+    """Whether the cluster state is ok and every slot has an owner."""
     return state.get("cluster_state") == "ok" and state.get("cluster_slots_assigned") == str(SLOT_COUNT)
 
 
 def is_serving(state: Mapping[str, str]) -> bool:
-    """The node sees a whole cluster and, if it is a replica, follows its primary."""
+    """Whether the node sees the whole cluster and, if it is a replica, has its primary link up."""
     follows = state.get("role") != "slave" or state.get("master_link_status") == "up"
     return sees_whole_cluster(state) and follows
 
 
 async def wait_until(links: Links, good: Callable[[Mapping[str, str]], bool]) -> None:
-    """Until the state of every node is good. The caller bounds the time."""
+    """Poll until every node's state satisfies `good`. The caller sets the timeout."""
 
     async def wait(link: Connection) -> None:
         while True:

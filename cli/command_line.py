@@ -1,4 +1,4 @@
-"""A parser of command lines that says what was probably meant when it does not know a word."""
+"""An argument parser that suggests corrections for misspelled commands and options."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from typing import NoReturn
 
 
 class CommandLine(argparse.ArgumentParser):
-    """A program with commands: the first word names the command, what follows is the command's."""
+    """A parser whose first argument is the name of a command."""
 
     def __init__(self, *, prog: str, description: str, epilog: str) -> None:
         super().__init__(prog=prog, description=description, epilog=epilog)
         self._known: dict[str, argparse.ArgumentParser] = {}
 
     def add_commands(self) -> argparse._SubParsersAction[argparse.ArgumentParser]:
-        """To be called once: what the commands are added to."""
+        """Create the group of subparsers. Call this once."""
         commands = self.add_subparsers(
             dest="command", metavar="COMMAND", required=True, parser_class=argparse.ArgumentParser
         )
@@ -26,7 +26,7 @@ class CommandLine(argparse.ArgumentParser):
         return commands
 
     def parse(self, arguments: Sequence[str] | None = None) -> argparse.Namespace:
-        """The options of the command that was named. Ends the program with status 2 if they make no sense."""
+        """Parse the arguments. Exits with status 2 if they are invalid."""
         words = list(sys.argv[1:] if arguments is None else arguments)
         if not words:
             self.print_help(sys.stderr)
@@ -39,7 +39,7 @@ class CommandLine(argparse.ArgumentParser):
         return options
 
     def find(self, name: str) -> argparse.ArgumentParser:
-        """The parser of a command. Ends the program with status 2 if there is no such command."""
+        """Return a command's parser. Exits with status 2 if the command is unknown."""
         if name not in self._known:
             suggestion = _suggest(name.lower(), self._known)
             self.error(f"{name!r} is not a command{suggestion or '; see shoal --help for all commands'}")
@@ -53,6 +53,6 @@ class CommandLine(argparse.ArgumentParser):
 
 
 def _suggest(word: str, known: Iterable[str]) -> str:
-    """The end of a sentence that names the most similar word, or nothing."""
+    """Return a "did you mean" suffix with the closest match, or an empty string."""
     similar = get_close_matches(word, list(known), n=1)
     return f"; did you mean {similar[0]}?" if similar else ""

@@ -1,4 +1,4 @@
-"""Connects to every node of a cluster, starting from any one of them, and reads what each believes."""
+"""Discover a cluster from one seed node, connect to all its nodes and read their views."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ class Cluster:
         return self._connections[node_id]
 
     async def load(self) -> ClusterView:
-        """Ask the seed who is there, then everybody what they think. Raises if the seed is of no use.
+        """Read the node list from the seed, then every node's view. Raises if no seed is usable.
 
-        Who did not answer the last time is not waited for so long again.
+        Nodes that did not reply last time get a shorter timeout.
         """
         for node_id in [node_id for node_id, link in self._connections.items() if not link.is_usable]:
             await self._drop(node_id)
@@ -62,7 +62,7 @@ class Cluster:
         return self.view
 
     async def wait_for_agreement(self, timeout: float) -> bool:
-        """Reload until all nodes tell the same owners; False if they still differ after `timeout` seconds."""
+        """Reload until all nodes report the same owners. Returns False after `timeout` seconds."""
         with trio.move_on_after(timeout):
             while True:
                 view = await self.load()
@@ -76,7 +76,7 @@ class Cluster:
             await connection.aclose()
 
     async def _read_seed(self) -> tuple[Node, Connection]:
-        """The seed, or if it is gone meanwhile another node that we are connected to."""
+        """Read the seed's view, falling back to any other connected node."""
         known = {link.address: (node_id, link) for node_id, link in self._connections.items()}
         lost: CliError | None = None
         for address in dict.fromkeys((self.seed, *known)):
@@ -127,7 +127,7 @@ class Cluster:
 
 @asynccontextmanager
 async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator[Cluster]:
-    """A loaded `Cluster`, whose connections end with the block."""
+    """Load a `Cluster`, and close its connections at the end of the block."""
     cluster = Cluster(seed, credentials)
     try:
         await cluster.load()
@@ -138,7 +138,7 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
 
 
 async def read_node(connection: Connection) -> Node:
-    """What one node says of itself and the others. Raises if it is not in cluster mode."""
+    """Read one node's view and key count. Raises CliError if it is not in cluster mode."""
     nodes, keys = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",)])
     if isinstance(nodes, ReplyError):
         if "cluster support disabled" in str(nodes):
@@ -150,34 +150,31 @@ async def read_node(connection: Connection) -> Node:
 
 
 def expect_text(reply: Reply) -> str:
-    """A reply that must be a string."""
     if not isinstance(reply, bytes):
         raise TopologyError("a server answered with something other than text")
     return text_of(reply)
 
 
 def expect_ok(reply: Reply, doing: str) -> None:
-    """A reply that must be OK; `doing` says what for."""
+    """Raise unless the reply is OK. `doing` describes the operation for the error message."""
     if reply != b"OK":
         raise _unexpected(reply, doing)
 
 
 def expect_integer(reply: Reply, doing: str) -> int:
-    """A reply that must be a number."""
     if not isinstance(reply, int):
         raise _unexpected(reply, doing)
     return reply
 
 
 def expect_list(reply: Reply, doing: str) -> list[Reply]:
-    """A reply that must be an array."""
     if not isinstance(reply, list):
         raise _unexpected(reply, doing)
     return reply
 
 
 def _unexpected(reply: Reply, doing: str) -> CliError:
-    """What to raise for another reply than was expected: the server's own words if it refused."""
+    """Build the error for an unexpected reply, keeping the server's error text."""
     if isinstance(reply, ReplyError):
         return ReplyError(f"{reply} ({doing})")
     return CliError(f"unexpected answer while {doing}: {reply!r}")

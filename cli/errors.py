@@ -1,4 +1,4 @@
-"""The one exception a command ends with when something is wrong that the user can do something about."""
+"""The errors that end a command with a message instead of a traceback."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class CliError(Exception):
 
 
 class UnavailableError(CliError):
-    """What is to be done cannot be done now: a node on the way is gone, or the cluster is down."""
+    """A possibly temporary failure: a required node is unreachable, or the cluster is down."""
 
 
 class ConnectionLostError(UnavailableError):
@@ -25,11 +25,11 @@ class ConnectionLostError(UnavailableError):
 
 
 class OutputError(CliError):
-    """The report cannot be printed. `unread` is set if its reader went away, which is no fault."""
+    """The report cannot be printed. A broken pipe is normal and is not reported."""
 
     def __init__(self, problem: OSError) -> None:
         super().__init__(f"cannot print the report: {problem.strerror}")
-        self.unread = isinstance(problem, BrokenPipeError)
+        self.is_broken_pipe = isinstance(problem, BrokenPipeError)
 
 
 class ReplyError(CliError):
@@ -37,5 +37,5 @@ class ReplyError(CliError):
 
     @property
     def code(self) -> str:
-        """The first word, by which clients tell errors apart."""
+        """The error code, which is the first word."""
         return str(self).partition(" ")[0]

@@ -1,6 +1,6 @@
-"""Whether a file that a server wrote is whole: snapshots and append-only files, read as a node reads them.
+"""Validate snapshots and AOFs for `shoal check-rdb` and `shoal check-aof`.
 
-Nothing is decided here that the node would decide otherwise: the readers are its own.
+This uses the server's own readers, so the tool and the server always agree on whether a file is valid.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ _KINDS = {
     "SortedSet": "zset",
     "Stream": "stream",
 }
-"""What clients call the type of a value, by the class that holds it."""
+"""The reply of TYPE for each value class."""
 
 
 @dataclass(slots=True)
 class SnapshotReport:
-    """What is in a snapshot. `error` says what is wrong with it, `offset` where it stops being whole."""
+    """A summary of a snapshot. It is valid up to `offset`, and `error` describes any damage."""
 
     size: int = 0
     offset: int = 0
@@ -58,8 +58,7 @@ class SnapshotReport:
     auxiliary: dict[str, str] = field(default_factory=dict)
     error: str = ""
 
-    def take(self, event: Event, now_ms: int) -> None:
-        """Count what the reader found."""
+    def count(self, event: Event, now_ms: int) -> None:
         if isinstance(event, RdbEntry):
             self.keys += 1
             self.types[_KINDS[type(event.value).__name__]] += 1
@@ -79,14 +78,14 @@ class SnapshotReport:
 
 @dataclass(slots=True)
 class LogReport:
-    """One file of an append-only file: whole up to `whole_until`."""
+    """A summary of one file of an AOF, which is valid up to the offset `valid_until`."""
 
     name: str
     size: int = 0
     whole_until: int = 0
     commands: int = 0
     snapshot: SnapshotReport | None = None
-    """What it begins with, if that is a snapshot."""
+    """The RDB preamble, if there is one."""
     error: str = ""
     in_transaction: bool = False
 
@@ -95,19 +94,18 @@ class LogReport:
         return not self.error and self.whole_until == self.size
 
 
-def read_pieces(path: Path) -> Iterator[bytes]:
-    """A file a part at a time. OSError."""
+def _read_chunks(path: Path) -> Iterator[bytes]:
     with path.open("rb") as file:
-        while piece := file.read(READ_BYTES):
-            yield piece
+        while chunk := file.read(READ_BYTES):
+            yield chunk
 
 
 def check_snapshot(path: Path, now_ms: int) -> SnapshotReport:
-    """Read a snapshot file to its end, or to where it cannot be read any more. OSError."""
+    """Read a snapshot up to its end or its first error. Raises OSError."""
     report, reader = SnapshotReport(), RdbReader()
-    for piece in read_pieces(path):
-        report.size += len(piece)
-        if not _feed_snapshot(report, reader, piece, now_ms):
+    for chunk in _read_chunks(path):
+        report.size += len(chunk)
+        if not _feed_snapshot(report, reader, chunk, now_ms):
             report.size = path.stat().st_size
             return report
     if not reader.finished:
@@ -117,11 +115,11 @@ def check_snapshot(path: Path, now_ms: int) -> SnapshotReport:
     return report
 
 
-def _feed_snapshot(report: SnapshotReport, reader: RdbReader, piece: bytes, now_ms: int) -> bool:
-    """Take in a part; False if it cannot be read."""
+def _feed_snapshot(report: SnapshotReport, reader: RdbReader, chunk: bytes, now_ms: int) -> bool:
+    """Parse the next chunk. Returns False if it is invalid."""
     try:
-        for event in reader.feed(piece):
-            report.take(event, now_ms)
+        for event in reader.feed(chunk):
+            report.count(event, now_ms)
     except RdbError as error:
         report.error = str(error)
     report.version, report.offset = reader.version, reader.offset
@@ -129,21 +127,21 @@ def _feed_snapshot(report: SnapshotReport, reader: RdbReader, piece: bytes, now_
 
 
 def check_log(path: Path, now_ms: int) -> LogReport:
-    """Read a base or an increment: a snapshot first, if it begins with one, then commands. OSError."""
+    """Read a base or incremental file: an optional RDB preamble, then commands. Raises OSError."""
     report, check = LogReport(path.name, path.stat().st_size), _CommandsCheck(0)
     reader: RdbReader | None = None
-    for piece in read_pieces(path):
-        if check.fed == 0 and reader is None and piece.startswith(SIGNATURES):
+    for chunk in _read_chunks(path):
+        if check.fed == 0 and reader is None and chunk.startswith(SIGNATURES):
             reader, report.snapshot = RdbReader(), SnapshotReport()
         if reader is not None and report.snapshot is not None:
-            if not _feed_snapshot(report.snapshot, reader, piece, now_ms):
+            if not _feed_snapshot(report.snapshot, reader, chunk, now_ms):
                 report.error = report.snapshot.error
                 return report
             if not reader.finished:
                 continue
-            piece, check = reader.surplus, _CommandsCheck(reader.offset)
+            chunk, check = reader.surplus, _CommandsCheck(reader.offset)
             report.snapshot.size, reader = reader.offset, None
-        if not check.feed(piece):
+        if not check.feed(chunk):
             break
     if reader is not None:
         report.error = "the snapshot at its beginning is cut short"
@@ -154,7 +152,7 @@ def check_log(path: Path, now_ms: int) -> LogReport:
 
 
 class _CommandsCheck:
-    """Reads commands, and keeps in mind where the last one ended that a loading would keep."""
+    """Parses commands and tracks the end of the last one that a server would load."""
 
     def __init__(self, offset: int) -> None:
         self._reader = AofReader(offset)
@@ -162,21 +160,21 @@ class _CommandsCheck:
         self.commands = 0
         self.error = ""
         self.transaction_began: int | None = None
-        """Where the MULTI begins whose EXEC has not come: all that is open would be dropped."""
+        """The offset of a MULTI that has no EXEC yet. Loading would drop everything from there."""
         self._previous_end = offset
 
-    def feed(self, piece: bytes) -> bool:
-        """The next bytes; False if they are no commands."""
-        self.fed += len(piece)
+    def feed(self, chunk: bytes) -> bool:
+        """Parse the next chunk. Returns False if it is invalid."""
+        self.fed += len(chunk)
         try:
-            commands = self._reader.feed(piece)
+            commands = self._reader.feed(chunk)
         except AofError as error:
             self.error, commands = f"{error} at offset {error.offset}", error.commands
         for argv, end in commands:
-            self._take(argv, end)
+            self._count(argv, end)
         return not self.error
 
-    def _take(self, argv: list[bytes], end: int) -> None:
+    def _count(self, argv: list[bytes], end: int) -> None:
         name = argv[0].lower()
         if name == b"multi" and self.transaction_began is None:
             self.transaction_began = self._previous_end
@@ -195,7 +193,7 @@ def _text(data: bytes) -> str:
 
 
 def files_of_manifest(path: Path) -> tuple[Path, ...]:
-    """The files that a manifest names, in order, the base first. CliError if it makes no sense. OSError."""
+    """Return the files in a manifest in order, base first. Raises CliError or OSError."""
     try:
         manifest = parse_manifest(path.read_bytes())
     except ManifestError as error:

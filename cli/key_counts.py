@@ -1,4 +1,4 @@
-"""How many keys nodes hold in which slots, whether the slots are theirs or not."""
+"""Count the keys that nodes hold per slot, including slots that they do not own."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from shoal.cli.topology import Node
 _COUNT_AT_ONCE = 2048
 
 KeyCounts = Mapping[int, Mapping[str, int]]
-"""By slot, the primaries that hold keys of it and how many."""
+"""Slot -> id of a primary that holds keys of it -> number of keys."""
 
 
 async def count_keys(node: Connection, slots: Sequence[int]) -> list[int]:
@@ -26,7 +26,7 @@ async def count_keys(node: Connection, slots: Sequence[int]) -> list[int]:
 
 
 async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
-    """Who holds keys of these slots."""
+    """Count the keys of these slots on all primaries."""
     primaries = [node for node in cluster.view.primaries if node.keys]
 
     async def count(node: Node) -> list[int]:

@@ -1,7 +1,6 @@
-"""Entry point of `shoal`: from the command line to a command, and from its outcome to an exit status.
+"""The entry point of `shoal`: parse the arguments, run the command and return an exit status.
 
-0: done, and all is well. 1: something is wrong; the report or the error says what. 2: the command line
-makes no sense. 130: interrupted.
+The status is 0 for success, 1 for a reported problem, 2 for a usage error and 130 for an interrupt.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _run(options: argparse.Namespace, printer: Printer) -> int:
-    # Loaded only now, so that --help and --version answer at once.
+    # Imported late, so that --help and --version are fast.
     import trio
 
     from shoal.cli.client import Credentials
@@ -66,43 +65,43 @@ def _run(options: argparse.Namespace, printer: Printer) -> int:
 
 
 def _find_cause(problem: BaseException) -> BaseException:
-    """What to tell of a group of exceptions: an interruption, or else the first one that is foreseen."""
+    """Pick the exception to report from a group: a bug, else an interrupt, else the first error."""
     if not isinstance(problem, BaseExceptionGroup):
         return problem
-    foreseen, fault = problem.split((KeyboardInterrupt, CliError, OSError))
-    if fault is not None:
-        return fault
-    cause: BaseException | None = problem.subgroup(KeyboardInterrupt) or foreseen
+    expected, unexpected = problem.split((KeyboardInterrupt, CliError, OSError))
+    if unexpected is not None:
+        return unexpected
+    cause: BaseException | None = problem.subgroup(KeyboardInterrupt) or expected
     while isinstance(cause, BaseExceptionGroup):
         cause = cause.exceptions[0]
     return cause or problem
 
 
 def _report(printer: Printer, cause: BaseException) -> int:
-    """Say in one line why the command ended, and return the exit status. Raises what is a fault of ours."""
+    """Print why the command ended and return the exit status. Unexpected exceptions are raised again."""
     if isinstance(cause, KeyboardInterrupt):
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C has nothing left to stop
         tell("Interrupted.")
         return INTERRUPTED
     if isinstance(cause, OSError):
-        # What a module expects it reports in its own words; this is the rest, such as too many open files.
+        # Commands report the OS errors that they expect. This covers the rest, such as too many open files.
         cause = CliError(f"{cause.strerror or cause}{f': {cause.filename}' if cause.filename else ''}")
     if isinstance(cause, OutputError):
         discard_output()
     if not isinstance(cause, CliError):
         raise cause
     with suppress(OutputError):
-        if not (isinstance(cause, OutputError) and cause.unread):
+        if not (isinstance(cause, OutputError) and cause.is_broken_pipe):
             _report_failure(printer, cause)
     return 1
 
 
 def _report_failure(printer: Printer, failure: CliError) -> None:
-    """On standard error, and in JSON mode also as a document."""
-    complaint = Printer(out=sys.stderr)
-    complaint.error(str(failure))
+    """Print the failure on standard error, and as a document in JSON mode."""
+    stderr = Printer(out=sys.stderr)
+    stderr.error(str(failure))
     for line in failure.details:
-        complaint.line(f"   {line}")
+        stderr.line(f"   {line}")
     if printer.as_json:
         printer.error(str(failure))
         printer.document({})

@@ -1,7 +1,7 @@
-"""All output of the tool: report lines, colours, tables and the JSON document.
+"""The tool's output: report lines, colours, tables and the JSON document.
 
-What a server says may hold terminal control sequences, so every line is escaped here, at the one place
-where text leaves the program; colours are added after escaping.
+Text from a server may contain terminal control sequences. All report lines pass through this module, which
+escapes them before it adds colours.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _UNSAFE_CATEGORIES = {"Cc", "Cf", "Cs", "Zl", "Zp"}
 
 
 def escape(text: str) -> str:
-    """The text with every character that could steer a terminal written as `\\xNN` or `\\uNNNN`."""
+    """Replace control characters with `\\xNN` or `\\uNNNN`."""
     if text.isascii() and text.isprintable():
         return text
     return "".join(_escape_character(character) for character in text)
@@ -45,9 +45,9 @@ def text_of(data: bytes) -> str:
 
 
 class Printer:
-    """Writes a command's report as lines, or gathers it for one JSON document.
+    """Prints a command's report as lines or as one JSON document.
 
-    In JSON mode lines are dropped, except warnings and errors: these become lists in the document.
+    JSON mode drops the lines, but lists warnings and errors in the document.
     """
 
     def __init__(self, *, as_json: bool = False, out: TextIO | None = None) -> None:
@@ -81,7 +81,7 @@ class Printer:
         self.line(f"[ERR] {text}", _RED)
 
     def start_over(self) -> None:
-        """Forget what was complained about so far: it has been dealt with."""
+        """Discard the warnings and errors so far, after they have been fixed."""
         self.errors.clear()
         self.warnings.clear()
 
@@ -94,7 +94,7 @@ class Printer:
             self.line(padded.rstrip(), _BOLD if number == 0 else "")
 
     def document(self, fields: Mapping[str, Json]) -> None:
-        """The JSON result; `ok`, `errors` and `warnings` are added."""
+        """In JSON mode, print the result with `ok`, `errors` and `warnings` added."""
         if not self.as_json:
             return
         whole: dict[str, Json] = {
@@ -110,7 +110,7 @@ class Printer:
 
 
 def confirm(printer: Printer, question: str, *, assume_yes: bool) -> bool:
-    """Ask, unless told yes beforehand. Only the full word `yes` counts, also when it is piped in."""
+    """Ask for confirmation unless `assume_yes`. Only the full word `yes` counts, typed or piped."""
     if assume_yes:
         return True
     tell(f"{escape(question)} (type 'yes' to accept): ", end="")

@@ -1,4 +1,4 @@
-"""Recognises nodes that are one cluster already, and brings together those whose addresses have changed."""
+"""Recognise an existing cluster, and reconnect its nodes after their addresses have changed."""
 
 from __future__ import annotations
 
@@ -16,39 +16,39 @@ _REPEAT_MEET_SECONDS = 1.0
 
 
 async def are_one_cluster(links: Links) -> bool:
-    """Every node knows all the others by id, wherever it believes them to be."""
+    """Whether every node knows all the others by id, at any address."""
     nodes = await for_each(list(links.values()), read_node)
     everyone = {node.id for node in nodes}
     return len(nodes) > 1 and all(everyone <= {line.id for line in node.view} for node in nodes)
 
 
 async def reunite(links: Links) -> None:
-    """Until every node is connected to all the others. The caller bounds the time.
+    """Send CLUSTER MEET until all nodes are connected to each other. The caller sets the timeout.
 
-    How they part: a node finds the others where it last saw them. One that comes back elsewhere tells the
-    rest itself; but when all come back elsewhere, as containers do that get new addresses at every start,
-    nobody knows where to find anybody, and the cluster would stay down for ever.
-    The remedy: a node that is told to MEET one it knows takes the address for that node's new one, and by
-    the greeting the other learns both its own address and the first node's.
+    A node looks for its peers at their last known addresses. If one node moves, it contacts the others. If
+    all move at once, as containers do, none can find another and the cluster stays down.
+
+    A MEET with a known node updates that node's address. The receiver also learns its own address and the
+    sender's.
     """
     last_met: dict[tuple[Address, Address], float] = {}
     while True:
         nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
-        apart = find_apart(nodes)
-        if not apart:
+        disconnected = find_apart(nodes)
+        if not disconnected:
             return
         now = trio.current_time()
-        for seeker, sought in apart:
-            if now - last_met.get((seeker, sought), -_REPEAT_MEET_SECONDS) >= _REPEAT_MEET_SECONDS:
-                last_met[seeker, sought] = now
-                await links[seeker].call(*meet_command(links[sought], nodes[sought].line))
+        for node, peer in disconnected:
+            if now - last_met.get((node, peer), -_REPEAT_MEET_SECONDS) >= _REPEAT_MEET_SECONDS:
+                last_met[node, peer] = now
+                await links[node].call(*meet_command(links[peer], nodes[peer].line))
         await trio.sleep(POLL_SECONDS)
 
 
 def find_apart(nodes: Mapping[Address, Node]) -> list[tuple[Address, Address]]:
-    """Pairs of a node and another that it is not connected to, or that believes to be somewhere else.
+    """Return the (node, peer) pairs that are disconnected or disagree about the peer's address.
 
-    A node learns its own address when somebody meets it, and keeps it when it comes back elsewhere.
+    A node learns its own address from a MEET, and keeps the old one after it moves.
     """
     address_of = {node.id: address for address, node in nodes.items()}
     return [

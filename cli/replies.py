@@ -1,8 +1,7 @@
-"""Parses RESP2 replies from a server that may be broken or hostile.
+"""Parse RESP2 replies from a server that may be broken or hostile.
 
-The tool talks to whatever answers on an address, so a reply may claim anything: a bulk of 2^62 bytes,
-an array of two thousand million elements, arrays nested for ever. Nothing is allocated for a claim;
-memory grows only with bytes that really arrived, and every claim is checked against `Limits` first.
+A reply may claim anything: a string of 2^62 bytes, two billion elements, or endless nesting. Every length is
+checked against `Limits`, and memory grows only with the bytes that actually arrive.
 
 Source: the RESP protocol specification, version 2 (the tool never sends HELLO, so no other type is legal).
 """
@@ -17,12 +16,12 @@ Reply = bytes | int | ReplyError | list["Reply"] | None
 
 
 class ProtocolError(CliError):
-    """The bytes are not a RESP2 reply, or one beyond the limits."""
+    """The bytes are not a RESP2 reply, or the reply exceeds the limits."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What one reply may cost. Sizes in bytes."""
+    """The limits for one reply. Sizes are in bytes."""
 
     line: int = 64 * 1024
     bulk: int = 64 * 1024 * 1024
@@ -48,7 +47,7 @@ _MAX_INTEGER_DIGITS = 20
 
 
 class ReplyParser:
-    """Feed bytes, take whole replies. State survives between feeds, so each byte is looked at once."""
+    """An incremental parser. It keeps its state between feeds, so it scans each byte once."""
 
     def __init__(self, limits: Limits | None = None) -> None:
         self._limits = limits or Limits()
@@ -60,7 +59,7 @@ class ReplyParser:
         self._spent_elements = 0
 
     def feed(self, data: bytes) -> list[Reply]:
-        """The replies completed by `data`. Raises ProtocolError; the connection is then of no more use."""
+        """Return the replies that `data` completes. After MalformedReplyError, close the connection."""
         self._buffer += data
         replies: list[Reply] = []
         while True:

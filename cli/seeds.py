@@ -1,4 +1,4 @@
-"""Which node to begin with: the first of the given ones that answers, or one of a cluster on this machine."""
+"""Choose the seed: the node from which a command discovers the cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from shoal.cli.local.state import running_clusters
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:
-    """Raises CliError if there is nothing to choose from, or nobody answers."""
+    """Return the first reachable address, by default of the local cluster. Raises CliError if none is."""
     candidates = given or _find_local()
     if len(candidates) == 1:
         return candidates[0]

@@ -1,6 +1,6 @@
-"""Decides which node does what: roles and slots of a new cluster, slots to move in a reshard or rebalance.
+"""Plans for slots and roles: the layout of a new cluster, and the moves of a reshard or rebalance.
 
-Pure functions over ids, hosts and counts. Equal input gives an equal plan, so a plan shown is the plan done.
+These functions are pure and deterministic, so the plan that is shown is the plan that runs.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ class Shard:
 
     @property
     def shared_hosts(self) -> int:
-        """How many nodes of the shard stand on a host that another of its nodes already stands on."""
+        """The number of nodes in the shard minus the number of distinct hosts."""
         hosts = [self.primary.host, *(replica.host for replica in self.replicas)]
         return len(hosts) - len(set(hosts))
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """Slots that go from one node to another, ascending. Nodes are ids."""
+    """Slots to move from one node to another, in ascending order. Nodes are ids."""
 
     source: str
     target: str
@@ -44,10 +44,10 @@ class Move:
 
 
 def plan_cluster(addresses: Sequence[Address], replicas_per_primary: int) -> list[Shard]:
-    """Roles for the nodes of a new cluster.
+    """Assign roles and slots to the nodes of a new cluster.
 
-    Primaries are taken from the hosts in turn; replicas go where they share no host with another node of
-    their shard, as far as that is possible. Nodes left over become further replicas.
+    Primaries are picked round-robin across hosts. Where possible, no two nodes of a shard share a host.
+    Leftover nodes become extra replicas.
     """
     if len(set(addresses)) != len(addresses):
         raise CliError("an address is given twice; name every node once")
@@ -57,8 +57,8 @@ def plan_cluster(addresses: Sequence[Address], replicas_per_primary: int) -> lis
             f"{len(addresses)} nodes are too few for {replicas_per_primary} replicas per primary; "
             f"give at least {replicas_per_primary + 1}"
         )
-    in_turn = _hosts_in_turn(addresses)
-    primaries, spare = in_turn[:primary_count], in_turn[primary_count:]
+    interleaved = _interleave_hosts(addresses)
+    primaries, spare = interleaved[:primary_count], interleaved[primary_count:]
     replicas = _place_replicas(primaries, spare)
     return [
         Shard(primary, *bounds, tuple(replicas[index]))
@@ -72,7 +72,7 @@ def even_ranges(count: int) -> list[tuple[int, int]]:
     return [(first, following - 1) for first, following in pairwise(edges)]
 
 
-def _hosts_in_turn(addresses: Sequence[Address]) -> list[Address]:
+def _interleave_hosts(addresses: Sequence[Address]) -> list[Address]:
     """One node of each host, then the next of each, and so on, in the order given."""
     by_host: dict[str, deque[Address]] = {}
     for address in addresses:
@@ -84,9 +84,9 @@ def _hosts_in_turn(addresses: Sequence[Address]) -> list[Address]:
 
 
 def _place_replicas(primaries: Sequence[Address], spare: Sequence[Address]) -> list[list[Address]]:
-    """Deal the spare nodes out to the primaries, then exchange pairs while that parts nodes of one host.
+    """Assign replicas round-robin, then swap pairs to separate nodes on the same host.
 
-    Every exchange lowers the number of shared hosts, which is a count, so this ends.
+    This terminates because every swap lowers the number of shared hosts.
     """
     shards: list[list[Address]] = [[primary] for primary in primaries]
     for index, address in enumerate(spare):
@@ -119,11 +119,11 @@ def _sharing(shard: Sequence[Address]) -> int:
 
 
 def share_out(total: int, weights: Sequence[Fraction | int]) -> list[int]:
-    """`total` split in proportion to the weights, exact in sum (largest remainder; ties to the first)."""
-    whole = sum(weights)
-    if whole <= 0:
+    """Split `total` in proportion to the weights by largest remainder. Ties go to the first."""
+    total_weight = sum(weights)
+    if total_weight <= 0:
         raise CliError("all weights are zero; give at least one node a weight above 0")
-    exact = [Fraction(total) * weight / whole for weight in weights]
+    exact = [Fraction(total) * weight / total_weight for weight in weights]
     shares = [int(share) for share in exact]
     by_remainder = sorted(range(len(shares)), key=lambda index: (shares[index] - exact[index], index))
     for index in by_remainder[: total - sum(shares)]:
@@ -132,7 +132,7 @@ def share_out(total: int, weights: Sequence[Fraction | int]) -> list[int]:
 
 
 def plan_reshard(sources: Mapping[str, Sequence[int]], target: str, count: int) -> list[Move]:
-    """`count` slots for the target, from each source in proportion to what it has, lowest slots first."""
+    """Take `count` slots from the sources in proportion to their sizes, lowest slots first."""
     available = sum(len(slots) for slots in sources.values())
     if count > available:
         raise CliError(f"the sources have {available} slots, fewer than the {count} asked for; ask for less")
@@ -147,7 +147,7 @@ def plan_reshard(sources: Mapping[str, Sequence[int]], target: str, count: int) 
 
 
 def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Sequence[int]) -> list[Move]:
-    """Exactly these slots for the target, from whoever has them. Slots it already has are left out."""
+    """Move exactly these slots to the target, skipping those that it already owns."""
     chosen = set(wanted)
     missing = chosen.difference(*owned.values())
     if missing:
@@ -162,15 +162,14 @@ def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Se
 def plan_rebalance(
     slots: Mapping[str, Sequence[int]], weights: Mapping[str, Fraction], threshold_percent: float
 ) -> list[Move]:
-    """Moves that bring every weighted node to its share; none if all are within the threshold already.
+    """Plan the moves that give each node its weighted share, or none if all are within the threshold.
 
-    `slots` are the slots of each node that takes part, `weights` the weight of each of them. The outcome is
-    that of redis-cli: a share is rounded down, who has more gives all beyond it, and what rounding leaves
-    over goes one by one, in the order given, to those that have no more than their share. Who is furthest
-    below gets from who is furthest above, lowest slots first.
+    The result matches redis-cli's. Shares are rounded down, and a node gives away everything above its share.
+    The slots left over by rounding go one each, in order, to nodes without a surplus. The node with the
+    largest deficit receives from the one with the largest surplus, lowest slots first.
     """
     surplus = _surplus(slots, weights)
-    if not any(_is_off(len(slots[node]), surplus[node], threshold_percent, len(slots)) for node in slots):
+    if not any(_exceeds_threshold(len(slots[node]), surplus[node], threshold_percent, len(slots)) for node in slots):
         return []
     left_over = sum(surplus.values())
     while left_over > 0:
@@ -197,15 +196,15 @@ def plan_rebalance(
 
 def _surplus(slots: Mapping[str, Sequence[int]], weights: Mapping[str, Fraction]) -> dict[str, int]:
     """How many slots each node has beyond its share, rounded down; negative if it lacks some."""
-    whole = sum(weights[node] for node in slots)
-    if whole <= 0:
+    total_weight = sum(weights[node] for node in slots)
+    if total_weight <= 0:
         raise CliError("all weights are zero; give at least one node a weight above 0")
     total = sum(len(own) for own in slots.values())
-    return {node: len(own) - int(total * weights[node] / whole) for node, own in slots.items()}
+    return {node: len(own) - int(total * weights[node] / total_weight) for node, own in slots.items()}
 
 
-def _is_off(count: int, surplus: int, threshold_percent: float, nodes: int) -> bool:
-    """Beyond the threshold, which counts in percent of what the node has; at 0, beyond what rounding does."""
+def _exceeds_threshold(count: int, surplus: int, threshold_percent: float, nodes: int) -> bool:
+    """The threshold is a percentage of the node's slots. At 0, only rounding errors are tolerated."""
     if not threshold_percent:
         return abs(surplus) >= nodes
     if not count:

@@ -1,8 +1,8 @@
-"""Fetches a server's snapshot over the replication protocol, as a replica would, into a file.
+"""Download a server's snapshot to a file, using the replication protocol.
 
-SYNC is answered by empty lines while the server prepares, then `$LENGTH` and so many bytes, or, if the
-server does not know the length yet, `$EOF:MARK` and bytes up to the mark of 40 random characters. What
-follows is the stream of later commands, which a snapshot has no use for.
+The server answers SYNC with empty lines while it prepares. It then sends `$LENGTH` and that many bytes. If it
+does not know the length, it sends `$EOF:MARK` and ends the data with that mark of 40 random characters. The
+replication stream that follows is ignored.
 
 Source: Redis documentation, "How Redis replication works"; the replies of Redis 7.0 to SYNC.
 """
@@ -23,17 +23,17 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 _MARK_LENGTH = 40
 _HEADER_MAX = 1024
 _RECEIVE_BYTES = 1 << 18
-_SILENCE_SECONDS = 60.0
+_IDLE_SECONDS = 60.0
 _MAGIC = (b"REDIS", b"VALKEY")
 
 
 async def save_snapshot(address: Address, credentials: Credentials, path: Path) -> int:
-    """Write a server's snapshot to `path`, which is there whole or not at all. Returns its size in bytes."""
+    """Write a server's snapshot to `path` atomically. Returns its size in bytes."""
     partial = path.with_name(path.name + ".partial")
     size = 0
     try:
         async with connected(address, credentials) as link:
-            # Servers that know these spare themselves buffering a stream nobody reads.
+            # With these options, the server does not buffer a replication stream for us.
             await link.call_many([("REPLCONF", "capa", "eof"), ("REPLCONF", "rdb-only", "1")])
             if await _has_valkey_field_expiry(link):
                 await link.call("REPLCONF", "version", "9.0.0")
@@ -64,7 +64,7 @@ async def _has_valkey_field_expiry(link: Connection) -> bool:
 
 
 async def _receive_snapshot(stream: trio.SocketStream, address: Address) -> AsyncIterator[bytes]:
-    """The bytes of the snapshot, in pieces."""
+    """Send SYNC and yield the snapshot in chunks."""
     await stream.send_all(b"SYNC\r\n")
     header, data = await _receive_header(stream, address)
     if header.startswith(b"$EOF:") and len(header) == len(b"$EOF:") + _MARK_LENGTH:
@@ -89,7 +89,7 @@ async def _receive_snapshot(stream: trio.SocketStream, address: Address) -> Asyn
 
 
 async def _receive_header(stream: trio.SocketStream, address: Address) -> tuple[bytes, bytes]:
-    """The first line that is not empty, and what came after it already."""
+    """Return the first non-empty line and the bytes already received after it."""
     data = b""
     while True:
         line, newline, rest = data.lstrip(b"\r\n").partition(b"\n")
@@ -113,10 +113,10 @@ def _parse_length(header: bytes, address: Address) -> int:
 
 async def _receive(stream: trio.SocketStream, address: Address) -> bytes:
     try:
-        with trio.fail_after(_SILENCE_SECONDS):
+        with trio.fail_after(_IDLE_SECONDS):
             data = await stream.receive_some(_RECEIVE_BYTES)
     except trio.TooSlowError:
-        raise ConnectionLostError(f"{address} was silent for {_SILENCE_SECONDS:g} seconds") from None
+        raise ConnectionLostError(f"{address} was silent for {_IDLE_SECONDS:g} seconds") from None
     except trio.BrokenResourceError as problem:
         raise ConnectionLostError(f"lost the connection to {address}: {problem}") from problem
     if not data:

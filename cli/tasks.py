@@ -1,4 +1,4 @@
-"""Several things at once, with plain exceptions instead of groups; and waiting for what tells nobody."""
+"""Concurrency helpers that raise a plain CliError instead of an exception group."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ POLL_SECONDS = 0.02
 async def for_each(
     items: Sequence[Item], work: Callable[[Item], Awaitable[Result]], *, at_most: int = 64
 ) -> list[Result]:
-    """`work` on all items at once, results in order. The first CliError stops the rest and is raised."""
+    """Run `work` on all items concurrently and return the results in order. A CliError cancels the rest."""
     results: dict[int, Result] = {}
     failures: list[CliError] = []
-    slots = trio.CapacityLimiter(at_most)
+    limiter = trio.CapacityLimiter(at_most)
 
     async def run(index: int, item: Item) -> None:
-        async with slots:
+        async with limiter:
             try:
                 results[index] = await work(item)
             except CliError as failure:
@@ -39,8 +39,8 @@ async def for_each(
     return [results[index] for index in range(len(items))]
 
 
-async def first_of(*works: Callable[[], Awaitable[Result]]) -> Result:
-    """What the first of several tasks returns, or the CliError it raises; the others are cancelled."""
+async def first_of(*functions: Callable[[], Awaitable[Result]]) -> Result:
+    """Race several tasks. Return the first result or raise the first CliError, and cancel the rest."""
     results: list[Result] = []
     failures: list[CliError] = []
 
@@ -52,7 +52,7 @@ async def first_of(*works: Callable[[], Awaitable[Result]]) -> Result:
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        for work in works:
+        for work in functions:
             nursery.start_soon(run, work)
     if failures:
         raise failures[0]
@@ -60,7 +60,7 @@ async def first_of(*works: Callable[[], Awaitable[Result]]) -> Result:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Poll a condition of the outside world, such as a process, that cannot wake a task."""
+    """Poll an external condition that cannot wake a task, such as the exit of a process."""
     while True:
         if condition():
             return

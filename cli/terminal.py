@@ -1,4 +1,4 @@
-"""The standard streams, also where one is closed, its disk full, or its encoding not UTF-8."""
+"""Safe use of the standard streams, even if one is closed, on a full disk, or not UTF-8."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from shoal.cli.errors import CliError
 
 
 def prepare_streams() -> None:
-    """Make reading and printing safe for every other module.
+    """Make the standard streams safe to use.
 
-    Python has no object for a stream that was closed by the caller; /dev/null takes its place. A character
-    that the encoding lacks is written as an escape sequence.
+    Python sets a closed stream to None, so /dev/null replaces it. Characters that the encoding lacks are
+    written as escape sequences.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
@@ -27,24 +27,24 @@ def prepare_streams() -> None:
 
 
 def discard_output() -> None:
-    """Drop what standard output could not take; Python would try once more at its exit, and complain."""
-    with suppress(OSError):  # such as a stream that has no file
+    """Drop unwritten standard output. Otherwise Python retries at exit and prints an error."""
+    with suppress(OSError):  # the stream may have no file descriptor
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, sys.stdout.fileno())
         os.close(null)
 
 
 def tell(text: str, *, end: str = "\n") -> None:
-    """Print a remark or a question on standard error. That it cannot be printed stops nothing."""
+    """Print a notice or a prompt on standard error, ignoring failures."""
     with suppress(OSError):
         print(text, end=end, file=sys.stderr, flush=True)
 
 
-def ask_password(whose: str) -> str:
+def ask_password(prompt_suffix: str) -> str:
     """Read a password without showing it. Without a terminal it is read from standard input."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", getpass.GetPassWarning)  # getpass prints a warning of its own
         try:
-            return getpass.getpass(f"Please input password{whose}: ")
+            return getpass.getpass(f"Please input password{prompt_suffix}: ")
         except EOFError:
             raise CliError("no password was typed; type it, or give it as an option") from None

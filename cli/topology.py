@@ -1,6 +1,6 @@
-"""What nodes say about the cluster: one node's view parsed from CLUSTER NODES, and all nodes' views together.
+"""Each node's view of the cluster, parsed from CLUSTER NODES, and all views combined. No I/O.
 
-Pure: text in, values out. Source: Redis documentation, CLUSTER NODES, "Serialization format".
+Source: Redis documentation, CLUSTER NODES, "Serialization format".
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ _ID_CHARACTERS = frozenset("0123456789abcdefghijklmnopqrstuvwxyz")
 
 
 class TopologyError(CliError):
-    """A server described the cluster in a way that makes no sense."""
+    """A server's description of the cluster is invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeLine:
-    """One line of CLUSTER NODES: what one node believes about another, or about itself.
+    """One line of CLUSTER NODES.
 
-    `migrating` maps a slot to the id it goes to, `importing` to the id it comes from; nodes tell only
-    their own.
+    `migrating` has (slot, target id) pairs and `importing` (slot, source id) pairs. Only the `myself` line
+    has them.
     """
 
     id: str
@@ -52,7 +52,7 @@ class NodeLine:
 
     @property
     def is_reachable_in_principle(self) -> bool:
-        """Known by address and past its handshake."""
+        """Whether the node has an address and has completed its handshake."""
         return not self.flags & {"noaddr", "handshake"} and self.port > 0
 
 
@@ -99,9 +99,9 @@ def _is_node_id(text: str) -> bool:
 
 
 def _parse_node_address(text: str) -> tuple[str, int, int]:
-    """`ip:port[@bus_port][,hostname…]`. A node that does not know its own ip yet leaves it empty.
+    """Parse `ip:port[@bus_port][,hostname…]`. The IP is empty if the node does not know its own yet.
 
-    Servers before Redis 4.0 do not name the bus port, which is then at a fixed distance.
+    Before Redis 4.0 the bus port is omitted, and is always at a fixed offset.
     """
     endpoint, at, bus_port = text.partition(",")[0].partition("@")
     host, _, port = endpoint.rpartition(":")
@@ -149,7 +149,7 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node that answered: its own line, where it was reached, how many keys it has, and its whole view."""
+    """A reachable node: its own line, its address, its key count and its whole view."""
 
     line: NodeLine
     address: Address
@@ -173,13 +173,13 @@ class Node:
         return count_slots(self.line.ranges)
 
     def slot_owners(self) -> tuple[tuple[str, tuple[SlotRange, ...]], ...]:
-        """Who has which slots according to this node: what all nodes must agree about."""
+        """This node's slot map, in a form that can be compared between nodes."""
         return tuple(sorted((line.id, line.ranges) for line in self.view if line.ranges))
 
 
 @dataclass(frozen=True, slots=True)
 class Unreachable:
-    """A node the others know that did not answer, and why."""
+    """A known node that did not reply, and the reason."""
 
     line: NodeLine
     reason: str
@@ -199,9 +199,9 @@ class ClusterView:
 
     @property
     def lost_primaries(self) -> list[Unreachable]:
-        """Primaries that did not answer and still have slots.
+        """The unreachable primaries that still own slots.
 
-        One whose replica took over has none, whatever those say who have not heard of it yet.
+        A primary whose replica has taken over does not count, even if some views are stale.
         """
         owned = self.owners()
         orphaned = {
@@ -220,20 +220,17 @@ class ClusterView:
         return [node for node in self.replicas if node.line.primary_id == primary_id]
 
     def find(self, text: str) -> Node:
-        """The node with this id, beginning of an id, address, or port if no other node has it.
-
-        Raises CliError naming what can be given.
-        """
+        """Find a node by id, address, unique id prefix or unique port. Raises CliError."""
         for node in self.nodes:
             if node.id == text.lower() or str(node.address) == text:
                 return node
-        meant = [
+        matches = [
             node
             for node in self.nodes
             if text and (node.id.startswith(text.lower()) or str(node.address.port) == text)
         ]
-        if len(meant) == 1:
-            return meant[0]
+        if len(matches) == 1:
+            return matches[0]
         known = ", ".join(str(node.address) for node in self.nodes)
         raise CliError(f"no node {text} in this cluster; give a node's id or one of {known}")
 
@@ -245,7 +242,7 @@ class ClusterView:
         return node
 
     def owners(self) -> dict[int, list[Node]]:
-        """The primaries that each claim a slot for themselves; one per slot in a healthy cluster."""
+        """Map each slot to the primaries that claim it. A healthy cluster has one per slot."""
         owners: dict[int, list[Node]] = {}
         for node in self.primaries:
             for slot in slots_in(node.line.ranges):
@@ -253,7 +250,7 @@ class ClusterView:
         return owners
 
     def least_replicated_primary(self, *, excluding: str = "") -> Node:
-        """The primary most in need of a replica; ties go to the one listed first."""
+        """The primary with the fewest replicas. Ties go to the first."""
         candidates = [node for node in self.primaries if node.id != excluding]
         if not candidates:
             raise CliError("the cluster has no other primary; add one first with shoal add-node")
@@ -261,5 +258,5 @@ class ClusterView:
 
 
 def node_address(line: NodeLine, reached_at: Address) -> Address:
-    """Where to reach a node; one that does not know its own ip is at the host it was asked through."""
+    """The node's address. If it has no IP yet, use the host at which we reached the seed."""
     return Address(line.host or reached_at.host, line.port)

@@ -1,4 +1,4 @@
-"""The command that saves a cluster's data: backup."""
+"""`shoal backup`: save a snapshot of each primary, and the slot map."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _UNSAFE_IN_NAME = re.compile(r"[^0-9A-Za-z.:_-]")
 
 
 async def run_backup(seed: Address, credentials: Credentials, printer: Printer, *, directory: Path) -> int:
-    """A snapshot of each primary, and nodes.json; 1 if a primary's data are not in it."""
+    """Write the snapshots and nodes.json. Returns 1 if a primary's data is missing."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         health = check(view)
@@ -61,13 +61,13 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
 
 
 def count_problems(view: ClusterView, health: Health) -> int:
-    """As redis-cli counts: differing views, slots without owner, and each list of open slots of a node."""
+    """Count as redis-cli does: one for disagreement, one for uncovered slots, one per list of open slots."""
     lists = [marks for node in view.nodes for marks in (node.line.migrating, node.line.importing) if marks]
     return len(lists) + bool(health.disagreeing) + bool(health.uncovered)
 
 
 def snapshot_name(node: Node) -> str:
-    """As redis-cli names it. The host is a server's word, and must not lead out of the folder."""
+    """The file name that redis-cli uses. The host is untrusted and must not escape the directory."""
     host = _UNSAFE_IN_NAME.sub("_", node.address.host)
     return f"redis-node-{host}-{node.address.port}-{node.id}.rdb"
 

@@ -1,4 +1,4 @@
-"""The commands that change nothing by themselves: check, info and call."""
+"""`shoal check`: report whether the nodes agree and all slots are covered and closed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from shoal.cluster.slots import SLOT_COUNT
 async def run_check(
     seed: Address, credentials: Credentials, printer: Printer, *, search_multiple_owners: bool
 ) -> int:
-    """Report whether the cluster is sound; 0 if it is."""
+    """Print the health report. Returns 0 if the cluster is sound."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         counts = await count_everywhere(cluster, range(SLOT_COUNT)) if search_multiple_owners else None
@@ -38,7 +38,7 @@ async def run_check(
 
 
 async def run_info(seed: Address, credentials: Credentials, printer: Printer) -> int:
-    """Keys, slots and replicas of each primary; 1 if that is not the whole cluster."""
+    """Print the summary. Returns 1 if a node is unreachable or a slot is uncovered."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         health = check(view)
@@ -67,7 +67,7 @@ async def run_call(
     only_primaries: bool,
     only_replicas: bool,
 ) -> int:
-    """One command on every node, or on every primary or replica; 1 if any node answered with an error."""
+    """Run the command on the selected nodes. Returns 1 if any node replies with an error."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         nodes = list(view.nodes)

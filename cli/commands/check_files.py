@@ -1,4 +1,4 @@
-"""The commands about files on disk: check-rdb and check-aof."""
+"""`shoal check-aof`: validate an AOF, and optionally truncate a damaged end."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from shoal.cli.errors import CliError
 from shoal.cli.file_checks import LogReport, SnapshotReport, check_log, check_snapshot, files_of_manifest
 from shoal.cli.output import Json, Printer, confirm
 
-Found = TypeVar("Found")
+Result = TypeVar("Found")
 
 
 async def run_check_rdb(path: Path, printer: Printer) -> int:
-    """Say what is in a snapshot; 1 if it cannot be loaded as it is."""
+    """Print a summary of the snapshot. Returns 1 if it cannot be loaded."""
     printer.line(f"[offset 0] Checking RDB file {path}")
-    report = await _read(path, lambda: check_snapshot(path, _now_ms()))
-    _tell_snapshot(report, printer)
+    report = await run_file_io(path, lambda: check_snapshot(path, unix_ms()))
+    _print_report(report, printer)
     if report.error:
         printer.error(f"[offset {report.offset}] {report.error}")
     else:
         printer.ok(f"[offset {report.offset}] The snapshot is whole.")
-    printer.document({"file": str(path), **_snapshot_fields(report)})
+    printer.document({"file": str(path), **describe_snapshot(report)})
     return 1 if report.error else 0
 
 
-def _tell_snapshot(report: SnapshotReport, printer: Printer) -> None:
+def _print_report(report: SnapshotReport, printer: Printer) -> None:
     for name, value in report.auxiliary.items():
         printer.line(f"[info] AUX FIELD {name} = '{value}'")
     types = ", ".join(f"{count} {kind}" for kind, count in sorted(report.types.items()))
@@ -42,7 +42,7 @@ def _tell_snapshot(report: SnapshotReport, printer: Printer) -> None:
         printer.line(f"[info] {report.functions} function libraries")
 
 
-def _snapshot_fields(report: SnapshotReport) -> dict[str, Json]:
+def describe_snapshot(report: SnapshotReport) -> dict[str, Json]:
     return {
         "size": report.size,
         "whole_until": report.offset,
@@ -57,43 +57,43 @@ def _snapshot_fields(report: SnapshotReport) -> dict[str, Json]:
 
 
 async def run_check_aof(path: Path, printer: Printer, *, fix: bool, yes: bool) -> int:
-    """Check every file of the set, or one by itself; 1 if one is not whole, and was not made so.
+    """Check one file, or all files in a manifest. Returns 1 if damage remains.
 
-    Only the last file may be cut: it is the one that was being written when something stopped. In an
-    earlier one damage is damage, and what follows it would be applied to data that never were.
+    Only the last file may be truncated, because only that one was being written during a crash. Truncating an
+    earlier file would apply the later files to a dataset that never existed.
     """
     is_manifest = path.name.endswith(".manifest")
-    files = await _read(path, lambda: files_of_manifest(path)) if is_manifest else (path,)
+    files = await run_file_io(path, lambda: files_of_manifest(path)) if is_manifest else (path,)
     printer.line(f"Start checking {'Multi Part AOF' if is_manifest else 'Old-Style AOF'}")
     reports = []
     for file in files:
-        report = await _read(file, lambda file=file: check_log(file, _now_ms()))  # type: ignore[misc]
+        report = await run_file_io(file, lambda file=file: check_log(file, unix_ms()))  # type: ignore[misc]
         if not is_manifest:
             _refuse_other_file(file, report)
         reports.append(report)
-        _tell_log(report, printer)
+        _print_aof_report(report, printer)
         if not report.is_whole:
             break
     damaged = next((report for report in reports if not report.is_whole), None)
     if damaged is not None and fix:
-        damaged = None if await _cut(damaged, files, printer, yes=yes) else damaged
+        damaged = None if await _repair(damaged, files, printer, yes=yes) else damaged
     elif damaged is not None:
         printer.line("Use the --fix option to cut the file behind its last whole command.")
     if damaged is None:
         printer.ok("All AOF files and manifest are valid" if is_manifest else "The file is valid")
-    printer.document({"file": str(path), "files": [_log_fields(report) for report in reports]})
+    printer.document({"file": str(path), "files": [_describe_aof(report) for report in reports]})
     return 0 if damaged is None else 1
 
 
 def _refuse_other_file(path: Path, report: LogReport) -> None:
-    """`--fix` would destroy a file that was named by mistake, so it is not offered for one."""
+    """Reject a file that does not look like an AOF, because `--fix` would destroy it."""
     if not (report.is_whole or report.commands or report.snapshot or path.suffix == ".aof"):
         raise CliError(
             f"{path} is not an append-only file; name a .aof file, or the .manifest file in appendonlydir"
         )
 
 
-def _tell_log(report: LogReport, printer: Printer) -> None:
+def _print_aof_report(report: LogReport, printer: Printer) -> None:
     if report.snapshot is not None and not report.snapshot.error:
         keys, offset = report.snapshot.keys, report.snapshot.offset
         printer.line(f"[offset {offset}] RDB preamble is OK, {keys} keys read")
@@ -106,12 +106,12 @@ def _tell_log(report: LogReport, printer: Printer) -> None:
         return
     reasons = [f"a MULTI at offset {report.whole_until} has no EXEC"] if report.in_transaction else []
     reasons += [report.error] if report.error else []
-    told = "; ".join(reasons) or "it ends in the middle of a command"
-    printer.error(f"AOF {report.name} is not valid: {told}")
+    reason = "; ".join(reasons) or "it ends in the middle of a command"
+    printer.error(f"AOF {report.name} is not valid: {reason}")
 
 
-async def _cut(report: LogReport, files: tuple[Path, ...], printer: Printer, *, yes: bool) -> bool:
-    """Cut a file that is not whole behind its last whole command; False if that was not done."""
+async def _repair(report: LogReport, files: tuple[Path, ...], printer: Printer, *, yes: bool) -> bool:
+    """Truncate a damaged file after its last complete command. Returns whether it did."""
     path = next(file for file in files if file.name == report.name)
     if path != files[-1]:
         printer.error(f"Failed to truncate AOF {report.name} because it is not the last file")
@@ -123,7 +123,7 @@ async def _cut(report: LogReport, files: tuple[Path, ...], printer: Printer, *, 
     question = f"This will shrink {report.name} from {report.size} by {lost} bytes, to {report.whole_until}."
     if not confirm(printer, question, assume_yes=yes):
         return False
-    await _read(path, lambda: _truncate(path, report.whole_until))
+    await run_file_io(path, lambda: _truncate(path, report.whole_until))
     printer.start_over()
     printer.line(f"Successfully truncated AOF {report.name}")
     return True
@@ -135,19 +135,19 @@ def _truncate(path: Path, size: int) -> None:
         os.fsync(file.fileno())
 
 
-def _log_fields(report: LogReport) -> dict[str, Json]:
+def _describe_aof(report: LogReport) -> dict[str, Json]:
     return {
         "name": report.name,
         "size": report.size,
         "whole_until": report.whole_until,
         "commands": report.commands,
         "valid": report.is_whole,
-        "snapshot": None if report.snapshot is None else _snapshot_fields(report.snapshot),
+        "snapshot": None if report.snapshot is None else describe_snapshot(report.snapshot),
     }
 
 
-async def _read(path: Path, work: Callable[[], Found]) -> Found:
-    """Do what reads or writes a file, away from the tasks; what the system says is told with its name."""
+async def run_file_io(path: Path, work: Callable[[], Result]) -> Result:
+    """Run blocking file I/O in a thread. An OSError becomes a CliError that names `path`."""
     try:
         return await trio.to_thread.run_sync(work)
     except OSError as problem:
@@ -156,5 +156,5 @@ async def _read(path: Path, work: Callable[[], Found]) -> Found:
         ) from problem
 
 
-def _now_ms() -> int:
+def unix_ms() -> int:
     return time.time_ns() // 1_000_000

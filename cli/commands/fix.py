@@ -1,4 +1,4 @@
-"""The command that mends: fix."""
+"""`shoal fix`: close open slots, cover unowned slots and move stray keys to their owner."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from shoal.cli.repair.successors import find_successors, missing_targets, parse_
 from shoal.cli.topology import ClusterView
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
-_PATIENCE = (2.0, 4.0, 8.0)
-_SETTLING = 3.0
-"""A node that comes back hears at once from those it greets."""
+_AGREEMENT_TIMEOUTS = (2.0, 4.0, 8.0)
+_REJOIN_TIMEOUT = 3.0
+"""Seconds to wait for a returning node to catch up. The replies to its first pings are enough."""
 
 
 async def run_fix(
@@ -49,14 +49,14 @@ async def run_fix(
     dry_run: bool,
     yes: bool,
 ) -> int:
-    """Give every slot one owner that all agree about and that holds all its keys; 0 if so at the end.
+    """Give every slot one agreed owner that holds all its keys. Returns 0 on success.
 
-    What the nodes settle among themselves is left to them. A primary that was away, and whose replica has
-    taken over, comes back with its old slots, and follows its successor as soon as it hears of it. Taken for
-    a second owner, it would have its old data gathered.
+    First let the nodes resolve what they can. A primary that was failed over returns with its old slots, and
+    becomes a replica once it learns of its successor. Treating it as a second owner would merge its stale
+    data.
     """
     async with open_cluster(seed, credentials) as cluster:
-        await cluster.wait_for_agreement(_SETTLING)
+        await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
         repairs = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
         mistaken = mistaken_views(cluster.view)
         if repairs and cluster.view.lost_primaries and not with_unreachable:
@@ -73,17 +73,17 @@ async def run_fix(
         ):
             printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
             return 1
-        keys_moved, failed = await _mend(cluster, doable, printer, options)
-        failed |= not await _agree(cluster)
+        keys_moved, failed = await _repair(cluster, doable, printer, options)
+        failed |= not await _reach_agreement(cluster)
         left = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
-        _tell_what_is_missing(cluster.view, [] if with_unreachable else left, printer)
+        _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         health = check(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved))
     return 0 if health.sound and not left and not failed else 1
 
 
 async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owners: bool) -> list[Repair]:
-    """Report what is wrong, and plan what is to be done about the slots."""
+    """Report the problems and plan the repairs."""
     view = cluster.view
     slots: Sequence[int] = range(SLOT_COUNT) if search_multiple_owners else slots_in_question(view)
     counts = await count_everywhere(cluster, slots)
@@ -107,10 +107,11 @@ def _refuse_with_unreachable(view: ClusterView, printer: Printer, repairs: Seque
     printer.document(_document(view, check(view), repairs, 0))
 
 
-def _tell_what_is_missing(view: ClusterView, repairs: Sequence[Repair], printer: Printer) -> None:
-    """Slots are left open whose keys may be on a node alone that does not answer.
+def _report_left_open(view: ClusterView, repairs: Sequence[Repair], printer: Printer) -> None:
+    """Report slots that stay open because some of their keys may exist only on an unreachable node.
 
-    Were they closed, clients would write these keys once more, and each had two values when the node returns.
+    If they were closed, clients would write those keys again, and each would have two values when the node
+    returns.
     """
     for lost in view.unreachable:
         slots = [repair.slot for repair in repairs if repair.lost == lost.line.id]
@@ -126,7 +127,7 @@ def _tell_what_is_missing(view: ClusterView, repairs: Sequence[Repair], printer:
 def _show_plan(
     view: ClusterView, repairs: Sequence[Repair], mistaken: dict[str, dict[int, str]], printer: Printer
 ) -> None:
-    """Slots that are repaired alike are told together."""
+    """Print the plan, grouping slots that get the same repair."""
     groups: dict[tuple[object, ...], list[Repair]] = {}
     for repair in repairs:
         groups.setdefault(repair.shape, []).append(repair)
@@ -144,7 +145,7 @@ def _show_plan(
 
 
 def explain(view: ClusterView, repair: Repair) -> list[str]:
-    """What a repair does, a sentence each."""
+    """Describe a repair, one line per step."""
 
     def names(nodes: Sequence[str]) -> str:
         return ", ".join(str(view.find(node).address) for node in nodes)
@@ -167,12 +168,12 @@ def explain(view: ClusterView, repair: Repair) -> list[str]:
     return sentences
 
 
-async def _mend(
+async def _repair(
     cluster: Cluster, repairs: Sequence[Repair], printer: Printer, options: MigrateOptions
 ) -> tuple[int, bool]:
-    """Carry the plan out. Returns how many keys went elsewhere, and whether something could not be done.
+    """Execute the plan. Returns the number of keys moved and whether any repair failed.
 
-    Complaints that the plan was to answer are over with; those that are left are made again at the end.
+    This clears the errors of the first diagnosis. The final diagnosis reports those that remain.
     """
     if any(repair.claim for repair in repairs):
         printer.step("Fixing slots coverage...")
@@ -192,17 +193,17 @@ async def _mend(
     return repairer.keys_moved, bool(repairer.failures)
 
 
-async def _agree(cluster: Cluster) -> bool:
-    """Wait until all nodes say the same; False if they do not in the end.
+async def _reach_agreement(cluster: Cluster) -> bool:
+    """Wait until all nodes agree on the slot owners. Returns False if they never do.
 
-    Nodes hear the news sooner from others that are made to greet them. Primaries that even then
-    take somebody else for an owner, which is so when that one has the greater epoch, are told outright.
+    CLUSTER MEET speeds up gossip first. A primary may still have the wrong owner if that node has the greater
+    epoch, so it is then corrected with SETSLOT.
     """
-    for patience in _PATIENCE:
+    for timeout in _AGREEMENT_TIMEOUTS:
         view = await cluster.load()
         links = {node.address: cluster.connection(node.id) for node in view.nodes}
         await NewsBearer().carry(links, {node.address: node.view for node in view.nodes})
-        if await cluster.wait_for_agreement(patience):
+        if await cluster.wait_for_agreement(timeout):
             return True
         for node, owners in mistaken_views(cluster.view).items():
             commands: list[Command] = [

@@ -1,4 +1,4 @@
-"""The command that brings keys from outside: import."""
+"""`shoal import`: move or copy keys from a standalone server into the cluster."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def run_import(
     source_credentials: Credentials,
     copy: bool,
 ) -> int:
-    """Bring the keys of database 0 of a server outside the cluster to who owns their slots."""
+    """Send each key in the source's database 0 to the owner of its slot. Returns 1 if any key conflicts."""
     async with open_cluster(seed, credentials) as cluster, connected(source, source_credentials) as link:
         printer.step(f"Importing data from {source} to cluster {seed}")
         health = check(cluster.view)
@@ -88,7 +88,7 @@ async def _require_standalone(link: Connection, printer: Printer) -> None:
 
 
 class Importer:
-    """Walks the source with SCAN and sends what it finds. A key that cannot go is kept in `conflicts`."""
+    """Scans the source and migrates its keys. `conflicts` lists keys with another value in the cluster."""
 
     def __init__(
         self, cluster: Cluster, source: Connection, options: MigrateOptions, progress: Progress, *, copy: bool
@@ -104,9 +104,9 @@ class Importer:
         self.imported = 0
         self.conflicts: list[bytes] = []
 
-    async def run(self, about: int) -> None:
-        """One walk over all keys. Keys that are there from its beginning to its end are all seen."""
-        self._progress.begin(0, about)
+    async def run(self, estimated_keys: int) -> None:
+        """Run one full SCAN. It finds every key that exists from start to end."""
+        self._progress.begin(0, estimated_keys)
         cursor = b"0"
         seen_conflicts: set[bytes] = set()
         while True:
@@ -116,7 +116,7 @@ class Importer:
                     pass
                 case _:
                     raise CliError(f"{self._source.address} answers SCAN with something else: {reply!r:.100}")
-            # A key may be told twice. One that has moved is then gone, one in conflict is not.
+            # SCAN may return a key twice. A moved key is gone by then, but a conflicting one is not.
             fresh = dict.fromkeys(key for key in keys if isinstance(key, bytes) and key not in seen_conflicts)
             for owner, names in self._by_owner(fresh):
                 await self._send_all(owner, names)
@@ -144,9 +144,9 @@ class Importer:
                 self._count(reply, len(batch))
 
     async def _send_singly(self, owner: str, keys: Sequence[bytes]) -> None:
-        """Of a batch that met a key the cluster has: find out which, and whether it matters.
+        """Retry a batch that got BUSYKEY key by key, to find the real conflicts.
 
-        Keys of the batch that went over already are gone from the source, or are equal on both sides.
+        Keys that the batch did transfer are either gone from the source or equal on both sides.
         """
         replies = await self._migrate(owner, [[key] for key in keys], replace=False)
         busy = [key for key, reply in zip(keys, replies, strict=True) if is_busy(reply)]
@@ -163,16 +163,16 @@ class Importer:
         self._progress.keys(len(equal))
 
     async def _migrate(self, owner: str, batches: Sequence[Sequence[bytes]], *, replace: bool) -> list[Reply]:
-        words = (*(("COPY",) if self._copy else ()), *(("REPLACE",) if replace else ()))
+        flags = (*(("COPY",) if self._copy else ()), *(("REPLACE",) if replace else ()))
         timeout_ms = self._options.timeout_ms
         commands = [
-            migrate_command(self._addresses[owner], keys, timeout_ms, words, self._cluster.credentials)
+            migrate_command(self._addresses[owner], keys, timeout_ms, flags, self._cluster.credentials)
             for keys in batches
         ]
         return await self._source.call_many(commands, timeout=CALL_TIMEOUT + len(batches) * timeout_ms / 1000)
 
     def _count(self, reply: Reply, keys: int) -> None:
-        """NOKEY says that all of a batch had expired or gone, which is as good as moved."""
+        """Count the keys of a MIGRATE. NOKEY counts as success: the keys expired or were deleted."""
         if isinstance(reply, ReplyError):
             raise ReplyError(f"{self._source.address} replied with error: {reply}")
         self.imported += keys

@@ -1,4 +1,4 @@
-"""The commands that change who belongs to the cluster: create, add-node and del-node."""
+"""`shoal create`: form a cluster from empty nodes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from shoal.cli.topology import Node, Unreachable
 
 JOIN_TIMEOUT = 30.0
 SERVING_TIMEOUT = 15.0
-REUNION_TIMEOUT = 30.0
+REJOIN_TIMEOUT = 30.0
 
 
 async def run_create(
@@ -42,13 +42,13 @@ async def run_create(
     yes: bool,
     if_needed: bool,
 ) -> int:
-    """Make one cluster of empty nodes; with `if_needed`, one that exists already will do."""
+    """Create the cluster. With `if_needed`, accept nodes that already form one."""
     shards = plan_cluster(addresses, replicas)
     started = time.monotonic()
     async with open_links(addresses, credentials) as links:
         if if_needed and await are_one_cluster(links):
             printer.step(f"These {len(addresses)} nodes are one cluster already: waiting until it serves...")
-            with trio.move_on_after(REUNION_TIMEOUT):
+            with trio.move_on_after(REJOIN_TIMEOUT):
                 await reunite(links)
         else:
             await require_empty(list(links.values()))
@@ -73,7 +73,7 @@ async def run_create(
 
 @asynccontextmanager
 async def open_links(addresses: Sequence[Address], credentials: Credentials) -> AsyncIterator[Links]:
-    """Connections to all addresses, opened at once."""
+    """Connect to all addresses concurrently."""
     links: dict[Address, Connection] = {}
 
     async def open_one(address: Address) -> None:
@@ -114,7 +114,7 @@ async def run_add_node(
     replica: bool,
     primary_id: str | None,
 ) -> int:
-    """Let an empty node join, as a primary without slots or as somebody's replica."""
+    """Add the node as a replica or as a primary without slots."""
     async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
         view = cluster.view
         printer.step(f"Adding node {new} to cluster {seed}")
@@ -142,7 +142,7 @@ async def run_add_node(
             printer.step(f"Configure node as replica of {primary.address}.")
             expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
             await _wait_until_joined(cluster, node, role=primary.id)
-        # A node refuses commands for a while after its start; keys sent to it meanwhile would be refused too.
+        # A node refuses commands for a while after it starts, including keys migrated to it.
         with trio.move_on_after(SERVING_TIMEOUT):
             await wait_until({new: link}, sees_whole_cluster)
         printer.ok("New node added correctly.")
@@ -151,14 +151,14 @@ async def run_add_node(
 
 
 async def _wait_until_joined(cluster: Cluster, new: Node, *, role: str | None) -> None:
-    """Until every node, itself included, knows the new one, as a replica of `role` if given."""
+    """Wait until every node knows the new one, as a replica of `role` if that is given."""
     before = {node.id for node in cluster.view.nodes} | {new.id}
-    news = NewsBearer()
+    nudger = NewsBearer()
     with trio.move_on_after(JOIN_TIMEOUT):
         while True:
             view = await cluster.load()
             links = {node.address: cluster.connection(node.id) for node in view.nodes}
-            await news.carry(links, {node.address: node.view for node in view.nodes})
+            await nudger.carry(links, {node.address: node.view for node in view.nodes})
             seen = [line for node in view.nodes for line in node.view if line.id == new.id]
             everywhere = before <= {node.id for node in view.nodes} and len(seen) == len(view.nodes)
             if everywhere and all(line.primary_id == role and "handshake" not in line.flags for line in seen):
@@ -171,7 +171,7 @@ async def _wait_until_joined(cluster: Cluster, new: Node, *, role: str | None) -
 
 
 async def _copy_functions(cluster: Cluster, link: Connection, printer: Printer) -> None:
-    """Give a new primary the function libraries all others have; a replica gets them from its primary."""
+    """Copy the function libraries to a new primary. A replica gets them by replication."""
     source = cluster.connection(cluster.view.primaries[0].id)
     (dump,) = await source.call_many([("FUNCTION", "DUMP")])
     if not isinstance(dump, bytes):
@@ -183,18 +183,18 @@ async def _copy_functions(cluster: Cluster, link: Connection, printer: Printer) 
 
 
 async def run_del_node(seed: Address, credentials: Credentials, printer: Printer, *, node_id: str) -> int:
-    """Make every node forget one, after its slots are gone and its replicas have another primary."""
+    """Reassign the node's replicas, make all other nodes forget it, and reset it."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         printer.step(f"Removing node {node_id} from cluster {seed}")
         lost = next((each for each in view.unreachable if each.line.id == node_id.lower()), None)
         if lost is not None:
-            await _forget_lost(cluster, lost, printer)
+            await _forget_unreachable(cluster, lost, printer)
             return 0
         node = view.find(node_id)
         if node.line.ranges:
             raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
-        await _rehome_replicas(cluster, node, printer)
+        await _reassign_replicas(cluster, node, printer)
         await _forget(cluster, node.id, printer)
         printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
         expect_ok(await cluster.connection(node.id).call("CLUSTER", "RESET", "SOFT"), "resetting it")
@@ -202,8 +202,8 @@ async def run_del_node(seed: Address, credentials: Credentials, printer: Printer
     return 0
 
 
-async def _forget_lost(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
-    """A node that does not answer can only be forgotten, and only if nothing depends on it."""
+async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
+    """Forget an unreachable node, provided that it has no slots or replicas."""
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
     if lost.line.id in owners or cluster.view.replicas_of(lost.line.id):
         raise CliError(
@@ -217,17 +217,17 @@ async def _forget_lost(cluster: Cluster, lost: Unreachable, printer: Printer) ->
     printer.document({"removed": lost.line.id})
 
 
-async def _rehome_replicas(cluster: Cluster, node: Node, printer: Printer) -> None:
+async def _reassign_replicas(cluster: Cluster, node: Node, printer: Printer) -> None:
     for replica in cluster.view.replicas_of(node.id):
-        home = cluster.view.least_replicated_primary(excluding=node.id)
-        printer.step(f"{replica.address} as replica of {home.address}")
-        reply = await cluster.connection(replica.id).call("CLUSTER", "REPLICATE", home.id)
+        primary = cluster.view.least_replicated_primary(excluding=node.id)
+        printer.step(f"{replica.address} as replica of {primary.address}")
+        reply = await cluster.connection(replica.id).call("CLUSTER", "REPLICATE", primary.id)
         expect_ok(reply, "giving the replica another primary")
         await cluster.load()
 
 
 async def _forget(cluster: Cluster, node_id: str, printer: Printer) -> None:
-    """All others forget the node at once: one that still knew it would bring it back by gossip."""
+    """Send CLUSTER FORGET to all other nodes concurrently, so that gossip cannot add the node again."""
     printer.step("Sending CLUSTER FORGET messages to the cluster...")
 
     async def forget(other: Node) -> None:

@@ -1,4 +1,4 @@
-"""The commands that move slots: reshard and rebalance."""
+"""`shoal reshard`: move slots and their keys to one node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from shoal.cli.terminal import tell
 from shoal.cli.topology import ClusterView, Node, SlotRange, slots_in
 from shoal.cluster.slots import slot_ranges
 
-NEWS_TIMEOUT = 5.0
+AGREEMENT_TIMEOUT = 5.0
 
 
 async def run_reshard(
@@ -36,7 +36,7 @@ async def run_reshard(
 ) -> int:
     """Move `count` slots, or the slots in `ranges`, to one node from others."""
     async with open_cluster(seed, credentials) as cluster:
-        open_slots = await _require_sound(cluster, printer)
+        open_slots = await require_movable(cluster, printer)
         view = cluster.view
         if count is None and not ranges:
             count = int(_ask("How many slots do you want to move (from 1 to 16384)?", "--slots"))
@@ -44,10 +44,10 @@ async def run_reshard(
         sources = sources or (
             "all" if ranges else _ask("Source node IDs, comma-separated, or all?", "--from")
         )
-        goal = view.find_primary(target)
-        givers = _find_sources(view, sources, goal)
-        moves = _plan(givers, goal, count, ranges, open_slots)
-        _show_plan(view, moves, goal, printer)
+        destination = view.find_primary(target)
+        donors = _find_sources(view, sources, destination)
+        moves = _plan(donors, destination, count, ranges, open_slots)
+        _show_plan(view, moves, destination, printer)
         if not moves:
             printer.ok("Nothing to move: the target has these slots already.")
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
@@ -69,12 +69,12 @@ async def run_rebalance(
     threshold: float,
     simulate: bool,
 ) -> int:
-    """Move as few slots as bring every primary to its share."""
+    """Move the fewest slots that give every primary its share."""
     async with open_cluster(seed, credentials) as cluster:
-        open_slots = await _require_sound(cluster, printer)
+        open_slots = await require_movable(cluster, printer)
         view = cluster.view
         shares = _weights(view, weights, use_empty, printer)
-        moves = _resumed_moves(open_slots)
+        moves = resumed_moves(open_slots)
         moves += plan_rebalance(_slots_after(view, moves, shares), shares, threshold)
         if not moves:
             printer.line(
@@ -96,19 +96,19 @@ async def run_rebalance(
         return await see_through(cluster, moves, printer, options)
 
 
-def _find_sources(view: ClusterView, text: str, goal: Node) -> list[Node]:
+def _find_sources(view: ClusterView, text: str, destination: Node) -> list[Node]:
     """The nodes named by `--from`, or all other primaries that have slots."""
     if text.strip() == "all":
-        return [node for node in view.primaries if node.id != goal.id and node.line.ranges]
-    givers = [view.find_primary(part.strip()) for part in text.split(",") if part.strip()]
-    if goal.id in {node.id for node in givers}:
-        raise CliError(f"{goal.address} is both source and target; name another one in --from or --to")
-    return list({node.id: node for node in givers}.values())
+        return [node for node in view.primaries if node.id != destination.id and node.line.ranges]
+    donors = [view.find_primary(part.strip()) for part in text.split(",") if part.strip()]
+    if destination.id in {node.id for node in donors}:
+        raise CliError(f"{destination.address} is both source and target; name another one in --from or --to")
+    return list({node.id: node for node in donors}.values())
 
 
 def _plan(
-    givers: Sequence[Node],
-    goal: Node,
+    donors: Sequence[Node],
+    destination: Node,
     count: int | None,
     ranges: Sequence[SlotRange],
     open_slots: Sequence[OpenSlot],
@@ -117,8 +117,8 @@ def _plan(
 
     Slots open towards another node are left alone; naming one of them is an error.
     """
-    elsewhere = {opened.slot: opened for opened in open_slots if opened.target != goal.id}
-    slots = {node.id: node.slots for node in givers}
+    elsewhere = {opened.slot: opened for opened in open_slots if opened.target != destination.id}
+    slots = {node.id: node.slots for node in donors}
     if ranges:
         wanted = list(slots_in(ranges))
         for slot in elsewhere.keys() & set(wanted):
@@ -126,25 +126,25 @@ def _plan(
                 f"slot {slot} is on its way to {elsewhere[slot].target}; finish that first with "
                 f"--to {elsewhere[slot].target} --ranges {slot}"
             )
-        return plan_named_slots({**slots, goal.id: goal.slots}, goal.id, wanted)
-    first = _resumed_moves(
-        [opened for opened in open_slots if opened.target == goal.id and opened.source in slots]
+        return plan_named_slots({**slots, destination.id: destination.slots}, destination.id, wanted)
+    first = resumed_moves(
+        [opened for opened in open_slots if opened.target == destination.id and opened.source in slots]
     )
     started = {slot for move in first for slot in move.slots}
     rest = {
         source: [slot for slot in own if slot not in started and slot not in elsewhere]
         for source, own in slots.items()
     }
-    return first + plan_reshard(rest, goal.id, (count or 0) - len(started))
+    return first + plan_reshard(rest, destination.id, (count or 0) - len(started))
 
 
-async def _require_sound(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
-    """Refuse a cluster that disagrees or has holes. Returns the open slots that can simply be continued.
+async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
+    """Refuse a cluster with disagreement or uncovered slots. Return the open slots that can be resumed.
 
-    A run that was interrupted in its last steps may have left nodes that have not heard of the new owner
-    yet, and will in a moment, or a mark on a source that has given its slot away.
+    A run that was interrupted near its end may leave nodes that have yet to learn the new owner, or a stale
+    mark on the source. Both are dealt with first.
     """
-    await cluster.wait_for_agreement(NEWS_TIMEOUT)
+    await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
     await _close_finished(cluster)
     view = cluster.view
     health = check(view)
@@ -167,7 +167,7 @@ async def _require_sound(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
 
 
 async def _close_finished(cluster: Cluster) -> None:
-    """Take the mark off sources whose slot is the target's already, unless keys were left behind."""
+    """Close slots on their source if the target already owns them and no keys are left behind."""
     owners = cluster.view.owners()
     closed = False
     for opened in find_open_slots(cluster.view):
@@ -181,7 +181,7 @@ async def _close_finished(cluster: Cluster) -> None:
         await cluster.load()
 
 
-def _resumed_moves(open_slots: Sequence[OpenSlot]) -> list[Move]:
+def resumed_moves(open_slots: Sequence[OpenSlot]) -> list[Move]:
     """Moves that finish what an earlier run left open."""
     slots: dict[tuple[str, str], list[int]] = {}
     for opened in open_slots:
@@ -192,7 +192,7 @@ def _resumed_moves(open_slots: Sequence[OpenSlot]) -> list[Move]:
 def _slots_after(
     view: ClusterView, moves: Sequence[Move], shares: Mapping[str, Fraction]
 ) -> dict[str, list[int]]:
-    """Who of the nodes that take part will have which slots once these moves are done."""
+    """Return the slots that each participating node will own after `moves`."""
     owner = {slot: node.id for node in view.primaries for slot in node.slots}
     owner.update({slot: move.target for move in moves for slot in move.slots})
     slots: dict[str, list[int]] = {node_id: [] for node_id in shares}
@@ -205,7 +205,7 @@ def _slots_after(
 def _weights(
     view: ClusterView, given: Sequence[tuple[str, Fraction]], use_empty: bool, printer: Printer
 ) -> dict[str, Fraction]:
-    """The weight of each primary that takes part: 1 unless given; empty ones only if asked for."""
+    """Return each participating primary's weight, 1 by default. Empty primaries need `use_empty`."""
     named = {view.find_primary(text).id: weight for text, weight in given}
     shares = {
         node.id: named.get(node.id, Fraction(1)) for node in view.primaries if node.line.ranges or use_empty
@@ -218,7 +218,7 @@ def _weights(
     return shares
 
 
-def _show_plan(view: ClusterView, moves: Sequence[Move], goal: Node, printer: Printer) -> None:
+def _show_plan(view: ClusterView, moves: Sequence[Move], destination: Node, printer: Printer) -> None:
     total = sum(len(move.slots) for move in moves)
     printer.line()
     printer.line(f"Ready to move {total} slots.")
@@ -226,7 +226,7 @@ def _show_plan(view: ClusterView, moves: Sequence[Move], goal: Node, printer: Pr
     for move in moves:
         print_node(view, view.find(move.source), printer, "    ")
     printer.line("  Destination node:")
-    print_node(view, goal, printer, "    ")
+    print_node(view, destination, printer, "    ")
     printer.line("  Resharding plan:")
     for move in moves:
         ranges = format_ranges(tuple(slot_ranges(sorted(move.slots))))
@@ -234,7 +234,7 @@ def _show_plan(view: ClusterView, moves: Sequence[Move], goal: Node, printer: Pr
 
 
 def _ask(question: str, option: str) -> str:
-    """A missing option, asked for on the terminal."""
+    """Prompt for a missing option."""
     if not sys.stdin.isatty():
         raise CliError(f"{option} is missing; give it when not at a terminal")
     tell(question, end=" ")

@@ -1,4 +1,4 @@
-"""The command that sets an option on every node: set-timeout."""
+"""`shoal set-timeout`: set `cluster-node-timeout` on every node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SHORTEST_MS = 100
 async def run_set_timeout(
     seed: Address, credentials: Credentials, printer: Printer, *, milliseconds: int
 ) -> int:
-    """Set cluster-node-timeout everywhere; 1 if a node refused, or could not write it to its file."""
+    """Run CONFIG SET and CONFIG REWRITE on all nodes. Returns 1 if any node fails."""
     if milliseconds < _SHORTEST_MS:
         raise CliError(
             "Setting a node timeout of less than 100 milliseconds is a bad idea; give 100 or more."

@@ -36,7 +36,7 @@ SAVE_STALLED_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class ServerCommand:
-    """How to start a node: the program, directives added to each node's own, and a new node's settings."""
+    """How to start a node: the program, extra directives, and the configuration file of a new node."""
 
     program: Sequence[str]
     directives: Sequence[str]
@@ -53,7 +53,7 @@ class LocalNodes:
         self._children: dict[int, subprocess.Popen[bytes]] = {}
 
     def start(self) -> list[ProcessIdentity]:
-        """Raises CliError if the program cannot be run at all, or the folder cannot be written to."""
+        """Start all nodes. Raises CliError if the program cannot run or the directory is not writable."""
         for port in self._cluster.ports:
             with writing_to(self._directory):
                 output = self._prepare(port)
@@ -62,11 +62,11 @@ class LocalNodes:
         return [ProcessIdentity(child.pid, start_of(child.pid) or "") for child in self._children.values()]
 
     def _prepare(self, port: int) -> BinaryIO:
-        """The node's folder with its configuration file, and the file that takes its output. OSError."""
+        """Create the node's directory and configuration file, and open its output file. Raises OSError."""
         home = node_directory(self._directory, port)
         home.mkdir(parents=True, exist_ok=True)
         settings = home / SETTINGS_FILE
-        # What a start left that was cut short may have been meant otherwise.
+        # A file left by an interrupted first start may have different settings, so replace it.
         if not (self._cluster.formed and settings.exists()):
             write_settings(settings, self._command.settings)
         return (home / OUTPUT_FILE).open("wb")
@@ -83,7 +83,7 @@ class LocalNodes:
         }
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
         try:
-            # In a session of its own: Ctrl-C then reaches only this process, which stops the nodes in order.
+            # In a new session, the node does not get Ctrl-C. This process does, and stops the nodes cleanly.
             return subprocess.Popen(
                 [*self._command.program, str(home / SETTINGS_FILE), *directives, *self._command.directives],
                 stdin=subprocess.DEVNULL,
@@ -98,57 +98,57 @@ class LocalNodes:
                 "name the server with --server or SHOAL_SERVER"
             ) from problem
 
-    def ended(self) -> dict[int, int]:
-        """The exit status of every node that has ended, by port; a negative one is a signal."""
+    def exited(self) -> dict[int, int]:
+        """Map the port of each exited node to its exit status. A negative status is a signal."""
         polled = {port: child.poll() for port, child in self._children.items()}
         return {port: status for port, status in polled.items() if status is not None}
 
     async def fail_when_one_ends(self) -> None:
-        """Raises CliError with the end of the log of the first node that ends."""
-        await until(lambda: bool(self.ended()))
-        port, status = next(iter(self.ended().items()))
+        """Wait for the first node to exit, then raise CliError with the tail of its log."""
+        await until(lambda: bool(self.exited()))
+        port, status = next(iter(self.exited().items()))
         tail = log_tail(self._directory, port)
         below = "the end of its log is below" if tail else "it wrote no log"
         raise CliError(f"node {port} ended during start-up with status {status}; {below}", tail)
 
     async def until_all_ended(self, report: Callable[[int, int], None]) -> None:
-        """Returns when no node is left; reports the port and the exit status of each as it ends."""
-        told: set[int] = set()
-        while len(told) < len(self._children):
-            for port, status in self.ended().items():
-                if port not in told:
-                    told.add(port)
+        """Wait for all nodes to exit, calling `report` with the port and status of each."""
+        reported: set[int] = set()
+        while len(reported) < len(self._children):
+            for port, status in self.exited().items():
+                if port not in reported:
+                    reported.add(port)
                     report(port, status)
             await trio.sleep(POLL_SECONDS)
 
     async def stop(self) -> None:
-        """SIGTERM to all, and SIGKILL to those that hang: see `until_stopped`."""
+        """Send SIGTERM to all nodes, then SIGKILL to any that hang (see `until_stopped`)."""
         for child in self._children.values():
             if child.poll() is None:
                 child.send_signal(signal.SIGTERM)
         with trio.CancelScope(shield=True):
-            await until_stopped(self._directory, lambda: len(self.ended()) == len(self._children))
+            await until_stopped(self._directory, lambda: len(self.exited()) == len(self._children))
         for child in self._children.values():
             if child.poll() is None:
                 child.kill()
                 child.wait()
 
 
-async def until_stopped(directory: Path, have_ended: Callable[[], bool]) -> None:
-    """Wait for nodes that were told to end. Returns also when those left neither end nor save their data.
+async def until_stopped(directory: Path, have_exited: Callable[[], bool]) -> None:
+    """Wait for the nodes to exit after SIGTERM. Give up only if none of them is still saving.
 
-    Large datasets take long to save, and a node that is killed meanwhile loses what came after its last save.
+    A large dataset takes a long time to save, and killing the node would lose all writes since its last save.
     """
-    while not have_ended():
+    while not have_exited():
         with trio.move_on_after(STOP_TIMEOUT):
-            await until(have_ended)
+            await until(have_exited)
             return
         if not is_saving(directory, SAVE_STALLED_SECONDS):
             return
 
 
 def require_free_ports(addresses: Sequence[Address]) -> None:
-    """Raises CliError for a port that cannot be had, before anything is started."""
+    """Raise CliError if a client port or bus port is unavailable."""
     for address in addresses:
         if address.port + BUS_PORT_OFFSET > MAX_PORT:
             raise CliError(
@@ -162,7 +162,7 @@ def require_free_ports(addresses: Sequence[Address]) -> None:
 def _require_free(host: str, port: int, use: str) -> None:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
-        # As servers do: connections of an earlier run that are still fading away do not matter.
+        # Like the server, ignore connections of an earlier run that are in TIME_WAIT.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((host, port))

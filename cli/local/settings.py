@@ -1,7 +1,7 @@
-"""The configuration file of each node of a local cluster: what its user may change, and what then lasts.
+"""The configuration file of each node in a local cluster.
 
-Where a node listens and keeps its data follows from the cluster's record and stands on its command line.
-Everything else is read from the file, so that CONFIG REWRITE and `shoal set-timeout` last.
+A node's address and data directory come from cluster.json and are passed on its command line. All other
+directives come from this file, so CONFIG REWRITE and `shoal set-timeout` survive a restart.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ _PLAIN = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456
 def first_settings(
     credentials: Credentials, *, node_timeout_ms: int | None, with_password: bool
 ) -> dict[str, str]:
-    """What a node begins with. Replicas log in with the password that clients use."""
+    """The directives of a new node. Replicas authenticate with the same password as clients."""
     settings = {
         "cluster-node-timeout": str(node_timeout_ms or _DEFAULT_NODE_TIMEOUT_MS),
-        # A replica may attach at once: nobody else is coming with whom it could share the transfer.
+        # Start a full sync at once instead of waiting for other replicas to share it.
         "repl-diskless-sync-delay": "0",
     }
     if credentials.password is not None and credentials.user in (None, "default"):
@@ -35,13 +35,13 @@ def first_settings(
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:
-    """Write a configuration file that only its owner can read, for it may hold a password. OSError."""
+    """Write a configuration file. Only its owner can read it, since it may hold a password."""
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         file.writelines(f"{name} {value}\n" for name, value in settings.items())
 
 
 def refuse_lone_password(directives: Sequence[str], credentials: Credentials) -> None:
-    """Raise CliError for a password that this program would not know itself."""
+    """Refuse --requirepass without -a, because this tool could not log in to the nodes."""
     if credentials.password is None and "--requirepass" in (word.lower() for word in directives):
         raise CliError(
             "give the password with -a instead of --requirepass: shoal up -a PASSWORD sets it on every node"
@@ -49,6 +49,6 @@ def refuse_lone_password(directives: Sequence[str], credentials: Credentials) ->
 
 
 def _quote(text: str) -> str:
-    """A value in the syntax of redis.conf, whatever bytes it has."""
+    """Quote arbitrary bytes for redis.conf."""
     data = text.encode("utf-8", "surrogateescape")
     return '"' + "".join(chr(byte) if byte in _PLAIN else f"\\x{byte:02x}" for byte in data) + '"'

@@ -1,4 +1,4 @@
-"""What `shoal up` records in its directory, so that a later command finds the cluster and can stop it."""
+"""The state that `shoal up` records in its directory, so that later commands can find the cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CONFIG_FILE = "nodes.conf"
 
 @dataclass(frozen=True, slots=True)
 class ProcessIdentity:
-    """A process as it is told from a later one with the same pid: when it started, in the system's words."""
+    """A pid with the start time of its process, which detects reuse of the pid."""
 
     pid: int
     started: str
@@ -32,7 +32,7 @@ class ProcessIdentity:
         return start_of(self.pid) == self.started
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal, unless the process is gone or its pid belongs to somebody else by now."""
+        """Send a signal, unless the process has exited or its pid was reused."""
         if self.is_alive():
             try:
                 os.kill(self.pid, number)
@@ -75,7 +75,7 @@ def default_directory(port: int) -> Path:
 
 def _default_root() -> Path:
     base = Path(os.environ.get("XDG_STATE_HOME", ""))
-    if base.is_absolute():  # its specification has a relative path ignored
+    if base.is_absolute():  # the XDG specification says to ignore a relative path
         return base / "shoal"
     try:
         return Path.home() / ".local" / "state" / "shoal"
@@ -84,7 +84,7 @@ def _default_root() -> Path:
 
 
 def running_clusters() -> list[LocalCluster]:
-    """The clusters in default folders that have a running node."""
+    """Return the clusters in default directories that have a running node."""
     found = [load_state(record.parent) for record in sorted(_default_root().glob(f"*/{STATE_FILE}"))]
     return [cluster for cluster in found if cluster is not None and cluster.alive]
 
@@ -112,18 +112,18 @@ def load_state(directory: Path) -> LocalCluster | None:
 
 
 def save_state(directory: Path, cluster: LocalCluster) -> None:
-    """Write the record in one step, so that a reader never sees half of it."""
+    """Write cluster.json atomically."""
     path = directory / STATE_FILE
-    draft = path.with_suffix(".tmp")
+    temporary = path.with_suffix(".tmp")
     with writing_to(directory):
         directory.mkdir(parents=True, exist_ok=True)
-        draft.write_text(json.dumps(asdict(cluster), indent=2) + "\n")
-        draft.replace(path)
+        temporary.write_text(json.dumps(asdict(cluster), indent=2) + "\n")
+        temporary.replace(path)
 
 
 @contextmanager
 def writing_to(directory: Path) -> Iterator[None]:
-    """An OSError within the block is one of this folder."""
+    """Convert an OSError in the block to a CliError that names `directory`."""
     try:
         yield
     except OSError as problem:
@@ -133,7 +133,7 @@ def writing_to(directory: Path) -> Iterator[None]:
 
 
 def start_of(pid: int) -> str | None:
-    """When a process started, or None if there is none (one that ended but was not reaped counts as gone)."""
+    """Return the start time of a process, or None if it does not exist or is a zombie."""
     try:
         status = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except FileNotFoundError:
@@ -149,7 +149,7 @@ def start_of(pid: int) -> str | None:
 
 
 def _start_by_ps(pid: int) -> str | None:
-    """The same where there is no /proc."""
+    """`start_of` for systems without /proc."""
     command = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
     answer = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split(maxsplit=1)
     return answer[1].strip() if len(answer) == 2 and not answer[0].startswith("Z") else None
@@ -160,18 +160,18 @@ def node_directory(directory: Path, port: int) -> Path:
 
 
 def is_saving(directory: Path, within_seconds: float) -> bool:
-    """Whether a node has written to an unfinished snapshot or append-only file lately."""
+    """Whether any node has recently written to a temporary snapshot or AOF."""
     since = time.time() - within_seconds
     for pattern in ("*/temp-*", "*/*/temp-*"):
         for path in directory.glob(pattern):
-            with suppress(FileNotFoundError):  # it is whole now, and has its name
+            with suppress(FileNotFoundError):  # it was completed and renamed
                 if path.stat().st_mtime >= since:
                     return True
     return False
 
 
 def log_tail(directory: Path, port: int, lines: int = 15) -> list[str]:
-    """The last lines a node wrote, to its log or, when it ended before it had one, to its output."""
+    """Return the last lines of a node's log, or of its output if it exited before opening the log."""
     tail: list[str] = []
     for name in (OUTPUT_FILE, LOG_FILE):
         path = node_directory(directory, port) / name

@@ -1,4 +1,4 @@
-"""`shoal down` and `shoal status`: a local cluster found again through its directory."""
+"""`shoal status`: show the nodes of a local cluster."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology import Node
 
 
-def _require_recorded(directory: Path) -> LocalCluster:
+def require_state(directory: Path) -> LocalCluster:
     cluster = load_state(directory)
     if cluster is None:
         raise CliError(f"no cluster in {directory}; start one with shoal up, or name another --dir or --port")
@@ -28,7 +28,7 @@ def _require_recorded(directory: Path) -> LocalCluster:
 
 async def run_down(directory: Path, printer: Printer) -> int:
     """Stop the recorded nodes: SIGTERM to all, SIGKILL to those that hang."""
-    cluster = _require_recorded(directory)
+    cluster = require_state(directory)
     alive = cluster.alive
     for process in alive:
         process.signal(signal.SIGTERM)
@@ -46,8 +46,8 @@ async def run_down(directory: Path, printer: Printer) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """What a running node said."""
+class NodeStatus:
+    """The view and the INFO fields of a running node."""
 
     node: Node
     state: dict[str, str]
@@ -68,18 +68,18 @@ class Answer:
 
 
 async def run_status(directory: Path, credentials: Credentials, printer: Printer) -> int:
-    """One row per node; 1 unless all nodes run and serve."""
-    cluster = _require_recorded(directory)
+    """Print one row per node. Returns 1 unless all nodes are serving."""
+    cluster = require_state(directory)
 
-    async def look(address: Address) -> Answer | CliError:
+    async def query(address: Address) -> NodeStatus | CliError:
         try:
             async with connected(address, credentials) as link:
-                return Answer(await read_node(link), await read_state(link))
+                return NodeStatus(await read_node(link), await read_state(link))
         except CliError as failure:
             return failure
 
-    answers = await for_each(cluster.addresses, look)
-    nodes = [answer.node for answer in answers if isinstance(answer, Answer)]
+    answers = await for_each(cluster.addresses, query)
+    nodes = [answer.node for answer in answers if isinstance(answer, NodeStatus)]
     pids = [process.pid if process.is_alive() else None for process in cluster.processes]
     rows: list[list[str]] = []
     described: list[Json] = []

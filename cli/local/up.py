@@ -1,4 +1,4 @@
-"""`shoal up`: a whole cluster on this machine, from nothing, in one command."""
+"""`shoal up`: start a cluster on this machine."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from shoal.cli.tasks import POLL_SECONDS, first_of, for_each
 from shoal.cli.topology import Node
 
 START_TIMEOUT = 40.0
-_END_NOTICED_WITHIN = 1.0
+_EXIT_WAIT_SECONDS = 1.0
 DEFAULT_PRIMARIES = 3
 DEFAULT_REPLICAS = 1
 
@@ -35,7 +35,7 @@ DEFAULT_REPLICAS = 1
 def choose_cluster(
     directory: Path, host: str | None, port: int, primaries: int | None, replicas: int | None
 ) -> LocalCluster:
-    """The cluster recorded in the directory, or a new one. What is not given comes from the record."""
+    """Return the cluster recorded in `directory`, or a new one. Omitted options default to the record."""
     recorded = load_state(directory)
     if recorded is not None and recorded.alive:
         raise CliError(f"a cluster is running from {directory}; stop it with shoal down --dir {directory}")
@@ -71,9 +71,9 @@ def find_server(given: str | None) -> list[str]:
         if found is None:
             raise CliError(f"there is no program {named}; correct --server or SHOAL_SERVER")
         return [str(Path(found).absolute())]
-    beside = Path(sys.executable).with_name("shoal-server")
-    if beside.exists():
-        return [str(beside)]
+    sibling = Path(sys.executable).with_name("shoal-server")
+    if sibling.exists():
+        return [str(sibling)]
     return [sys.executable, "-m", "shoal.node.runtime.main"]
 
 
@@ -86,12 +86,12 @@ async def run_up(
     *,
     detach: bool,
 ) -> int:
-    """Start the nodes, form the cluster if it is new, report, and stay until told to stop."""
+    """Start the nodes, form the cluster if it is new, and supervise it unless `detach` is set."""
     require_free_ports(cluster.addresses)
     started = trio.current_time()
     nodes = LocalNodes(cluster, directory, command)
     leave_running = False
-    # Signals are taken from before the first node starts, so that none is left behind.
+    # Catch signals before the first node starts, so that no node is left running.
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
         try:
             save_state(directory, cluster)
@@ -105,12 +105,12 @@ async def run_up(
             if ready is None:
                 raise CliError("stopped before the cluster was ready")
             save_state(directory, replace(cluster, formed=True))
-            # Before anything is printed: a reader that has seen enough must not cost the cluster its life.
+            # Set this before printing, so that a closed pipe does not stop the cluster.
             leave_running = detach
             seconds = trio.current_time() - started
             secured = credentials.password is not None
             _announce(cluster, directory, ready, seconds, printer, secured=secured)
-            return 0 if detach else await _stay(nodes, signals, printer)
+            return 0 if detach else await _supervise(nodes, signals, printer)
         finally:
             if not leave_running:
                 await nodes.stop()
@@ -122,34 +122,34 @@ async def _wait_for_signal(signals: AsyncIterator[int]) -> None:
 
 
 async def _bring_up(cluster: LocalCluster, credentials: Credentials, nodes: LocalNodes) -> list[Node]:
-    """`_make_ready`; a connection lost because a node ended is reported as that node's end."""
+    """Run `_make_ready`. If a connection is lost because a node exited, report the exit instead."""
     try:
         return await _make_ready(cluster, credentials)
     except ConnectionLostError:
-        with trio.move_on_after(_END_NOTICED_WITHIN):
+        with trio.move_on_after(_EXIT_WAIT_SECONDS):
             await nodes.fail_when_one_ends()
         raise
 
 
 async def _make_ready(cluster: LocalCluster, credentials: Credentials) -> list[Node]:
-    """From processes that are just starting to nodes that all serve. Returns the nodes in port order."""
+    """Connect to the starting nodes and wait until all serve. Returns them in port order."""
     links: Links = {}
     with trio.move_on_after(START_TIMEOUT):
-        opened = await for_each(cluster.addresses, lambda address: _connect_patiently(address, credentials))
+        opened = await for_each(cluster.addresses, lambda address: _connect_with_retry(address, credentials))
         links = dict(zip(cluster.addresses, opened, strict=True))
         if not cluster.formed:
             await _form(links, cluster)
         await wait_until(links, is_serving)
         return await for_each(list(links.values()), read_node)
-    missing = await for_each(list(links.values()), _what_is_missing)
+    missing = await for_each(list(links.values()), _why_not_serving)
     raise CliError(
         f"the cluster was not ready within {START_TIMEOUT:g} seconds; look into the nodes' logs",
         [text for text in missing if text] or ["not all nodes accept connections"],
     )
 
 
-async def _what_is_missing(link: Connection) -> str:
-    """Why a node is not serving, or nothing."""
+async def _why_not_serving(link: Connection) -> str:
+    """Explain why a node is not serving. Empty if it is."""
     try:
         state = await read_state(link)
     except CliError as failure:
@@ -164,7 +164,7 @@ async def _what_is_missing(link: Connection) -> str:
     )
 
 
-async def _connect_patiently(address: Address, credentials: Credentials) -> Connection:
+async def _connect_with_retry(address: Address, credentials: Credentials) -> Connection:
     while True:
         try:
             return await connect(address, credentials)
@@ -173,7 +173,7 @@ async def _connect_patiently(address: Address, credentials: Credentials) -> Conn
 
 
 async def _form(links: Links, cluster: LocalCluster) -> None:
-    """Form the cluster. Nodes left by an attempt that was cut short are reset first; they are still empty."""
+    """Form the cluster. First reset the nodes of an interrupted attempt, which have no keys yet."""
 
     async def reset(link: Connection) -> None:
         node = await read_node(link)
@@ -185,23 +185,23 @@ async def _form(links: Links, cluster: LocalCluster) -> None:
     await form_cluster(links, plan_cluster(cluster.addresses, cluster.replicas))
 
 
-async def _stay(nodes: LocalNodes, signals: AsyncIterator[int], printer: Printer) -> int:
-    """Until a signal comes or the last node ends. A node that ends alone is reported: the rest fail over."""
+async def _supervise(nodes: LocalNodes, signals: AsyncIterator[int], printer: Printer) -> int:
+    """Wait for a signal or for all nodes to exit. A single exit is only reported; the cluster fails over."""
 
     def report(port: int, status: int) -> None:
         printer.line(f"Node {port} ended with status {status}.")
 
-    async def all_ended() -> int:
+    async def all_exited() -> int:
         await nodes.until_all_ended(report)
         printer.line("All nodes have ended.")
-        return 1 if any(nodes.ended().values()) else 0
+        return 1 if any(nodes.exited().values()) else 0
 
-    async def told_to_stop() -> int:
+    async def signalled() -> int:
         await _wait_for_signal(signals)
         printer.line("Stopping all nodes...")
         return 0
 
-    return await first_of(all_ended, told_to_stop)
+    return await first_of(all_exited, signalled)
 
 
 def _announce(
@@ -213,7 +213,7 @@ def _announce(
     *,
     secured: bool,
 ) -> None:
-    """Everything one needs to use the cluster, ready to paste."""
+    """Print the nodes, and commands for connecting that are ready to paste."""
     pids = {port: process.pid for port, process in zip(cluster.ports, cluster.processes, strict=True)}
     seeds = [str(address) for address in cluster.addresses]
     rows = [
@@ -243,7 +243,7 @@ def _announce(
 
 
 def slots_or_primary(node: Node, nodes: Sequence[Node]) -> str:
-    """The slots of a primary; of a replica, whom it follows."""
+    """Format a primary's slots, or the address of a replica's primary."""
     if node.is_primary:
         return format_ranges(node.line.ranges)
     followed = next((other for other in nodes if other.id == node.line.primary_id), None)

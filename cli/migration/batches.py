@@ -1,4 +1,4 @@
-"""How much to move at once: which slots are opened together, how many keys go in one batch. Pure."""
+"""Batch sizes: how many slots to open together, and how many keys to send per MIGRATE. No I/O."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ _GROUP_KEYS = 1000
 
 
 class BatchSize:
-    """How many keys to send in one go.
+    """An adaptive number of keys per batch.
 
-    A node serves nobody else while it sends a batch, so a batch should be short in time, and keys differ
-    in size by a factor of millions. Grow while batches are quick, shrink when one was slow.
+    A node serves no other client while it sends a batch, so batches must be quick, but key sizes vary by a
+    factor of millions. The size therefore doubles after a quick batch and halves after a slow one.
 
-    A source may take more keys of a slot along than it was told to move, and then sees to the right size
-    itself: it is enough to name a few of each slot.
+    A source may move more keys of a slot than it was asked to. It then picks the batch size itself, and
+    naming a few keys per slot is enough.
     """
 
     LARGEST = 1024
@@ -25,31 +25,31 @@ class BatchSize:
 
     def __init__(self, fixed: int | None) -> None:
         self._fixed = fixed is not None
-        self._more_go_along = False
+        self._source_migrates_ahead = False
         self.keys = fixed if fixed is not None else 64
 
     @property
     def names(self) -> int:
         """How many keys of a slot to ask for."""
-        return self.FEW if self._more_go_along else self.keys
+        return self.FEW if self._source_migrates_ahead else self.keys
 
-    def learn(self, named: int, gone: int, seconds: float) -> None:
-        """So many keys were named, so many went, in so much time."""
+    def learn(self, named: int, moved: int, seconds: float) -> None:
+        """Adapt to a batch that listed `named` keys and moved `moved` keys in `seconds`."""
         if self._fixed:
             return
-        self._more_go_along = self._more_go_along or gone > named
-        least, most = (self.FEW, 4 * self.FEW) if self._more_go_along else (1, self.LARGEST)
+        self._source_migrates_ahead = self._source_migrates_ahead or moved > named
+        minimum, maximum = (self.FEW, 4 * self.FEW) if self._source_migrates_ahead else (1, self.LARGEST)
         if seconds > self.SLOW_SECONDS:
-            self.keys = max(self.keys // 2, least)
+            self.keys = max(self.keys // 2, minimum)
         elif seconds < self.QUICK_SECONDS and named >= self.keys:
             self.keys *= 2
-        self.keys = min(self.keys, most)
+        self.keys = min(self.keys, maximum)
 
 
 def group_slots(slots: Sequence[int], counts: Sequence[int]) -> Iterator[list[int]]:
-    """Slots that are opened together: many if they hold little, one alone if it holds much.
+    """Group the slots to open together: many small ones, or a single large one.
 
-    Commands over several keys of an open slot may be told to try again, so no slot should wait open for long.
+    Multi-key commands on an open slot may get TRYAGAIN, so no slot should stay open for long.
     """
     group: list[int] = []
     keys = 0

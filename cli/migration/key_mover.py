@@ -1,4 +1,4 @@
-"""Empties slots of one node into another: MIGRATE, batch after batch, until no key is left."""
+"""Move all keys of some slots from one node to another, in batches of MIGRATE."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from shoal.cli.replies import Reply
 
 _STUCK_AFTER = 3
 _KEYS_NAMED = 5
-_PASSING_TROUBLE = ("IOERR", "CLUSTERDOWN", "LOADING", "READONLY", "MOVED")
+_TRANSIENT_ERRORS = ("IOERR", "CLUSTERDOWN", "LOADING", "READONLY", "MOVED")
 
 
 @dataclass(frozen=True, slots=True)
 class MigrateOptions:
-    """How keys travel. `batch_keys` fixes how many go at once; None adapts it to the nodes' speed."""
+    """Options for MIGRATE. `batch_keys` fixes the batch size; None adapts it to the nodes' speed."""
 
     timeout_ms: int = 60000
     batch_keys: int | None = None
@@ -43,15 +43,15 @@ class Route:
 
 
 @dataclass(slots=True)
-class Drained:
-    """How many keys went over, and why some slots could not be emptied."""
+class DrainResult:
+    """The number of keys moved, and the error for each slot that could not be emptied."""
 
     keys: int = 0
     refused: dict[int, ReplyError] = field(default_factory=dict)
 
 
 def route_between(cluster: Cluster, source_id: str, target_id: str, source: Connection) -> Route:
-    """The ends of a move. The source sends keys to the address it knows, which may differ from ours."""
+    """Build a route. MIGRATE uses the target's address as the source knows it, which may differ from ours."""
     target = cluster.connection(target_id)
     view = cluster.view.find(source_id).view
     known = next((line for line in view if line.id == target_id and line.host), None)
@@ -60,7 +60,7 @@ def route_between(cluster: Cluster, source_id: str, target_id: str, source: Conn
 
 
 class Drainer:
-    """Moves the keys of slots; the slots themselves must be open already, or owned by the target."""
+    """Moves the keys of slots that are already open or already owned by the target."""
 
     def __init__(self, options: MigrateOptions, credentials: Credentials, progress: Progress) -> None:
         self._options = options
@@ -68,27 +68,27 @@ class Drainer:
         self._progress = progress
         self._batch = BatchSize(options.batch_keys)
 
-    async def drain(self, route: Route, slots: Sequence[int]) -> Drained:
-        """Migrate until the source holds no key of these slots, but for slots that it cannot be done with.
+    async def drain(self, route: Route, slots: Sequence[int]) -> DrainResult:
+        """Migrate until these slots are empty on the source, skipping any slot that fails.
 
-        The source says how many went over, since it may take more along than it was told to move.
+        Progress is based on the source's key counts, because it may move more keys than it was asked to.
         """
-        replies = await route.source.call_many([word for slot in slots for word in self._look(slot)])
+        replies = await route.source.call_many([item for slot in slots for item in self._list_commands(slot)])
         waiting: dict[int, list[bytes]] = {}
         held: dict[int, int] = {}
         for slot, names, count in zip(slots, replies[::2], replies[1::2], strict=True):
-            held[slot] = self._note_keys(waiting, slot, names, count)
+            held[slot] = self._record_keys(waiting, slot, names, count)
         before, refused = sum(held.values()), dict[int, ReplyError]()
         guard = StuckGuard(route)
         while waiting:
             batch = list(take_keys(waiting, self._batch.keys))
             commands: list[Command] = []
             for slot, keys in batch:
-                commands += [self._migrate(route, keys, replace=self._options.replace), *self._look(slot)]
+                commands += [self._migrate(route, keys, replace=self._options.replace), *self._list_commands(slot)]
             started = trio.current_time()
-            replies = await route.source.call_many(commands, timeout=self._patience(len(batch)))
+            replies = await route.source.call_many(commands, timeout=self._timeout(len(batch)))
             seconds = trio.current_time() - started
-            gone = 0
+            moved = 0
             for (slot, keys), sent, names, count in zip(
                 batch, replies[::3], replies[1::3], replies[2::3], strict=True
             ):
@@ -96,26 +96,26 @@ class Drainer:
                     if is_busy(sent):
                         names, count = await self._replace_equal_keys(route, slot, keys)
                     else:
-                        explain_migrate_error(sent, slot, route, self._options)
+                        raise_migrate_error(sent, slot, route, self._options)
                 except ReplyError as refusal:
                     refused[slot] = refusal
-                left = self._note_keys(waiting, slot, names, count)
-                gone += held[slot] - left
+                left = self._record_keys(waiting, slot, names, count)
+                moved += held[slot] - left
                 held[slot] = left
                 if slot in refused:
                     waiting.pop(slot, None)
                 guard.check(slot, keys, waiting.get(slot, []))
-            self._batch.learn(sum(len(keys) for _, keys in batch), gone, seconds)
-            self._progress.keys(gone)
-        return Drained(before - sum(held.values()), refused)
+            self._batch.learn(sum(len(keys) for _, keys in batch), moved, seconds)
+            self._progress.keys(moved)
+        return DrainResult(before - sum(held.values()), refused)
 
     async def _replace_equal_keys(
         self, route: Route, slot: int, keys: Sequence[bytes]
     ) -> tuple[Reply, Reply]:
-        """Some key is at the target already. If it has the same value there, nothing is lost by replacing it.
+        """Handle BUSYKEY by retrying with REPLACE, if the keys have equal values on both nodes.
 
-        That is what a move leaves behind that was interrupted after the target had a key and before the
-        source had dropped it. Different values are for the user to decide about.
+        Equal copies remain when a move is interrupted before the source deletes its keys. If the values
+        differ, the user must decide.
         """
         differing = await find_differing(route.source, route.target, keys)
         if differing:
@@ -127,20 +127,20 @@ class Drainer:
                 "target's by the source's, or delete one of each",
                 [*(f"- {name}" for name in names[:_KEYS_NAMED]), *more],
             )
-        commands = [self._migrate(route, keys, replace=True), *self._look(slot)]
-        sent, listed, count = await route.source.call_many(commands, timeout=self._patience(1))
-        explain_migrate_error(sent, slot, route, self._options)
+        commands = [self._migrate(route, keys, replace=True), *self._list_commands(slot)]
+        sent, listed, count = await route.source.call_many(commands, timeout=self._timeout(1))
+        raise_migrate_error(sent, slot, route, self._options)
         return listed, count
 
-    def _patience(self, batches: int) -> float:
+    def _timeout(self, batches: int) -> float:
         return CALL_TIMEOUT + batches * self._options.timeout_ms / 1000
 
-    def _look(self, slot: int) -> tuple[Command, Command]:
-        """Ask for the names of some keys of a slot, and for how many there are."""
+    def _list_commands(self, slot: int) -> tuple[Command, Command]:
+        """The commands that list some keys of a slot and count all of them."""
         return ("CLUSTER", "GETKEYSINSLOT", slot, self._batch.names), ("CLUSTER", "COUNTKEYSINSLOT", slot)
 
-    def _note_keys(self, waiting: dict[int, list[bytes]], slot: int, names: Reply, count: Reply) -> int:
-        """Take in the answers to `_look`; returns how many keys there are."""
+    def _record_keys(self, waiting: dict[int, list[bytes]], slot: int, names: Reply, count: Reply) -> int:
+        """Store the replies to `_list_commands` in `waiting`, and return the key count."""
         keys = [
             key for key in expect_list(names, f"listing the keys of slot {slot}") if isinstance(key, bytes)
         ]
@@ -150,20 +150,20 @@ class Drainer:
         return expect_integer(count, f"counting the keys of slot {slot}")
 
     def _migrate(self, route: Route, keys: Sequence[bytes], *, replace: bool) -> Command:
-        words = ("REPLACE",) if replace else ()
-        return migrate_command(route.target_address, keys, self._options.timeout_ms, words, self._credentials)
+        flags = ("REPLACE",) if replace else ()
+        return migrate_command(route.target_address, keys, self._options.timeout_ms, flags, self._credentials)
 
 
 def migrate_command(
-    target: Address, keys: Sequence[bytes], timeout_ms: int, words: Sequence[str], credentials: Credentials
+    target: Address, keys: Sequence[bytes], timeout_ms: int, flags: Sequence[str], credentials: Credentials
 ) -> Command:
-    """MIGRATE of several keys to database 0 of a node; `words` are options such as REPLACE."""
+    """Build a MIGRATE of several keys to database 0. `flags` are options such as REPLACE."""
     login = authentication(credentials)
-    return ("MIGRATE", target.host, target.port, "", 0, timeout_ms, *words, *login, "KEYS", *keys)
+    return ("MIGRATE", target.host, target.port, "", 0, timeout_ms, *flags, *login, "KEYS", *keys)
 
 
 class StuckGuard:
-    """Notices a source that reports keys as sent and yet keeps them, which would make a drain endless."""
+    """Detects a source that reports keys as moved but keeps them, which would cause an endless loop."""
 
     def __init__(self, route: Route) -> None:
         self._route = route
@@ -180,7 +180,7 @@ class StuckGuard:
 
 
 def authentication(credentials: Credentials) -> tuple[str, ...]:
-    """What MIGRATE needs to log in at the target."""
+    """The AUTH or AUTH2 arguments of MIGRATE."""
     if credentials.password is None:
         return ()
     if credentials.user is None:
@@ -189,12 +189,12 @@ def authentication(credentials: Credentials) -> tuple[str, ...]:
 
 
 def is_busy(reply: Reply) -> bool:
-    """MIGRATE found a key of that name at the target."""
+    """Whether MIGRATE failed because a key already exists on the target."""
     return isinstance(reply, ReplyError) and "BUSYKEY" in str(reply)
 
 
-def explain_migrate_error(reply: Reply, slot: int, route: Route, options: MigrateOptions) -> None:
-    """Raise for a MIGRATE that failed, with the way out."""
+def raise_migrate_error(reply: Reply, slot: int, route: Route, options: MigrateOptions) -> None:
+    """If MIGRATE failed, raise an error that says how to proceed."""
     if not isinstance(reply, ReplyError):
         return
     text = str(reply)
@@ -204,6 +204,6 @@ def explain_migrate_error(reply: Reply, slot: int, route: Route, options: Migrat
             f"{where}: no answer from the target within {options.timeout_ms} ms ({text}); check that the "
             "source can reach it, or run again, perhaps with a greater --timeout"
         )
-    if any(word in text for word in _PASSING_TROUBLE):
+    if any(item in text for item in _TRANSIENT_ERRORS):
         raise UnavailableError(f"{where}: {text}")
     raise ReplyError(f"{where}: {text}")

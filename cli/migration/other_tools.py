@@ -1,8 +1,8 @@
-"""Moving slots while somebody else does: another `shoal`, `redis-cli`, or an operator's own SETSLOT.
+"""Detect concurrent slot moves by another `shoal`, by `redis-cli` or by a manual SETSLOT.
 
-The source's MIGRATING mark tells whose a slot is. Who sets the mark moves the slot; who finds another
-target's mark there, or the slot given away, leaves it alone. Tools that do not look at marks may still set
-theirs over ours: so the mark is looked at again before the slot is given to the target.
+The source's MIGRATING mark acts as a lock, and the tool that sets it moves the slot. We skip a slot that is
+marked for another target or already reassigned. Other tools may overwrite our mark, so we check it again
+before assigning the slot to the target.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from shoal.cli.topology import ClusterView, NodeLine, parse_cluster_nodes, slots
 
 
 class SlotGuard:
-    """Notes in `taken` the slots that somebody else has taken in hand, in `refused` what the source refused.
+    """Tracks which slots are still ours to move.
 
-    `in_company` tells whether somebody else is at work.
+    `taken` has the slots that another tool took, and `refused` the source's errors by slot.
+    `other_tool_active` is set once there is any sign of another tool.
     """
 
     def __init__(self, view: ClusterView) -> None:
@@ -31,16 +32,16 @@ class SlotGuard:
         self.in_company = False
 
     async def look(self, route: Route, slots: Sequence[int], *, opened: bool) -> list[int]:
-        """Those of the slots that are ours to move; `opened` tells whether we have marked them already."""
+        """Return the slots that are still ours to move. `opened` says whether we have marked them."""
         if not slots:
             return []
         text = await route.source.call("CLUSTER", "NODES")
-        return self._sort_out(route, parse_cluster_nodes(expect_text(text)), slots, opened=opened)
+        return self._select_ours(route, parse_cluster_nodes(expect_text(text)), slots, opened=opened)
 
     async def change_source(self, route: Route, slots: Sequence[int], state: str) -> list[int]:
-        """SETSLOT at the source, MIGRATING to or NODE the target, in one transaction with a look.
+        """Run SETSLOT MIGRATING or NODE on the source, in one transaction with CLUSTER NODES.
 
-        Returns the slots that were still ours and are changed. Those of others are put back as they were.
+        Returns the slots that were ours and changed. Changes to other tools' slots are undone.
         """
         if not slots:
             return []
@@ -50,7 +51,7 @@ class SlotGuard:
         if not isinstance(outcome, list) or len(outcome) != len(changes) + 1:
             raise ReplyError(f"{route.source.address} refused a transaction: {outcome!r:.200}")
         before = parse_cluster_nodes(expect_text(outcome[0]))
-        ours = set(self._sort_out(route, before, slots, opened=state == "NODE"))
+        ours = set(self._select_ours(route, before, slots, opened=state == "NODE"))
         for slot, reply in zip(slots, outcome[1:], strict=True):
             if slot in ours and isinstance(reply, ReplyError):
                 where = f"slot {slot}, {route.source.address} to {route.target.address}"
@@ -58,12 +59,12 @@ class SlotGuard:
         await route.source.call_many(_undo(before, set(slots) - ours))
         return [slot for slot in slots if slot in ours and slot not in self.refused]
 
-    def _sort_out(
+    def _select_ours(
         self, route: Route, view: Sequence[NodeLine], slots: Sequence[int], *, opened: bool
     ) -> list[int]:
-        """An opened slot has our mark; before, it has none, or one that was there when we began.
+        """Select our slots. An opened slot must have our mark; an unopened one may have none or its old one.
 
-        When the target is failed over, our marks name its successor, where Shoal and Valkey serve.
+        If the target is failed over, Shoal and Valkey point our marks to its successor.
         """
         source = next(line for line in view if line.is_myself)
         if not source.is_primary:
@@ -72,8 +73,8 @@ class SlotGuard:
 
         def is_ours(slot: int) -> bool:
             before = self._marks_before.get((route.source_id, slot))
-            good = {route.target_id} if opened else {route.target_id, before, None}
-            return slot in owned and marks.get(slot) in good
+            allowed = {route.target_id} if opened else {route.target_id, before, None}
+            return slot in owned and marks.get(slot) in allowed
 
         ours = [slot for slot in slots if is_ours(slot)]
         target = next((line for line in view if line.id == route.target_id), None)
@@ -85,7 +86,7 @@ class SlotGuard:
 
 
 def _undo(before: Sequence[NodeLine], slots: set[int]) -> list[Command]:
-    """What makes slots at a node as they were: their owner, and the mark of a slot that is on its way."""
+    """Build the commands that restore the owner and the MIGRATING mark of these slots."""
     commands: list[Command] = []
     for line in before:
         commands += [

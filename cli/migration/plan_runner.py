@@ -1,4 +1,4 @@
-"""Sees a plan of moves through: over failovers, beside other tools, and to a report at the end."""
+"""Run a plan of slot moves to completion, across failovers, and report the result."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ from shoal.cluster.slots import slot_ranges
 AGREEMENT_TIMEOUT = 15.0
 TAKEOVER_TIMEOUT = 60.0
 _TAKEOVER_POLL = 0.2
-_MOST_FAILOVERS = 5
+_MAX_ATTEMPTS = 5
 
 
 async def see_through(
     cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions
 ) -> int:
-    """All moves, then the report; 0 unless somebody else took some of the slots."""
+    """Run all moves and print the report. Returns 1 if another tool took some of the slots."""
     started = time.monotonic()
-    run = MoveRun(cluster, printer, options)
-    await run.carry_out(moves)
+    runner = PlanRunner(cluster, printer, options)
+    await runner.carry_out(moves)
     seconds = time.monotonic() - started
     if not await cluster.wait_for_agreement(AGREEMENT_TIMEOUT):
         printer.warning("The slots are moved, but some node has not heard of it yet; see shoal check.")
-    lost = run.taken_by_others(moves)
+    lost = runner.taken_by_others(moves)
     if lost:
-        _tell_who_took(cluster.view, lost, printer)
-    printer.ok(f"Moved {run.slots_moved} slots with {run.keys_moved} keys in {seconds:.1f} s.")
+        _report_taken(cluster.view, lost, printer)
+    printer.ok(f"Moved {runner.slots_moved} slots with {runner.keys_moved} keys in {seconds:.1f} s.")
     printer.document(
         {
-            "moved_slots": run.slots_moved,
-            "moved_keys": run.keys_moved,
+            "moved_slots": runner.slots_moved,
+            "moved_keys": runner.keys_moved,
             "seconds": round(seconds, 3),
             "moves": describe_moves(moves),
             "taken_by_others": [list(pair) for pair in slot_ranges(sorted(lost))],
@@ -54,8 +54,8 @@ async def see_through(
     return 1 if lost else 0
 
 
-class MoveRun:
-    """Moves slots, and goes on with what is left after a failover."""
+class PlanRunner:
+    """Moves slots, and resumes with the remaining ones after a failover."""
 
     def __init__(self, cluster: Cluster, printer: Printer, options: MigrateOptions) -> None:
         self._cluster = cluster
@@ -67,17 +67,17 @@ class MoveRun:
         self.keys_moved = 0
 
     async def carry_out(self, moves: Sequence[Move]) -> None:
-        """Raises what keeps slots from being moved, after telling how to move them later."""
+        """Run the moves. On failure, print the commands that resume them, then raise."""
         try:
-            for attempt in range(_MOST_FAILOVERS):
+            for attempt in range(_MAX_ATTEMPTS):
                 try:
                     return await self._move(moves)
-                except UnavailableError as trouble:
-                    if attempt == _MOST_FAILOVERS - 1:
+                except UnavailableError as error:
+                    if attempt == _MAX_ATTEMPTS - 1:
                         raise
-                    moves = await self._wait_for_successors(trouble)
+                    moves = await self._wait_for_successors(error)
         finally:
-            self._tell_how_to_continue()
+            self._print_resume_commands()
 
     async def _move(self, moves: Sequence[Move]) -> None:
         with progress_for(self._printer) as progress:
@@ -92,9 +92,9 @@ class MoveRun:
         for refusal in mover.guard.refused.values():
             raise refusal
 
-    async def _wait_for_successors(self, trouble: UnavailableError) -> list[Move]:
-        """The moves that are left, from and to the nodes that have taken over."""
-        self._printer.warning(f"{trouble}. Going on as soon as all slots are served again.")
+    async def _wait_for_successors(self, error: UnavailableError) -> list[Move]:
+        """Wait for the failover, and return the remaining moves between the current primaries."""
+        self._printer.warning(f"{error}. Going on as soon as all slots are served again.")
         before = self._cluster.view
         left = {target: slots - self._taken for target, slots in self._remaining.items()}
         with trio.move_on_after(TAKEOVER_TIMEOUT):
@@ -105,16 +105,16 @@ class MoveRun:
                     if moves is not None and await self._all_serve(view):
                         return moves
                 except (UnavailableError, ReplyError):
-                    pass  # another node is on its way out, or back
+                    pass  # another node is failing or restarting
                 await trio.sleep(_TAKEOVER_POLL)
-        raise trouble
+        raise error
 
     async def _all_serve(self, view: ClusterView) -> bool:
         links = [self._cluster.connection(node.id) for node in view.primaries]
         return all(sees_whole_cluster(state) for state in await for_each(links, read_state))
 
     def taken_by_others(self, moves: Sequence[Move]) -> set[int]:
-        """Slots that somebody else took in hand and that are not where they were to go."""
+        """Return the slots that another tool took and that did not end up on their planned target."""
         owners = {slot: nodes[0].id for slot, nodes in self._cluster.view.owners().items()}
         return {
             slot
@@ -123,8 +123,8 @@ class MoveRun:
             if slot in self._taken and owners.get(slot) != move.target
         }
 
-    def _tell_how_to_continue(self) -> None:
-        """After an interruption: the commands that do exactly the rest."""
+    def _print_resume_commands(self) -> None:
+        """Print the commands that move exactly the remaining slots."""
         for target, slots in self._remaining.items():
             left = sorted(slots - self._taken)
             if left:
@@ -137,29 +137,29 @@ class MoveRun:
 def moves_left(
     before: ClusterView, now: ClusterView, remaining: Mapping[str, Collection[int]]
 ) -> list[Move] | None:
-    """Slots by target, as moves from who owns them now to who has taken over from the target.
+    """Plan the remaining slots again, from their current owners to each target or its successor.
 
-    None while one of them has no owner, or more than one, or a target is gone and not replaced.
+    Returns None while a slot does not have exactly one owner, or a lost target has no successor.
     """
     owners = {slot: nodes[0].id for slot, nodes in now.owners().items() if len(nodes) == 1}
     routes: dict[tuple[str, str], list[int]] = {}
     for target, slots in remaining.items():
-        heir = target
+        successor = target
         if target not in {node.id for node in now.primaries}:
             had = [slot for node in before.nodes if node.id == target for slot in node.slots]
-            heirs = {owners.get(slot, "") for slot in had}
-            heir = heirs.pop() if len(heirs) == 1 else ""
-        if slots and not (heir and owners.keys() >= set(slots)):
+            successors = {owners.get(slot, "") for slot in had}
+            successor = successors.pop() if len(successors) == 1 else ""
+        if slots and not (successor and owners.keys() >= set(slots)):
             return None
         for slot in sorted(slots):
-            routes.setdefault((owners[slot], heir), []).append(slot)
+            routes.setdefault((owners[slot], successor), []).append(slot)
     return [
         Move(source, target, tuple(slots)) for (source, target), slots in routes.items() if source != target
     ]
 
 
-def _tell_who_took(view: ClusterView, slots: Collection[int], printer: Printer) -> None:
-    """What somebody else made of slots that were to be moved, and what is to be done about it."""
+def _report_taken(view: ClusterView, slots: Collection[int], printer: Printer) -> None:
+    """Report where the slots that another tool took are now, and what to do next."""
     ranges = format_ranges(tuple(slot_ranges(sorted(slots))))
     printer.warning(f"Somebody else moved slots at the same time, and these were left to them: {ranges}.")
     for node in view.primaries:

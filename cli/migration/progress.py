@@ -1,4 +1,4 @@
-"""How far a long move of slots is: a live bar on a terminal, one line per group of slots elsewhere."""
+"""Progress of a slot migration: a live bar on a terminal, otherwise one line per group of slots."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Progress(Protocol):
-    """What a mover reports to. A context manager: leaving it ends the display."""
+    """Receives progress reports. Leaving the context manager ends the display."""
 
     def begin(self, slots: int, keys: int) -> None: ...
     def keys(self, count: int) -> None: ...
@@ -29,7 +29,7 @@ class Progress(Protocol):
 
 
 class PlainProgress:
-    """A line for each group of slots that arrived."""
+    """Prints a line for each group of slots moved."""
 
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
@@ -38,7 +38,7 @@ class PlainProgress:
         self._printer.line(f"Moving {slots} slots with about {keys} keys.")
 
     def keys(self, count: int) -> None:
-        """Keys are told with their slots."""
+        """Do nothing: `moved` prints the key count."""
 
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
         ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(slots))
@@ -54,11 +54,11 @@ class PlainProgress:
     def __exit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Nothing is left open."""
+        """There is nothing to close."""
 
 
 class BarProgress:
-    """Slots done, keys moved, keys per second and time to go, redrawn in place."""
+    """Shows slots, keys, keys per second and remaining time, redrawn in place."""
 
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
@@ -80,7 +80,7 @@ class BarProgress:
             TextColumn("left"),
             TimeRemainingColumn(),
         )
-        # A slot costs about as much as a few keys, so both count; else empty slots would not move the bar.
+        # Count each slot as a few keys, which is about its cost, so that empty slots advance the bar too.
         self._task = self._bar.add_task(self._description(), total=slots * _SLOT_COST + keys)
         self._bar.start()
 
@@ -117,7 +117,7 @@ _SLOT_COST = 4
 
 
 def progress_for(printer: Printer) -> Progress:
-    """A bar if somebody watches a terminal, lines otherwise."""
+    """Return a bar for a terminal, and plain lines otherwise."""
     if printer.is_terminal and not printer.as_json:
         return BarProgress(printer)
     return PlainProgress(printer)

@@ -1,4 +1,4 @@
-"""Moves slots with their keys from node to node while clients keep working."""
+"""Move slots and their keys between nodes while clients keep working."""
 
 from __future__ import annotations
 
@@ -21,21 +21,20 @@ _LANES = 2
 
 
 class SlotMover:
-    """Carries out moves on a loaded cluster. `remaining` tells at any time which slots are still to move.
+    """Executes moves on a loaded cluster. `remaining` always has the slots that are left, by target.
 
-    Each slot is at all times either owned by one node or open between two that know of each other, so an
-    interruption at any point leaves a state from which the same move can simply be made again:
+    A slot is always either owned by one node or open between two, so an interrupted move can simply be
+    repeated:
 
-    1. IMPORTING on the target first: when the source starts to send clients over with ASK, the target
-       must already accept them.
-    2. MIGRATING on the source. From now on it creates no new key in the slot, so its keys only become fewer.
-    3. MIGRATE key after key until the source has none. Each key moves atomically.
-    4. NODE on the target, which takes a higher config epoch with the slot. Target first: were the source
-       to give the slot up before anybody owns it, a crash in between would leave it without an owner.
-    5. NODE on the source, then on the other primaries, which would also learn it from the bus, but later.
+    1. IMPORTING on the target. It must accept clients before the source redirects them with ASK.
+    2. MIGRATING on the source. It now creates no new keys in the slot, so the key count only falls.
+    3. MIGRATE until the source has no keys left. Each key moves atomically.
+    4. NODE on the target, which takes a greater config epoch. If the source went first, a crash in between
+       would leave the slot without an owner.
+    5. NODE on the source, then on the other primaries, which is faster than waiting for gossip.
 
-    A slot that cannot be emptied, since one of its keys has two values, stays open.
-    One that another tool takes in hand meanwhile is left to it (see other_tools.py).
+    A slot stays open if one of its keys has different values on the two nodes. A slot that another tool takes
+    is skipped (see other_tools.py).
 
     Source: Redis Cluster specification, "Live resharding"; CLUSTER SETSLOT documentation.
     """
@@ -50,10 +49,10 @@ class SlotMover:
         self.slots_moved = 0
 
     async def carry_out(self, moves: Sequence[Move]) -> None:
-        """All moves, target by target, the sources of one target at the same time.
+        """Run the moves one target at a time, with that target's sources running concurrently.
 
-        One target at a time because taking slots raises the target's config epoch without a vote: two
-        that do so at once could pick the same number and would then have to settle a collision.
+        Taking slots raises the target's config epoch without a vote. Two concurrent targets could pick the
+        same epoch and would have to resolve the collision.
         """
         for move in moves:
             self.remaining.setdefault(move.target, set()).update(move.slots)
@@ -63,10 +62,10 @@ class SlotMover:
         self._progress.begin(sum(len(move.slots) for move in moves), sum(sum(keys) for keys in counts))
         for target in dict.fromkeys(move.target for move in moves):
             work = [(move, keys) for move, keys in zip(moves, counts, strict=True) if move.target == target]
-            await for_each(work, self._carry_out_one, at_most=_CONCURRENT_SOURCES)
+            await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
 
-    async def _carry_out_one(self, work: tuple[Move, list[int]]) -> None:
-        """One move, in two lanes: while one has the answer to a batch, the source works on the other's."""
+    async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
+        """Run one move on two connections, so that the source works while we process a reply."""
         move, counts = work
         groups = group_slots(move.slots, counts)
 
@@ -83,20 +82,20 @@ class SlotMover:
         ours = await self.guard.look(route, slots, opened=False)
         await self._mark_target(route, ours)
         opened = await self.guard.change_source(route, ours, "MIGRATING")
-        await self._leave(route, set(ours).difference(opened))
+        await self._abandon(route, set(ours).difference(opened))
         drained = await self._drainer.drain(route, opened)
         self.keys_moved += drained.keys
         ours = await self.guard.look(route, opened, opened=True)
         self.guard.refused |= {slot: why for slot, why in drained.refused.items() if slot in ours}
-        done = await self._settle(route, [slot for slot in ours if slot not in drained.refused])
-        await self._leave(route, self.guard.taken.intersection(opened))
+        done = await self._assign(route, [slot for slot in ours if slot not in drained.refused])
+        await self._abandon(route, self.guard.taken.intersection(opened))
         self.remaining[route.target_id].difference_update(done)
         self.slots_moved += len(done)
         if done:
             self._progress.moved(done, drained.keys, str(route.source.address), str(route.target.address))
 
     async def _mark_target(self, route: Route, slots: Sequence[int]) -> None:
-        """A mark that is there already is simply set again."""
+        """Mark the slots as importing. Repeating a mark is harmless."""
         replies = await route.target.call_many(
             [("CLUSTER", "SETSLOT", slot, "IMPORTING", route.source_id) for slot in slots]
         )
@@ -104,17 +103,16 @@ class SlotMover:
             if not (isinstance(reply, ReplyError) and "already the owner" in str(reply)):
                 _expect_done(reply, f"opening slot {slot} on {route.target.address}")
 
-    async def _settle(self, route: Route, slots: Sequence[int]) -> Sequence[int]:
-        """Give the slots to the target: there first, then at the source, then tell the other primaries.
+    async def _assign(self, route: Route, slots: Sequence[int]) -> Sequence[int]:
+        """Assign the slots to the target: on the target, then on the source, then on the other primaries.
 
-        Once the target has them the move is decided; whoever cannot be told now, such as a source that
-        turned into a replica with its last slot, learns it from the bus.
+        Once the target owns the slots, the move is final. A node that misses the command learns it by gossip,
+        such as a source that became a replica when it lost its last slot.
 
-        How a slot gets lost beside another tool: that one moves slots to our source, which takes a greater
-        config epoch with each. If it does so after our target took a slot, and before it has been told,
-        it claims the slot once more, and with the greater epoch. Our target yields, and deletes the keys.
-        The rule: beside another tool the source is told first. It then claims nothing any more that the
-        target could lose, and until the target has the slot its importing mark protects the keys.
+        That order is unsafe while another tool moves slots to our source, which bumps its epoch for each. If
+        it does so between our two commands, it claims our slot with the greater epoch, and our target yields
+        and deletes the keys. So with another tool active, the source goes first. It then no longer claims the
+        slot, and the target's IMPORTING mark protects the keys until the target owns it.
         """
         if self.guard.in_company:
             slots = await self.guard.change_source(route, slots, "NODE")
@@ -132,20 +130,21 @@ class SlotMover:
             if node.id not in (route.source_id, route.target_id)
         ]
 
-        async def tell(other: Connection) -> None:
+        async def notify(other: Connection) -> None:
             try:
                 await other.call_many(commands)
             except UnavailableError as problem:
                 self._progress.warn(f"{problem}; it will learn the new owner from the cluster bus")
 
-        await for_each(others, tell)
+        await for_each(others, notify)
         return slots
 
-    async def _leave(self, route: Route, slots: Collection[int]) -> None:
-        """Close slots at the target that somebody else moves, unless some of their keys are there already.
+    async def _abandon(self, route: Route, slots: Collection[int]) -> None:
+        """On the target, close the slots that another tool is moving, unless keys have already arrived.
 
-        Valkey takes the mark of a slot that its source has given away for a move that has ended: the target
-        would take the slot from its new owner, who deletes the keys then. So no such mark may be set or stay.
+        If the source gives away a slot that is marked as importing, Valkey treats the import as finished. The
+        target would take the slot from its new owner, which would then delete the keys. So no such mark may
+        remain.
         """
         taken = sorted(slots)
         counts = await count_keys(route.target, taken)
@@ -159,7 +158,7 @@ class SlotMover:
 
 
 def _expect_done(reply: Reply, doing: str) -> None:
-    """SETSLOT was carried out; or the node has handed over to a replica, with which the move goes on."""
+    """Check a SETSLOT reply. If the node became a replica, the move can resume with its successor."""
     if isinstance(reply, ReplyError) and "only with masters" in str(reply):
         raise UnavailableError(f"{reply} ({doing})")
     expect_ok(reply, doing)

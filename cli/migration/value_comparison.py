@@ -1,8 +1,7 @@
-"""Do two nodes hold the same value under a key? Asked when a key on its way is at its target already.
+"""Compare a key's value on two nodes, after MIGRATE finds that the key exists on the target.
 
-The payloads of DUMP cannot tell. They hold the version of the format and how a value is encoded, and both
-differ between Redis 7, Redis 8, Valkey and Shoal for one and the same value. So what clients can read of the
-values is compared.
+DUMP payloads cannot be compared. They include the format version and the encoding, which differ between Redis
+7, Redis 8, Valkey and Shoal for the same value. So we compare what clients can read.
 """
 
 from __future__ import annotations
@@ -18,14 +17,14 @@ _VALUES_AT_ONCE = 64
 
 
 async def find_differing(first: Connection, second: Connection, keys: Sequence[bytes]) -> list[bytes]:
-    """The keys that both nodes hold with different values; keys that only one holds are no conflict.
+    """Return the keys that exist on both nodes with different values.
 
-    DEBUG DIGEST-VALUE spares sending the values, but most servers refuse DEBUG. It tells nothing of a
-    stream's consumer groups, so streams are compared in any case.
+    DEBUG DIGEST-VALUE avoids transferring the values, but most servers refuse DEBUG. The digest ignores
+    consumer groups, so streams are always read in full.
     """
     digests = [await _digests(node, keys) for node in (first, second)]
     alike = {key for key, mine, theirs in zip(keys, *digests, strict=True) if mine and mine == theirs}
-    kinds = await _ask(first, [("TYPE", key) for key in alike])
+    kinds = await _call_asking(first, [("TYPE", key) for key in alike])
     alike -= {key for key, kind in zip(alike, kinds, strict=True) if kind == b"stream"}
     doubtful = [key for key in keys if key not in alike]
     differing: list[bytes] = []
@@ -35,7 +34,7 @@ async def find_differing(first: Connection, second: Connection, keys: Sequence[b
 
 
 async def _digests(node: Connection, keys: Sequence[bytes]) -> Sequence[Reply]:
-    """A digest of each value, or None if the node does not tell."""
+    """Return each value's digest, or None for each if the node refuses."""
     if not keys:
         return []
     (reply,) = await node.call_many([("DEBUG", "DIGEST-VALUE", *keys)])
@@ -43,12 +42,12 @@ async def _digests(node: Connection, keys: Sequence[bytes]) -> Sequence[Reply]:
 
 
 async def _compare(first: Connection, second: Connection, keys: Sequence[bytes]) -> list[bytes]:
-    """The keys with different values, found by reading them."""
+    """Read the values and return the keys that differ."""
     both = [first, second]
-    outlines = await for_each(both, lambda node: _outlines(node, keys))
+    metadata = await for_each(both, lambda node: _metadata(node, keys))
     present = [
         (key, mine, theirs)
-        for key, mine, theirs in zip(keys, *outlines, strict=True)
+        for key, mine, theirs in zip(keys, *metadata, strict=True)
         if b"none" not in (mine[0], theirs[0])
     ]
     alike = [(key, mine[0]) for key, mine, theirs in present if mine == theirs]
@@ -56,49 +55,49 @@ async def _compare(first: Connection, second: Connection, keys: Sequence[bytes])
     equal = {key for (key, _), mine, theirs in zip(alike, *contents, strict=True) if mine == theirs}
     for key, kind in alike:
         if kind == b"hash" and key in equal:
-            deadlines = await for_each(both, partial(_deadlines, key=key))
-            if deadlines[0] != deadlines[1]:
+            expiries = await for_each(both, partial(_field_expiries, key=key))
+            if expiries[0] != expiries[1]:
                 equal.remove(key)
     return [key for key, _, _ in present if key not in equal]
 
 
-async def _outlines(node: Connection, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:
-    """The type of each value, and whether it expires."""
-    replies = await _ask(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
+async def _metadata(node: Connection, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:
+    """Return each key's type, and whether it has no expiry."""
+    replies = await _call_asking(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
     return [(kind, expiry == -1) for kind, expiry in zip(replies[::2], replies[1::2], strict=True)]
 
 
 async def _contents(node: Connection, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
-    """What clients read, in a form that is equal for equal values. What makes no sense equals nothing."""
-    replies = await _ask(node, [_reading(key, kind) for key, kind in keys])
+    """Read the values in a canonical form. A malformed reply compares unequal to everything."""
+    replies = await _call_asking(node, [_read_command(key, kind) for key, kind in keys])
     contents: list[object] = []
     for (_, kind), reply in zip(keys, replies, strict=True):
         try:
-            contents.append(_SHAPES[kind](reply) if kind in _SHAPES else _whole(reply))
+            contents.append(_NORMALIZERS[kind](reply) if kind in _NORMALIZERS else _unchanged(reply))
         except (KeyError, TypeError, ValueError):
             contents.append(object())
     return contents
 
 
-async def _deadlines(node: Connection, key: bytes) -> dict[Reply, Reply]:
-    """When fields of a hash expire. Servers that do not know the command have no such fields."""
-    (names,) = await _ask(node, [("HKEYS", key)])
+async def _field_expiries(node: Connection, key: bytes) -> dict[Reply, Reply]:
+    """Return the expiry of each hash field that has one. A server without HPEXPIRETIME has none."""
+    (names,) = await _call_asking(node, [("HKEYS", key)])
     fields = [name for name in names if isinstance(name, bytes)] if isinstance(names, list) else []
-    (times,) = await _ask(node, [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
+    (times,) = await _call_asking(node, [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
     known = zip(fields, times, strict=False) if isinstance(times, list) else ()
     return {field: time for field, time in known if time != -1}
 
 
-async def _ask(node: Connection, commands: Sequence[Command]) -> list[Reply]:
-    """Replies to commands about keys whose slot may be on its way: ASKING makes either end answer."""
+async def _call_asking(node: Connection, commands: Sequence[Command]) -> list[Reply]:
+    """Send each command after ASKING, so that either end of an open slot serves it."""
     asked: list[Command] = []
     for command in commands:
         asked += [("ASKING",), command]
     return (await node.call_many(asked))[1::2]
 
 
-def _reading(key: bytes, kind: Reply) -> Command:
-    """What reads a whole value. Of types we do not know, such as a module's, there is only the payload."""
+def _read_command(key: bytes, kind: Reply) -> Command:
+    """The command that reads a whole value. Unknown types, such as a module's, fall back to DUMP."""
     match kind:
         case b"string":
             return ("GET", key)
@@ -116,15 +115,13 @@ def _reading(key: bytes, kind: Reply) -> Command:
             return ("DUMP", key)
 
 
-def _whole(reply: Reply) -> object:
-    """As it is, unless it is an error."""
+def _unchanged(reply: Reply) -> object:
     if not isinstance(reply, (bytes, list)):
         raise TypeError("no value")
     return reply
 
 
 def _members(reply: Reply) -> object:
-    """In no order."""
     return sorted(_texts(reply))
 
 
@@ -134,12 +131,11 @@ def _pairs(reply: Reply) -> dict[bytes, bytes]:
 
 
 def _scores(reply: Reply) -> object:
-    """As numbers: servers write one and the same score with more or fewer digits."""
+    """Parse the scores, because servers format the same score with different numbers of digits."""
     return {member: float(score) for member, score in _pairs(reply).items()}
 
 
 def _texts(reply: Reply) -> list[bytes]:
-    """An array of nothing but strings."""
     texts = [item for item in reply if isinstance(item, bytes)] if isinstance(reply, list) else []
     if not isinstance(reply, list) or len(texts) != len(reply):
         raise TypeError("not an array of strings")
@@ -147,7 +143,7 @@ def _texts(reply: Reply) -> list[bytes]:
 
 
 def _stream(reply: Reply) -> object:
-    """Entries, the last id, and how far each group is. What is left out are estimates and idle times."""
+    """Keep the entries, the last id and each group's position. Drop estimates and idle times."""
     facts = _fields(reply)
     return facts[b"entries"], facts[b"last-generated-id"], [_group(each) for each in _items(facts[b"groups"])]
 
@@ -160,7 +156,7 @@ def _group(reply: Reply) -> object:
 
 
 def _fields(reply: Reply) -> dict[bytes, Reply]:
-    """An array of names, each followed by its value."""
+    """Convert a flat array of names and values to a dict."""
     items = _items(reply)
     return {
         name: value for name, value in zip(items[::2], items[1::2], strict=True) if isinstance(name, bytes)
@@ -173,7 +169,7 @@ def _items(reply: Reply) -> list[Reply]:
     return reply
 
 
-_SHAPES: dict[Reply, Callable[[Reply], object]] = {
+_NORMALIZERS: dict[Reply, Callable[[Reply], object]] = {
     b"set": _members,
     b"hash": _pairs,
     b"zset": _scores,

@@ -1,16 +1,16 @@
-"""What is wrong with a slot, and how it becomes one node's again without losing a key. Pure.
+"""Plan how to give each broken slot one owner without losing a key. No I/O.
 
-A slot is in order when one primary claims it, no node marks it as on its way, and no other node holds
-keys of it. There are two ways back to that:
+A slot is healthy if exactly one primary claims it, no node has it open, and no other node holds its keys.
+There are two kinds of repair:
 
-- **Finish the move.** One node owns the slot and marks it as going, another as coming: a reshard that was
-  interrupted. It is carried on, for only in that direction do clients get right answers all the while.
-- **Gather.** Anything else: one node becomes or stays the owner, the others hand over what keys they have.
-  The owner is who holds most keys; of equals, one that claims the slot already. If that takes the slot from
-  its one owner, it is moved as in a reshard: by a claim, the keys that are still to come would be missing.
+- **Finish the move.** The owner marks the slot as migrating and another node as importing, so a reshard was
+  interrupted. It is completed, because only that direction gives clients correct replies throughout.
+- **Gather.** In all other cases, the node with the most keys gets the slot, and the others send it their
+  keys. In a tie, a node that already claims the slot wins. If that takes the slot from its only owner, it
+  moves as in a reshard, because a direct claim would hide the keys that have not arrived yet.
 
-Source for the choice of owner: the behaviour of `redis-cli --cluster fix` 7.0. It differs in one case: where
-a move in good order was interrupted, it carries the keys back if the source has more of them.
+Source for the choice of owner: the behaviour of `redis-cli --cluster fix` 7.0. That tool differs in one case:
+after an interrupted reshard, it moves the keys back if the source has more of them.
 """
 
 from __future__ import annotations
@@ -27,11 +27,10 @@ from shoal.cluster.slots import SLOT_COUNT
 
 @dataclass(frozen=True, slots=True)
 class SlotFacts:
-    """All that the primaries say about one slot. Nodes are ids.
+    """What the primaries report about one slot. Nodes are ids.
 
-    `migrating` maps a node to the one it marks the slot as going to, `importing` to the one it comes from;
-    `keys` counts the keys of each node that holds any. `lost` is where the owner sends keys if that node does
-    not answer and nobody has replaced it.
+    `migrating` maps a source to its target, and `importing` a target to its source. `keys` has the key count
+    of each node that holds any. `lost` is the migration's target if it is unreachable and has no successor.
     """
 
     slot: int
@@ -52,11 +51,13 @@ class SlotFacts:
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """How one slot gets in order. Nodes are ids.
+    """The repair of one slot. Nodes are ids.
 
-    `move_from` has the slot and gives it to `owner` as a reshard does. `claim`: the owner takes the slot,
-    whatever it or others believe. `yielding` nodes hand over their keys and give up any claim. `close` are
-    the other nodes that have a mark to be taken off. `lost` does not answer, and may alone have some keys.
+    - `move_from` owns the slot and migrates it to `owner`, as in a reshard.
+    - With `claim`, `owner` takes the slot regardless of any node's view.
+    - `yielding` nodes send their keys to `owner` and drop their claims.
+    - `close` lists the other nodes with a mark to remove.
+    - `lost` is unreachable and may have the only copy of some keys.
     """
 
     slot: int
@@ -70,7 +71,7 @@ class Repair:
 
     @property
     def shape(self) -> tuple[object, ...]:
-        """What is equal for slots that are repaired alike."""
+        """A key for grouping slots that get the same repair."""
         return (self.problem, self.owner, self.move_from, self.claim, self.yielding, self.close, self.lost)
 
 
@@ -101,7 +102,7 @@ def collect_facts(
 
 
 def slots_in_question(view: ClusterView) -> list[int]:
-    """Slots that are open, that nobody claims, or that several nodes claim."""
+    """Return the slots that are open or do not have exactly one owner."""
     owners = view.owners()
     marked = {slot for node in view.primaries for slot, _ in (*node.line.migrating, *node.line.importing)}
     return [slot for slot in range(SLOT_COUNT) if slot in marked or len(owners.get(slot, ())) != 1]
@@ -117,7 +118,7 @@ def plan_repairs(view: ClusterView, facts: Iterable[SlotFacts]) -> list[Repair]:
 
 
 def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | None) -> Repair:
-    """`epochs` are the config epochs of all primaries; `spare_owner` gets a slot that nobody has."""
+    """Plan one repair. `epochs` has the primaries' config epochs. `spare_owner` gets an unused slot."""
     problem = describe_problem(facts)
     move = _interrupted_move(facts)
     if move is not None:
@@ -134,27 +135,27 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         default=spare_owner,
     )
     assert owner is not None
-    givers = tuple(node for node in candidates if node != owner)
-    # Its one owner hands the slot on as a reshard does: clients find each key meanwhile.
-    handed_on = len(facts.claimants) == 1 and facts.claimants[0] in givers
-    yielding = tuple(node for node in givers if not handed_on or node not in facts.claimants)
+    donors = tuple(node for node in candidates if node != owner)
+    # A sole owner migrates the slot as in a reshard, so that clients find every key meanwhile.
+    is_migrated = len(facts.claimants) == 1 and facts.claimants[0] in donors
+    yielding = tuple(node for node in donors if not is_migrated or node not in facts.claimants)
     return Repair(
         facts.slot,
         problem,
         owner,
-        move_from=facts.claimants[0] if handed_on else None,
-        claim=not handed_on and facts.claimants != (owner,),
+        move_from=facts.claimants[0] if is_migrated else None,
+        claim=not is_migrated and facts.claimants != (owner,),
         yielding=yielding,
-        close=tuple(sorted(facts.marked - {*givers, *([owner] if handed_on else [])})),
+        close=tuple(sorted(facts.marked - {*donors, *([owner] if is_migrated else [])})),
         lost=facts.lost,
     )
 
 
 def find_uninformed(view: ClusterView, repair: Repair) -> str | None:
-    """A node that is to hand over keys and takes their owner-to-be for a replica still, or does not know it.
+    """Find a yielding node that does not know the new owner as a primary.
 
-    How it arises: a primary is cut off from the others, not from us, and its replica has taken over.
-    What goes wrong: it gives up its slots, refuses to mark them, and keeps keys that nobody finds any more.
+    This happens when a primary is partitioned from its peers but not from us, and its replica has taken over.
+    It would give up its slots but refuse to mark them as importing, leaving its keys unreachable.
     """
     for node in repair.yielding:
         known = {line.id for line in view.find(node).view if line.is_primary}
@@ -164,10 +165,10 @@ def find_uninformed(view: ClusterView, repair: Repair) -> str | None:
 
 
 def _interrupted_move(facts: SlotFacts) -> tuple[str, str] | None:
-    """The source and target of a move to be finished, if the slot's one owner marks it as going.
+    """Return the source and target of an interrupted move, if the sole owner has the slot migrating.
 
-    It goes where the owner says, if that node says so too or has keys of it already; or else to the one node
-    that says it comes.
+    The target is the node in the owner's mark, if that node is importing the slot or has keys of it.
+    Otherwise it is the only importing node.
     """
     if len(facts.claimants) != 1 or facts.claimants[0] not in facts.migrating:
         return None
@@ -180,7 +181,7 @@ def _interrupted_move(facts: SlotFacts) -> tuple[str, str] | None:
 
 
 def spread_slots(slots: Sequence[int], sizes: Mapping[str, int]) -> dict[int, str]:
-    """Slots that anybody may have, each to a node, so that the nodes get as even as that can make them."""
+    """Distribute unowned, empty slots so that the nodes' slot counts become as even as possible."""
     if not sizes:
         return {}
     given: Counter[str] = Counter()
@@ -191,7 +192,7 @@ def spread_slots(slots: Sequence[int], sizes: Mapping[str, int]) -> dict[int, st
 
 
 def describe_problem(facts: SlotFacts) -> str:
-    """Without the nodes' names, which the plan tells."""
+    """Describe what is wrong with a slot, without naming nodes."""
     if not facts.claimants:
         holders = {0: "and no keys", 1: "but keys on one node"}.get(
             len(facts.keys), f"but keys on {len(facts.keys)} nodes"
@@ -211,7 +212,7 @@ def describe_problem(facts: SlotFacts) -> str:
 
 
 def mistaken_views(view: ClusterView) -> dict[str, dict[int, str]]:
-    """By primary, the slots whose owner it takes for another than who alone claims them, with the truth."""
+    """For each primary, map the slots whose sole owner it has wrong to the real owner."""
     owners = {slot: nodes[0].id for slot, nodes in view.owners().items() if len(nodes) == 1}
     mistakes: dict[str, dict[int, str]] = {}
     for node in view.primaries:

@@ -1,28 +1,25 @@
-"""Carries repairs out, so that an interruption at any point leaves no key lost and a state to go on from.
+"""Execute repairs so that an interruption at any point loses no key and can be resumed.
 
-How keys get lost when slots change hands by force: a primary that learns from the bus that a slot it owned is
-somebody else's now deletes its keys of that slot, for they can never be reached again. Were the new
-owner told first, the old one could hear of it before its keys were fetched.
+Reassigning a slot by force can lose keys: when a Redis primary learns by gossip that it has lost a slot, it
+deletes its keys in that slot. If the new owner claimed the slot first, the old one could do so before its
+keys were fetched. So a slot is gathered in five steps:
 
-The rule, for each slot that is gathered:
+1. **Protect.** In one transaction, each yielding node drops its claim and marks the slot as importing from
+   the new owner. A node keeps the keys of an importing slot regardless of gossip, even across a restart, and
+   serves MIGRATE for them.
+2. **Claim.** The owner takes the slot with a new config epoch, which beats all other claims. It also removes
+   its own mark, because a migrating slot refuses keys that do not exist yet.
+3. **Announce** the owner to all primaries.
+4. **Gather.** MIGRATE from each yielding node until it is empty.
+5. **Close** the remaining marks.
 
-1. **Shelter.** Each node that is to hand over keys gives its claim up and marks the slot as importing from
-   the future owner, in one transaction. A node leaves the keys of a slot it imports alone, whatever the bus
-   says, and even after a restart; and MIGRATE of them is answered rather than redirected.
-2. **Claim.** The owner takes the slot with a new config epoch, so that its claim beats any other. Its own
-   mark goes as well: while it marks a slot as migrating it refuses every key of it that it has not.
-3. **Tell** all primaries.
-4. **Gather.** MIGRATE from each sheltering node until it is empty.
-5. **Close** what is still marked.
+An interruption before step 2 leaves the slot without an owner and the keys in place. A later one leaves an
+owner, and importing marks on the nodes that still have keys. Running `shoal fix` again repairs both.
 
-After an interruption before 2 the slot has no owner and its keys are where they were; after it, it
-has one, and importing marks show where keys are left. Both are problems this very plan repairs.
+Each step runs for all slots before the next begins. It is pipelined and runs on all nodes concurrently, so
+thousands of slots need few round trips.
 
-A step is taken for all slots before the next one begins, on all nodes side by side, many commands at a time:
-thousands of slots need as many round trips as one.
-
-Source: clusterUpdateSlotsConfigWith of Redis 7.0 for what a node does with slots it loses; getNodeByQuery for
-what it does with keys of slots that are on their way.
+Source: clusterUpdateSlotsConfigWith in Redis 7.0 for lost slots, and getNodeByQuery for open slots.
 """
 
 from __future__ import annotations
@@ -49,11 +46,11 @@ _SLOTS_AT_ONCE = 256
 _SERVING_TIMEOUT = 10.0
 
 Steps = Callable[[str, Repair], Iterable[Command]]
-"""What a node, given by its id, is to do for a repair; nothing, if it has no part in it."""
+"""Returns the commands, if any, that the node with this id must run for a repair."""
 
 
 class Repairer:
-    """Carries out repairs on a loaded cluster. What could not be done is noted in `failures`, by slot."""
+    """Executes repairs on a loaded cluster. `failures` has the error for each slot that failed."""
 
     def __init__(self, cluster: Cluster, options: MigrateOptions, progress: Progress) -> None:
         self._cluster = cluster
@@ -66,12 +63,12 @@ class Repairer:
         self.keys_moved = 0
 
     async def carry_out(self, repairs: Sequence[Repair]) -> None:
-        """All repairs. One that fails does not keep others from being made.
+        """Run all repairs. A failed repair does not stop the others.
 
-        Owners first: while a slot has none, nodes may refuse to move any key, since the cluster is down.
+        Owners are assigned first. While any slot has none, the cluster may be down and refuse MIGRATE.
         """
-        self._leave_out_uninformed(repairs)
-        wanted, repairs = repairs, self._unfailed(repairs)
+        self._skip_uninformed(repairs)
+        wanted, repairs = repairs, self._not_failed(repairs)
         claims = [repair for repair in repairs if repair.claim]
         await self._assign(claims)
         if claims:
@@ -79,11 +76,11 @@ class Repairer:
         await self._finish_moves([repair for repair in repairs if repair.move_from is not None])
         await self._assign([repair for repair in repairs if not repair.claim])
         await self._gather(repairs)
-        await self._everywhere(repairs, _close)
-        self.slots_repaired = len(self._unfailed(wanted))
+        await self._run_step(repairs, _close)
+        self.slots_repaired = len(self._not_failed(wanted))
 
-    def _leave_out_uninformed(self, repairs: Sequence[Repair]) -> None:
-        """Nodes that do not know of a failover yet are left to hear of it."""
+    def _skip_uninformed(self, repairs: Sequence[Repair]) -> None:
+        """Fail the repairs that involve a node that has not learned of a failover yet."""
         view, failures = self._cluster.view, dict[tuple[str, str], CliError]()
         for repair in repairs:
             node = find_uninformed(view, repair)
@@ -95,18 +92,18 @@ class Repairer:
                 )
                 self.failures[repair.slot] = failures.setdefault((node, repair.owner), failure)
 
-    def _unfailed(self, repairs: Sequence[Repair]) -> list[Repair]:
+    def _not_failed(self, repairs: Sequence[Repair]) -> list[Repair]:
         return [repair for repair in repairs if repair.slot not in self.failures]
 
     async def _assign(self, repairs: Sequence[Repair]) -> None:
-        """Shelter, claim and tell."""
-        await self._everywhere(repairs, self._shelter)
-        await self._everywhere(repairs, self._claim)
-        for owner in dict.fromkeys(repair.owner for repair in self._unfailed(repairs) if repair.claim):
+        """Run steps 1 to 3: protect, claim and announce."""
+        await self._run_step(repairs, self._protect)
+        await self._run_step(repairs, self._claim)
+        for owner in dict.fromkeys(repair.owner for repair in self._not_failed(repairs) if repair.claim):
             await self._cluster.connection(owner).call("CLUSTER", "BUMPEPOCH")
-        await self._everywhere([repair for repair in repairs if repair.claim], _tell, or_the_bus=True)
+        await self._run_step([repair for repair in repairs if repair.claim], _announce, ignore_errors=True)
 
-    def _shelter(self, node: str, repair: Repair) -> Iterator[Command]:
+    def _protect(self, node: str, repair: Repair) -> Iterator[Command]:
         if node in repair.yielding:
             yield ("CLUSTER", "SETSLOT", repair.slot, "STABLE")
             if repair.slot in self._owned[node]:
@@ -119,13 +116,13 @@ class Repairer:
         if node == repair.owner and repair.claim:
             yield ("CLUSTER", "SETSLOT", repair.slot, "NODE", node)
 
-    async def _everywhere(self, repairs: Sequence[Repair], steps: Steps, *, or_the_bus: bool = False) -> None:
-        """One step for all repairs that have not failed, on all primaries side by side.
+    async def _run_step(self, repairs: Sequence[Repair], steps: Steps, *, ignore_errors: bool = False) -> None:
+        """Run one step of all remaining repairs, on all primaries concurrently.
 
-        With `or_the_bus`, who refuses learns the same from the cluster bus, such as a node that has become a
+        `ignore_errors` is for changes that also spread by gossip, for example to a node that has become a
         replica.
         """
-        left = self._unfailed(repairs)
+        left = self._not_failed(repairs)
 
         async def act(node: Node) -> None:
             work = {repair.slot: list(steps(node.id, repair)) for repair in left}
@@ -133,15 +130,15 @@ class Repairer:
             for start in range(0, len(slots), _SLOTS_AT_ONCE):
                 group = slots[start : start + _SLOTS_AT_ONCE]
                 refused = await self._transact(node, {slot: work[slot] for slot in group})
-                if not or_the_bus:
+                if not ignore_errors:
                     self.failures |= refused
 
         await for_each(self._cluster.view.primaries, act)
 
     async def _transact(self, node: Node, work: Mapping[int, Sequence[Command]]) -> dict[int, CliError]:
-        """The commands for some slots in one transaction, so that no slot is left half way.
+        """Run the commands for several slots in one transaction, so that no slot is left half changed.
 
-        Returns what was refused. That a slot is unassigned already is no refusal.
+        Returns the errors by slot. DELSLOTS of a slot that is already unassigned is not an error.
         """
         commands = [(slot, command) for slot, wanted in work.items() for command in wanted]
         link = self._cluster.connection(node.id)
@@ -164,7 +161,7 @@ class Repairer:
             await wait_until(links, lambda state: state.get("cluster_state") == "ok")
 
     async def _finish_moves(self, repairs: Sequence[Repair]) -> None:
-        """Carry on what a reshard began."""
+        """Complete interrupted migrations."""
         for (source, target), slots in _by_route((each.move_from, each) for each in repairs):
             mover = SlotMover(self._cluster, self._options, self._progress)
             failure = CliError(
@@ -174,12 +171,12 @@ class Repairer:
                 await mover.carry_out([Move(source, target, tuple(slots))])
             except CliError as stopped:
                 failure = stopped
-                await self._cluster.load()  # for new connections in place of those that were cut off
+                await self._cluster.load()  # replace the interrupted connections
             self.failures |= dict.fromkeys(mover.remaining[target], failure) | mover.guard.refused
             self.keys_moved += mover.keys_moved
 
     async def _gather(self, repairs: Sequence[Repair]) -> None:
-        """Fetch what keys other nodes have, from all of them at once."""
+        """Move stray keys to their owners, from all nodes concurrently."""
 
         async def fetch(work: tuple[tuple[str, str], list[int]]) -> None:
             (node, owner), slots = work
@@ -198,11 +195,11 @@ class Repairer:
                     group, drained.keys, str(route.source.address), str(route.target.address)
                 )
 
-        left = self._unfailed(repairs)
+        left = self._not_failed(repairs)
         await for_each(list(_by_route((node, each) for each in left for node in each.yielding)), fetch)
 
 
-def _tell(node: str, repair: Repair) -> Iterator[Command]:
+def _announce(node: str, repair: Repair) -> Iterator[Command]:
     if node != repair.owner:
         yield ("CLUSTER", "SETSLOT", repair.slot, "NODE", repair.owner)
 
@@ -213,7 +210,7 @@ def _close(node: str, repair: Repair) -> Iterator[Command]:
 
 
 def _by_route(ends: Iterable[tuple[str | None, Repair]]) -> Iterable[tuple[tuple[str, str], list[int]]]:
-    """Slots by who has keys of them and who is to have them."""
+    """Group slots by (node that holds keys, owner)."""
     routes: dict[tuple[str, str], list[int]] = {}
     for source, repair in ends:
         if source is not None:

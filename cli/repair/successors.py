@@ -1,15 +1,16 @@
-"""Who stands in for a node that an open slot names and that is gone. Pure.
+"""Find the successor of a migration target that has failed. No I/O.
 
-How it arises: a slot is on its way from one primary to another, and the other one dies. Its replica takes
-over, with the keys that had arrived. But the slot's owner may go on naming the dead node as the target:
-Redis 7 never changes that mark.
-What goes wrong without: the keys that had moved are looked for on a dead node, though its successor has them.
-If there is no successor, they are nowhere else: then the slot stays open, for closing it would make clients
-write those keys once more, and when the node comes back each has two values.
+How it arises: the target of a migration dies, and its replica takes over with the keys that had arrived. The
+source may still name the dead node, because Redis 7 never updates the mark.
+Why it matters: clients are sent to a dead node for keys that its successor has. Without a successor, those
+keys exist nowhere else, so the slot must stay open. Otherwise clients would write them again, and each would
+have two values when the node returns.
 
-A successor is known by one of these signs, the surest first: the node follows it as a replica; it is the one
-primary that answers in the node's shard (CLUSTER SHARDS, not in Redis 7.0); it is the only one that holds
-keys of the slots that were on their way to the node, or marks them as coming.
+A primary is the successor if, from most to least reliable:
+
+1. the old target is now its replica;
+2. it is the only reachable primary in the old target's shard (CLUSTER SHARDS; not in Redis 7.0);
+3. it is the only other node that has keys of the migrating slots or marks them as importing.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ Shards = Sequence[frozenset[str]]
 
 
 def missing_targets(view: ClusterView) -> dict[str, list[int]]:
-    """Nodes that slots are on their way to and that are no primary here, each with these slots."""
+    """Map each migration target that is not a reachable primary to its slots."""
     primaries = {node.id for node in view.primaries}
     missing: dict[str, list[int]] = {}
     for node in view.primaries:
@@ -51,7 +52,7 @@ def find_successors(view: ClusterView, counts: KeyCounts, shards: Shards) -> dic
 
 
 def _followed(view: ClusterView, node_id: str) -> set[str]:
-    """Whom the node follows by what others say, unless nobody does."""
+    """Return the node's primary according to the other nodes, if it has one."""
     lines = {line.id: line for node in view.nodes for line in node.view if line.primary_id}
     followed = lines[node_id].primary_id if node_id in lines else None
     return {node.id for node in view.primaries if node.id == followed}
@@ -63,7 +64,7 @@ def _shard_mates(view: ClusterView, node_id: str, shards: Shards) -> set[str]:
 
 
 def _holders(view: ClusterView, counts: KeyCounts, slots: Iterable[int]) -> set[str]:
-    """Who has a part of these slots without owning them."""
+    """Return the nodes that import these slots, or hold their keys without owning them."""
     owners = {slot: {node.id for node in nodes} for slot, nodes in view.owners().items()}
     wanted = set(slots)
     holders = {node for slot in wanted for node in set(counts.get(slot, ())) - owners.get(slot, set())}
@@ -72,7 +73,7 @@ def _holders(view: ClusterView, counts: KeyCounts, slots: Iterable[int]) -> set[
 
 
 def parse_shards(reply: Reply) -> Shards:
-    """The nodes of each shard in an answer to CLUSTER SHARDS; none if it makes no sense or is an error."""
+    """Extract each shard's node ids from a CLUSTER SHARDS reply. Errors and malformed parts give none."""
     shards: list[frozenset[str]] = []
     for shard in reply if isinstance(reply, list) else ():
         nodes = shard[3] if isinstance(shard, list) and len(shard) > 3 else None
