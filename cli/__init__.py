@@ -1,0 +1,13 @@
+"""The `shoal` tool: starts local clusters and manages any Redis-compatible cluster.
+
+Start with main.py. It parses the options in arguments.py, and dispatch.py calls one module of `commands`.
+
+- `commands`: one module per command.
+- `local`: the processes and files of `shoal up`.
+- `repair`, `migration`: repairing and moving slots.
+- `topology`: discovering, checking and forming a cluster.
+- `network`, `console`: talking to one server, and to the user.
+
+The tool uses only the client protocol and treats every reply as untrusted. It may import pure helpers from
+`shoal.cluster`. Only file_checks.py imports the server's code, to read files exactly as the server does.
+"""

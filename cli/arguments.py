@@ -10,7 +10,7 @@ import argparse
 import os
 
 from shoal import __version__
-from shoal.cli.argument_values import (
+from shoal.cli.console.argument_values import (
     SeedAction,
     address,
     natural,
@@ -21,13 +21,13 @@ from shoal.cli.argument_values import (
     slot_amount,
     weight,
 )
-from shoal.cli.command_line import CommandLine
+from shoal.cli.console.command_parser import CommandParser
 
 
-def build_parser() -> CommandLine:
-    parser = CommandLine(
+def build_parser() -> CommandParser:
+    parser = CommandParser(
         prog="shoal",
-        description="Start a cluster on this machine, or look after any Redis-compatible cluster.",
+        description="Start a cluster on this machine, or manage any Redis-compatible cluster.",
         epilog="Each command has its own help with examples: shoal reshard --help",
     )
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
@@ -77,12 +77,12 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
     up = _command(
         commands,
         "up",
-        "start a cluster on this machine, from nothing or from what an earlier one left",
+        "start a cluster on this machine, or restart the one that ran here before",
         "  shoal up                               3 primaries and 3 replicas on ports 7000-7005\n"
         "  shoal up --primaries 5 --replicas 0 --port 7100\n"
         "  shoal up --detach && shoal status && shoal down\n"
         "  shoal up -a PASSWORD                   a new cluster with this password\n"
-        "  shoal up -- --maxmemory 100mb          further directives for every node",
+        "  shoal up -- --maxmemory 100mb          extra directives for every node",
     )
     _option(up, "primaries", type=positive, help="how many primaries (default 3)")
     _option(up, "replicas", type=natural, help="replicas of each primary (default 1)")
@@ -91,22 +91,20 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
         "--detach", action="store_true", help="return when the cluster is ready, leave it running"
     )
     up.add_argument(
-        "--server", help="server program (default: SHOAL_SERVER, or the shoal-server beside this)"
+        "--server", help="server program (default: SHOAL_SERVER, or the shoal-server installed with shoal)"
     )
     up.add_argument(
         "--node-timeout",
         type=positive,
         metavar="MS",
-        help="milliseconds after which a silent node counts as failing (default: as before, at first 5000)",
+        help="milliseconds after which a silent node counts as failing (default: last value, or 5000)",
     )
     up.add_argument("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
-    down = _command(
-        commands, "down", "stop a cluster of this machine", "  shoal down\n  shoal down --port 7100"
-    )
+    down = _command(commands, "down", "stop a local cluster", "  shoal down\n  shoal down --port 7100")
     status = _command(
         commands,
         "status",
-        "show each node of a cluster of this machine; exit status 1 unless all serve",
+        "show each node of a local cluster; exit status 1 unless all serve",
         "  shoal status\n  shoal status --port 7100 --json",
     )
     for parser in (up, down, status):
@@ -120,7 +118,7 @@ def _add_inspecting_commands(commands: argparse._SubParsersAction[argparse.Argum
     check = _command(
         commands,
         "check",
-        "tell whether a cluster is sound; exit status 1 if not",
+        "check that a cluster is healthy; exit status 1 if not",
         "  shoal check 127.0.0.1:7000\n  shoal check 127.0.0.1:7000 --json",
     )
     _seed(check)
@@ -152,17 +150,17 @@ def _add_fix(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     fix = _command(
         commands,
         "fix",
-        "mend a cluster: close open slots, cover slots nobody has, bring keys to their owner",
+        "repair a cluster: close open slots, cover unowned slots, move stray keys to their owner",
         "  shoal fix 127.0.0.1:7000 --dry-run          show what would be done\n"
         "  shoal fix 127.0.0.1:7000 --yes\n"
         "  shoal fix 127.0.0.1:7000 --search-multiple-owners\n"
-        "What an interrupted reshard left open is finished. No key is dropped: one that two nodes hold with\n"
-        "different values is left alone and named, unless --replace says that the source's counts.",
+        "Completes an interrupted reshard. No key is dropped: a key with different values on two nodes is\n"
+        "reported and left alone, unless --replace lets the source's value win.",
     )
     _seed(fix)
     _option(
         fix, "search-multiple-owners", action="store_true",
-        help="look also for keys on nodes that do not own their slot",
+        help="also look for keys on nodes that do not own their slot",
     )  # fmt: skip
     _option(
         fix, "fix-with-unreachable-masters", "fix-with-unreachable-primaries", action="store_true",
@@ -181,7 +179,7 @@ def _transfer_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     _option(
         parser, "pipeline", type=positive, metavar="N",
-        help="keys per transfer (default: as many as stay quick)",
+        help="keys per transfer (default: adapts to the speed of the nodes)",
     )  # fmt: skip
     _option(parser, "replace", action="store_true", help="overwrite keys the target already has")
 
@@ -226,7 +224,7 @@ def _add_moving_commands(commands: argparse._SubParsersAction[argparse.ArgumentP
         "use-empty-primaries",
         "use-empty-masters",
         action="store_true",
-        help="give slots also to primaries that have none",
+        help="also give slots to primaries that have none",
     )
     _option(
         rebalance, "threshold", type=percentage, default=2.0, metavar="PERCENT",
@@ -242,7 +240,7 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
     create = _command(
         commands,
         "create",
-        "make one cluster of empty nodes",
+        "create a cluster from empty nodes",
         "  shoal create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000 --yes\n"
         "  shoal create 7000 7001 7002 7003 7004 7005 --replicas 1       ports of this machine",
     )
@@ -252,22 +250,22 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
     create.add_argument(
         "--if-needed",
         action="store_true",
-        help="if they are one cluster already, reunite nodes whose addresses changed and wait for it",
+        help="if the cluster exists, reconnect nodes whose addresses changed and wait until it serves",
     )
     add = _command(
         commands,
         "add-node",
-        "let an empty node join",
+        "add an empty node to a cluster",
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000\n"
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --replica\n"
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --primary-id 127.0.0.1:7001",
     )
     add.add_argument("new", type=address, metavar="NEW", help="address of the node that joins")
     _seed(add, alone=False)
-    _option(add, "replica", "slave", action="store_true", help="join as replica of the primary with fewest")
     _option(
-        add, "primary-id", "master-id", "primaries-id", metavar="NODE", help="join as replica of this one"
+        add, "replica", "slave", action="store_true", help="replicate the primary with the fewest replicas"
     )
+    _option(add, "primary-id", "master-id", "primaries-id", metavar="NODE", help="replicate this primary")
     _option(add, "yes", action="store_true", help=argparse.SUPPRESS)
     remove = _command(
         commands,
@@ -295,53 +293,53 @@ def _add_data_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
         "move or copy the keys of a server outside the cluster into it",
         "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379             moves every key of database 0\n"
         "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy      leaves them there as well\n"
-        "A key the cluster already has is left alone and named, unless the values are equal or --replace\n"
+        "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
         "is given. The server may be in use meanwhile: each key moves atomically.",
     )
     _seed(imported)
     _option(
         imported, "from", type=address, required=True, metavar="HOST:PORT", help="the server with the keys"
     )
-    _option(imported, "from-user", help="user name to log in there with")
-    _option(imported, "from-pass", metavar="PASSWORD", help="password to log in there with")
+    _option(imported, "from-user", help="user name for the source server")
+    _option(imported, "from-pass", metavar="PASSWORD", help="password for the source server")
     _option(imported, "from-askpass", action="store_true", help="ask for that password on the terminal")
-    _option(imported, "copy", action="store_true", help="leave the keys also where they are")
+    _option(imported, "copy", action="store_true", help="keep the keys on the source server")
     _transfer_options(imported)
     backup = _command(
         commands,
         "backup",
-        "save a snapshot of each primary, and who has which slots, in a folder",
+        "save a snapshot of each primary, and the slot map, in a directory",
         "  shoal backup 127.0.0.1:7000 /var/backups/cluster\n"
         "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. To restore, start a server on\n"
         "each file, outside of a cluster, and shoal import from it.",
     )
     _seed(backup, alone=False)
-    backup.add_argument("directory", help="folder to write to; made if need be")
+    backup.add_argument("directory", help="output directory; created if missing")
 
 
 def _add_file_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     rdb = _command(
         commands,
         "check-rdb",
-        "tell whether a snapshot file is whole, and what is in it; exit status 1 if not",
+        "validate and summarize a snapshot file; exit status 1 if it is damaged",
         "  shoal check-rdb /var/lib/shoal/dump.rdb",
     )
     rdb.add_argument("file", help="a snapshot of Redis, Valkey or Shoal")
     aof = _command(
         commands,
         "check-aof",
-        "tell whether an append-only file is whole; exit status 1 if not",
+        "validate an append-only file; exit status 1 if it is damaged",
         "  shoal check-aof appendonlydir/appendonly.aof.manifest\n"
         "  shoal check-aof --fix appendonlydir/appendonly.aof.manifest",
     )
     aof.add_argument("file", help="the manifest, or one file by itself")
-    aof.add_argument("--fix", action="store_true", help="cut the last file behind its last whole command")
+    aof.add_argument("--fix", action="store_true", help="truncate the last file after its last valid command")
     aof.add_argument("--yes", action="store_true", help="do not ask")
 
 
 def _seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
     """Add the seed argument. It is optional if it is the only positional argument (`alone`)."""
-    help_text = "any node of the cluster, or several with commas between them; a port alone means this machine"
+    help_text = "any node of the cluster, or several separated by commas; a port alone means this machine"
     if alone:
         help_text += "; default: the cluster that shoal up started"
     parser.add_argument(

@@ -5,11 +5,13 @@ This uses the server's own readers, so the tool and the server always agree on w
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from shoal.cli.console.output import Json
 from shoal.cli.errors import CliError
 from shoal.node.persistence.aof_manifest import ManifestError, parse_manifest
 from shoal.node.persistence.aof_reader import AofReader
@@ -77,12 +79,12 @@ class SnapshotReport:
 
 
 @dataclass(slots=True)
-class LogReport:
+class AofReport:
     """A summary of one file of an AOF, which is valid up to the offset `valid_until`."""
 
     name: str
     size: int = 0
-    whole_until: int = 0
+    valid_until: int = 0
     commands: int = 0
     snapshot: SnapshotReport | None = None
     """The RDB preamble, if there is one."""
@@ -90,8 +92,8 @@ class LogReport:
     in_transaction: bool = False
 
     @property
-    def is_whole(self) -> bool:
-        return not self.error and self.whole_until == self.size
+    def is_valid(self) -> bool:
+        return not self.error and self.valid_until == self.size
 
 
 def _read_chunks(path: Path) -> Iterator[bytes]:
@@ -126,9 +128,9 @@ def _feed_snapshot(report: SnapshotReport, reader: RdbReader, chunk: bytes, now_
     return not report.error
 
 
-def check_log(path: Path, now_ms: int) -> LogReport:
+def check_aof(path: Path, now_ms: int) -> AofReport:
     """Read a base or incremental file: an optional RDB preamble, then commands. Raises OSError."""
-    report, check = LogReport(path.name, path.stat().st_size), _CommandsCheck(0)
+    report, check = AofReport(path.name, path.stat().st_size), _CommandsCheck(0)
     reader: RdbReader | None = None
     for chunk in _read_chunks(path):
         if check.fed == 0 and reader is None and chunk.startswith(SIGNATURES):
@@ -146,7 +148,7 @@ def check_log(path: Path, now_ms: int) -> LogReport:
     if reader is not None:
         report.error = "the snapshot at its beginning is cut short"
         return report
-    report.whole_until, report.commands = check.whole_until, check.commands
+    report.valid_until, report.commands = check.valid_until, check.commands
     report.error, report.in_transaction = check.error, check.transaction_began is not None
     return report
 
@@ -184,7 +186,7 @@ class _CommandsCheck:
         self._previous_end = end
 
     @property
-    def whole_until(self) -> int:
+    def valid_until(self) -> int:
         return self._reader.offset if self.transaction_began is None else self.transaction_began
 
 
@@ -199,3 +201,21 @@ def files_of_manifest(path: Path) -> tuple[Path, ...]:
     except ManifestError as error:
         raise CliError(f"the manifest {path} makes no sense at line {error.line}: {error}") from None
     return tuple(path.parent / file.name for file in manifest.files)
+
+
+def describe_snapshot(report: SnapshotReport) -> dict[str, Json]:
+    return {
+        "size": report.size,
+        "whole_until": report.offset,
+        "version": report.version,
+        "keys": report.keys,
+        "types": dict(report.types),
+        "expires": report.expires,
+        "expired": report.expired,
+        "functions": report.functions,
+        "auxiliary": report.auxiliary,
+    }
+
+
+def unix_ms() -> int:
+    return time.time_ns() // 1_000_000

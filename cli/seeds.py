@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Credentials, connected
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.state import running_clusters
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, connected
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 from typing import TypeVar
 
 import trio
@@ -65,3 +66,13 @@ async def until(condition: Callable[[], bool]) -> None:
         if condition():
             return
         await trio.sleep(POLL_SECONDS)
+
+
+async def run_file_io(path: Path, work: Callable[[], Result]) -> Result:
+    """Run blocking file I/O in a thread. An OSError becomes a CliError that names `path`."""
+    try:
+        return await trio.to_thread.run_sync(work)
+    except OSError as problem:
+        raise CliError(
+            f"cannot read {path}: {problem.strerror}; check the path and its permissions"
+        ) from problem

@@ -9,15 +9,16 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Credentials
-from shoal.cli.cluster_checks import Health, check, report
-from shoal.cli.discovery import open_cluster
+from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
-from shoal.cli.output import Json, Printer
-from shoal.cli.snapshot_download import save_snapshot
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
+from shoal.cli.network.snapshot_download import save_snapshot
 from shoal.cli.tasks import for_each
-from shoal.cli.topology import ClusterView, Node
+from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.health import Health, check
+from shoal.cli.topology.reports import report
+from shoal.cli.topology.views import LiveNode, Topology
 
 _UNSAFE_IN_NAME = re.compile(r"[^0-9A-Za-z.:_-]")
 
@@ -35,7 +36,7 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
                 f"cannot make the folder {directory} ({problem.strerror}); name another one"
             ) from problem
 
-        async def save(node: Node) -> int:
+        async def save(node: LiveNode) -> int:
             printer.step(f"Node {node.address} -> Saving RDB...")
             return await save_snapshot(node.address, credentials, directory / snapshot_name(node))
 
@@ -60,24 +61,24 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
     return 1 if view.lost_primaries else 0
 
 
-def count_problems(view: ClusterView, health: Health) -> int:
+def count_problems(view: Topology, health: Health) -> int:
     """Count as redis-cli does: one for disagreement, one for uncovered slots, one per list of open slots."""
     lists = [marks for node in view.nodes for marks in (node.line.migrating, node.line.importing) if marks]
     return len(lists) + bool(health.disagreeing) + bool(health.uncovered)
 
 
-def snapshot_name(node: Node) -> str:
+def snapshot_name(node: LiveNode) -> str:
     """The file name that redis-cli uses. The host is untrusted and must not escape the directory."""
     host = _UNSAFE_IN_NAME.sub("_", node.address.host)
     return f"redis-node-{host}-{node.address.port}-{node.id}.rdb"
 
 
-def describe_nodes(view: ClusterView, problems: int) -> str:
+def describe_nodes(view: Topology, problems: int) -> str:
     """nodes.json in redis-cli's format: the fields, their names and their order."""
     return json.dumps([_describe(node, problems) for node in view.nodes], indent=2) + "\n"
 
 
-def _describe(node: Node, problems: int) -> Mapping[str, Json]:
+def _describe(node: LiveNode, problems: int) -> Mapping[str, Json]:
     line = node.line
     fields: dict[str, Json] = {
         "name": node.id,

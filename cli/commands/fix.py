@@ -4,23 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Command, Credentials
-from shoal.cli.cluster_checks import (
-    Health,
-    check,
-    describe,
-    describe_health,
-    format_ranges,
-    print_summary,
-    report,
-)
-from shoal.cli.cluster_setup import NewsBearer
-from shoal.cli.discovery import Cluster, open_cluster
-from shoal.cli.key_counts import count_everywhere
+from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
-from shoal.cli.output import Json, Printer, confirm
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Command, Credentials
 from shoal.cli.repair.plan import (
     Repair,
     collect_facts,
@@ -30,7 +18,12 @@ from shoal.cli.repair.plan import (
 )
 from shoal.cli.repair.slot_repair import Repairer
 from shoal.cli.repair.successors import find_successors, missing_targets, parse_shards
-from shoal.cli.topology import ClusterView
+from shoal.cli.topology.agreement import GossipNudger
+from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.health import Health, check
+from shoal.cli.topology.key_counts import count_everywhere
+from shoal.cli.topology.reports import describe, describe_health, format_ranges, print_summary, report
+from shoal.cli.topology.views import Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _AGREEMENT_TIMEOUTS = (2.0, 4.0, 8.0)
@@ -96,7 +89,7 @@ async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owner
     return plan_repairs(view, collect_facts(view, counts, successors))
 
 
-def _refuse_with_unreachable(view: ClusterView, printer: Printer, repairs: Sequence[Repair]) -> None:
+def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:
     lost = view.lost_primaries
     printer.error(
         f"{len(lost)} primaries do not answer, and fixing {len(repairs)} slots without them is dangerous: "
@@ -107,7 +100,7 @@ def _refuse_with_unreachable(view: ClusterView, printer: Printer, repairs: Seque
     printer.document(_document(view, check(view), repairs, 0))
 
 
-def _report_left_open(view: ClusterView, repairs: Sequence[Repair], printer: Printer) -> None:
+def _report_left_open(view: Topology, repairs: Sequence[Repair], printer: Printer) -> None:
     """Report slots that stay open because some of their keys may exist only on an unreachable node.
 
     If they were closed, clients would write those keys again, and each would have two values when the node
@@ -125,7 +118,7 @@ def _report_left_open(view: ClusterView, repairs: Sequence[Repair], printer: Pri
 
 
 def _show_plan(
-    view: ClusterView, repairs: Sequence[Repair], mistaken: dict[str, dict[int, str]], printer: Printer
+    view: Topology, repairs: Sequence[Repair], mistaken: dict[str, dict[int, str]], printer: Printer
 ) -> None:
     """Print the plan, grouping slots that get the same repair."""
     groups: dict[tuple[object, ...], list[Repair]] = {}
@@ -144,7 +137,7 @@ def _show_plan(
         printer.line(f"Tell {view.find(node).address} who owns {ranges}")
 
 
-def explain(view: ClusterView, repair: Repair) -> list[str]:
+def explain(view: Topology, repair: Repair) -> list[str]:
     """Describe a repair, one line per step."""
 
     def names(nodes: Sequence[str]) -> str:
@@ -179,8 +172,8 @@ async def _repair(
         printer.step("Fixing slots coverage...")
     with progress_for(printer) as progress:
         repairer = Repairer(cluster, options, progress)
-        await repairer.carry_out(repairs)
-    printer.start_over()
+        await repairer.execute(repairs)
+    printer.clear_problems()
     for failure in dict.fromkeys(repairer.failures.values()):
         printer.error(str(failure))
         for detail in failure.details:
@@ -202,7 +195,7 @@ async def _reach_agreement(cluster: Cluster) -> bool:
     for timeout in _AGREEMENT_TIMEOUTS:
         view = await cluster.load()
         links = {node.address: cluster.connection(node.id) for node in view.nodes}
-        await NewsBearer().carry(links, {node.address: node.view for node in view.nodes})
+        await GossipNudger().nudge(links, {node.address: node.view for node in view.nodes})
         if await cluster.wait_for_agreement(timeout):
             return True
         for node, owners in mistaken_views(cluster.view).items():
@@ -213,9 +206,7 @@ async def _reach_agreement(cluster: Cluster) -> bool:
     return False
 
 
-def _document(
-    view: ClusterView, health: Health, repairs: Sequence[Repair], keys_moved: int
-) -> dict[str, Json]:
+def _document(view: Topology, health: Health, repairs: Sequence[Repair], keys_moved: int) -> dict[str, Json]:
     return {
         "sound": health.sound,
         **describe_health(health),

@@ -6,18 +6,19 @@ from collections.abc import Iterable, Sequence
 
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import CALL_TIMEOUT, Connection, Credentials, connected
-from shoal.cli.cluster_checks import check, report
-from shoal.cli.cluster_setup import parse_info
-from shoal.cli.discovery import Cluster, expect_list, expect_text, open_cluster
+from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.batches import BatchSize
 from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
-from shoal.cli.migration.progress import Progress, progress_for
+from shoal.cli.migration.progress import ProgressDisplay, progress_for
 from shoal.cli.migration.value_comparison import find_differing
-from shoal.cli.output import Printer, text_of
-from shoal.cli.replies import Reply
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connected
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.discovery import Cluster, expect_list, expect_text, open_cluster
+from shoal.cli.topology.health import check
+from shoal.cli.topology.readiness import parse_info
+from shoal.cli.topology.reports import report
 from shoal.cluster.slots import key_slot
 
 _SCAN_COUNT = 1000
@@ -71,12 +72,12 @@ async def run_import(
     return 1 if importer.conflicts else 0
 
 
-async def _count(link: Connection) -> int:
+async def _count(link: Client) -> int:
     size = await link.call("DBSIZE")
     return size if isinstance(size, int) else 0
 
 
-async def _require_standalone(link: Connection, printer: Printer) -> None:
+async def _require_standalone(link: Client, printer: Printer) -> None:
     info = parse_info(expect_text(await link.call("INFO")))
     if info.get("cluster_enabled") == "1":
         raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
@@ -91,7 +92,13 @@ class Importer:
     """Scans the source and migrates its keys. `conflicts` lists keys with another value in the cluster."""
 
     def __init__(
-        self, cluster: Cluster, source: Connection, options: MigrateOptions, progress: Progress, *, copy: bool
+        self,
+        cluster: Cluster,
+        source: Client,
+        options: MigrateOptions,
+        progress: ProgressDisplay,
+        *,
+        copy: bool,
     ) -> None:
         self._cluster = cluster
         self._source = source
@@ -137,7 +144,7 @@ class Importer:
             start += len(batch)
             started = trio.current_time()
             (reply,) = await self._migrate(owner, [batch], replace=self._options.replace)
-            self._batch.learn(len(batch), len(batch), trio.current_time() - started)
+            self._batch.adapt(len(batch), len(batch), trio.current_time() - started)
             if is_busy(reply):
                 await self._send_singly(owner, batch)
             else:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Credentials
-from shoal.cli.discovery import open_cluster
+from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
-from shoal.cli.output import Printer
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
-from shoal.cli.topology import Node
+from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.views import LiveNode
 
 _SHORTEST_MS = 100
 
@@ -24,7 +24,7 @@ async def run_set_timeout(
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
 
-        async def set_one(node: Node) -> str | None:
+        async def set_one(node: LiveNode) -> str | None:
             link = cluster.connection(node.id)
             try:
                 await link.call("CONFIG", "SET", "cluster-node-timeout", milliseconds)

@@ -13,7 +13,6 @@ from typing import BinaryIO
 
 import trio
 
-from shoal.cli.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.errors import CliError
 from shoal.cli.local.settings import SETTINGS_FILE, write_settings
 from shoal.cli.local.state import (
@@ -28,6 +27,7 @@ from shoal.cli.local.state import (
     start_of,
     writing_to,
 )
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.tasks import POLL_SECONDS, until
 
 STOP_TIMEOUT = 15.0
@@ -103,7 +103,7 @@ class LocalNodes:
         polled = {port: child.poll() for port, child in self._children.items()}
         return {port: status for port, status in polled.items() if status is not None}
 
-    async def fail_when_one_ends(self) -> None:
+    async def fail_on_first_exit(self) -> None:
         """Wait for the first node to exit, then raise CliError with the tail of its log."""
         await until(lambda: bool(self.exited()))
         port, status = next(iter(self.exited().items()))
@@ -111,7 +111,7 @@ class LocalNodes:
         below = "the end of its log is below" if tail else "it wrote no log"
         raise CliError(f"node {port} ended during start-up with status {status}; {below}", tail)
 
-    async def until_all_ended(self, report: Callable[[int, int], None]) -> None:
+    async def until_all_exited(self, report: Callable[[int, int], None]) -> None:
         """Wait for all nodes to exit, calling `report` with the port and status of each."""
         reported: set[int] = set()
         while len(reported) < len(self._children):

@@ -10,15 +10,15 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from shoal.cli.client import Credentials
 from shoal.cli.errors import CliError
+from shoal.cli.network.client import Credentials
 
 SETTINGS_FILE = "server.conf"
 _DEFAULT_NODE_TIMEOUT_MS = 5000
 _PLAIN = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")
 
 
-def first_settings(
+def initial_settings(
     credentials: Credentials, *, node_timeout_ms: int | None, with_password: bool
 ) -> dict[str, str]:
     """The directives of a new node. Replicas authenticate with the same password as clients."""

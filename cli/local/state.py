@@ -7,13 +7,13 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from shoal.cli.addresses import Address
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
 
 STATE_FILE = "cluster.json"
 LOG_FILE = "node.log"
@@ -63,9 +63,6 @@ class LocalCluster:
         return (self.host, self.ports, self.primaries, self.replicas) == (
             other.host, other.ports, other.primaries, other.replicas
         )  # fmt: skip
-
-    def started_as(self, processes: Sequence[ProcessIdentity]) -> LocalCluster:
-        return replace(self, processes=tuple(processes))
 
 
 def default_directory(port: int) -> Path:
@@ -178,3 +175,10 @@ def log_tail(directory: Path, port: int, lines: int = 15) -> list[str]:
         if path.exists():
             tail += path.read_text(errors="replace").splitlines()[-lines:]
     return tail[-lines:]
+
+
+def require_state(directory: Path) -> LocalCluster:
+    cluster = load_state(directory)
+    if cluster is None:
+        raise CliError(f"no cluster in {directory}; start one with shoal up, or name another --dir or --port")
+    return cluster

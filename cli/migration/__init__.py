@@ -1,0 +1,11 @@
+"""Moving slots and their keys while clients keep working.
+
+- slot_mover.py: the five steps of a move. Start here.
+- preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
+- key_mover.py, batches.py: MIGRATE in batches of adaptive size.
+- value_comparison.py: keys that exist on both nodes.
+- other_tools.py: concurrent moves by other tools.
+- progress.py: the progress display.
+
+This package may import `topology`, `network` and `console`.
+"""

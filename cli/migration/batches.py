@@ -33,7 +33,7 @@ class BatchSize:
         """How many keys of a slot to ask for."""
         return self.FEW if self._source_migrates_ahead else self.keys
 
-    def learn(self, named: int, moved: int, seconds: float) -> None:
+    def adapt(self, named: int, moved: int, seconds: float) -> None:
         """Adapt to a batch that listed `named` keys and moved `moved` keys in `seconds`."""
         if self._fixed:
             return

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import CALL_TIMEOUT, Command, Connection, Credentials
-from shoal.cli.discovery import Cluster, expect_integer, expect_list
+from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.batches import BatchSize, take_keys
-from shoal.cli.migration.progress import Progress
+from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.value_comparison import find_differing
-from shoal.cli.output import text_of
-from shoal.cli.replies import Reply
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list
 
 _STUCK_AFTER = 3
 _KEYS_NAMED = 5
@@ -37,8 +37,8 @@ class Route:
 
     source_id: str
     target_id: str
-    source: Connection
-    target: Connection
+    source: Client
+    target: Client
     target_address: Address
 
 
@@ -50,7 +50,7 @@ class DrainResult:
     refused: dict[int, ReplyError] = field(default_factory=dict)
 
 
-def route_between(cluster: Cluster, source_id: str, target_id: str, source: Connection) -> Route:
+def route_between(cluster: Cluster, source_id: str, target_id: str, source: Client) -> Route:
     """Build a route. MIGRATE uses the target's address as the source knows it, which may differ from ours."""
     target = cluster.connection(target_id)
     view = cluster.view.find(source_id).view
@@ -59,10 +59,10 @@ def route_between(cluster: Cluster, source_id: str, target_id: str, source: Conn
     return Route(source_id, target_id, source, target, address)
 
 
-class Drainer:
+class KeyMover:
     """Moves the keys of slots that are already open or already owned by the target."""
 
-    def __init__(self, options: MigrateOptions, credentials: Credentials, progress: Progress) -> None:
+    def __init__(self, options: MigrateOptions, credentials: Credentials, progress: ProgressDisplay) -> None:
         self._options = options
         self._credentials = credentials
         self._progress = progress
@@ -84,7 +84,10 @@ class Drainer:
             batch = list(take_keys(waiting, self._batch.keys))
             commands: list[Command] = []
             for slot, keys in batch:
-                commands += [self._migrate(route, keys, replace=self._options.replace), *self._list_commands(slot)]
+                commands += [
+                    self._migrate(route, keys, replace=self._options.replace),
+                    *self._list_commands(slot),
+                ]
             started = trio.current_time()
             replies = await route.source.call_many(commands, timeout=self._timeout(len(batch)))
             seconds = trio.current_time() - started
@@ -105,7 +108,7 @@ class Drainer:
                 if slot in refused:
                     waiting.pop(slot, None)
                 guard.check(slot, keys, waiting.get(slot, []))
-            self._batch.learn(sum(len(keys) for _, keys in batch), moved, seconds)
+            self._batch.adapt(sum(len(keys) for _, keys in batch), moved, seconds)
             self._progress.keys(moved)
         return DrainResult(before - sum(held.values()), refused)
 

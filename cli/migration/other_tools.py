@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.client import Command
-from shoal.cli.discovery import expect_text
 from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import Route
-from shoal.cli.topology import ClusterView, NodeLine, parse_cluster_nodes, slots_in
+from shoal.cli.network.client import Command
+from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes, slots_in
 
 
 class SlotGuard:
@@ -23,15 +23,15 @@ class SlotGuard:
     `other_tool_active` is set once there is any sign of another tool.
     """
 
-    def __init__(self, view: ClusterView) -> None:
+    def __init__(self, view: Topology) -> None:
         self._marks_before = {
             (node.id, slot): peer for node in view.primaries for slot, peer in node.line.migrating
         }
         self.taken: set[int] = set()
         self.refused: dict[int, ReplyError] = {}
-        self.in_company = False
+        self.other_tool_active = False
 
-    async def look(self, route: Route, slots: Sequence[int], *, opened: bool) -> list[int]:
+    async def filter_ours(self, route: Route, slots: Sequence[int], *, opened: bool) -> list[int]:
         """Return the slots that are still ours to move. `opened` says whether we have marked them."""
         if not slots:
             return []
@@ -60,7 +60,7 @@ class SlotGuard:
         return [slot for slot in slots if slot in ours and slot not in self.refused]
 
     def _select_ours(
-        self, route: Route, view: Sequence[NodeLine], slots: Sequence[int], *, opened: bool
+        self, route: Route, view: Sequence[NodeEntry], slots: Sequence[int], *, opened: bool
     ) -> list[int]:
         """Select our slots. An opened slot must have our mark; an unopened one may have none or its old one.
 
@@ -81,11 +81,11 @@ class SlotGuard:
         if len(ours) < len(slots) and (target is None or not target.is_primary or "fail" in target.flags):
             raise UnavailableError(f"{route.target.address} is not a primary any more, or does not answer")
         self.taken.update(set(slots).difference(ours))
-        self.in_company |= bool(source.importing) or len(ours) < len(slots)
+        self.other_tool_active |= bool(source.importing) or len(ours) < len(slots)
         return ours
 
 
-def _undo(before: Sequence[NodeLine], slots: set[int]) -> list[Command]:
+def _undo(before: Sequence[NodeEntry], slots: set[int]) -> list[Command]:
     """Build the commands that restore the owner and the MIGRATING mark of these slots."""
     commands: list[Command] = []
     for line in before:

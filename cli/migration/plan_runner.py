@@ -8,18 +8,18 @@ from collections.abc import Collection, Mapping, Sequence
 
 import trio
 
-from shoal.cli.cluster_checks import format_ranges
-from shoal.cli.cluster_setup import read_state, sees_whole_cluster
-from shoal.cli.discovery import Cluster
+from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.slot_mover import SlotMover
-from shoal.cli.output import Json, Printer
-from shoal.cli.slot_plans import Move
 from shoal.cli.tasks import for_each
-from shoal.cli.terminal import tell
-from shoal.cli.topology import ClusterView
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.readiness import read_state, sees_whole_cluster
+from shoal.cli.topology.reports import format_ranges
+from shoal.cli.topology.slot_plans import Move
+from shoal.cli.topology.views import Topology
 from shoal.cluster.slots import slot_ranges
 
 AGREEMENT_TIMEOUT = 15.0
@@ -28,13 +28,11 @@ _TAKEOVER_POLL = 0.2
 _MAX_ATTEMPTS = 5
 
 
-async def see_through(
-    cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions
-) -> int:
+async def run_plan(cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions) -> int:
     """Run all moves and print the report. Returns 1 if another tool took some of the slots."""
     started = time.monotonic()
     runner = PlanRunner(cluster, printer, options)
-    await runner.carry_out(moves)
+    await runner.execute(moves)
     seconds = time.monotonic() - started
     if not await cluster.wait_for_agreement(AGREEMENT_TIMEOUT):
         printer.warning("The slots are moved, but some node has not heard of it yet; see shoal check.")
@@ -66,7 +64,7 @@ class PlanRunner:
         self.slots_moved = 0
         self.keys_moved = 0
 
-    async def carry_out(self, moves: Sequence[Move]) -> None:
+    async def execute(self, moves: Sequence[Move]) -> None:
         """Run the moves. On failure, print the commands that resume them, then raise."""
         try:
             for attempt in range(_MAX_ATTEMPTS):
@@ -84,7 +82,7 @@ class PlanRunner:
             mover = SlotMover(self._cluster, self._options, progress)
             self._remaining = mover.remaining
             try:
-                await mover.carry_out(moves)
+                await mover.execute(moves)
             finally:
                 self.slots_moved += mover.slots_moved
                 self.keys_moved += mover.keys_moved
@@ -109,7 +107,7 @@ class PlanRunner:
                 await trio.sleep(_TAKEOVER_POLL)
         raise error
 
-    async def _all_serve(self, view: ClusterView) -> bool:
+    async def _all_serve(self, view: Topology) -> bool:
         links = [self._cluster.connection(node.id) for node in view.primaries]
         return all(sees_whole_cluster(state) for state in await for_each(links, read_state))
 
@@ -131,11 +129,11 @@ class PlanRunner:
                 ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(left))
                 seed = str(self._cluster.seed)
                 command = ["shoal", "reshard", seed, "--to", target, "--ranges", ranges, "--yes"]
-                tell(f"{len(left)} slots are left; to move them: {shlex.join(command)}")
+                print_stderr(f"{len(left)} slots are left; to move them: {shlex.join(command)}")
 
 
 def moves_left(
-    before: ClusterView, now: ClusterView, remaining: Mapping[str, Collection[int]]
+    before: Topology, now: Topology, remaining: Mapping[str, Collection[int]]
 ) -> list[Move] | None:
     """Plan the remaining slots again, from their current owners to each target or its successor.
 
@@ -158,7 +156,7 @@ def moves_left(
     ]
 
 
-def _report_taken(view: ClusterView, slots: Collection[int], printer: Printer) -> None:
+def _report_taken(view: Topology, slots: Collection[int], printer: Printer) -> None:
     """Report where the slots that another tool took are now, and what to do next."""
     ranges = format_ranges(tuple(slot_ranges(sorted(slots))))
     printer.warning(f"Somebody else moved slots at the same time, and these were left to them: {ranges}.")

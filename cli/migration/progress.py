@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Protocol
 
-from shoal.cli.output import Printer
+from shoal.cli.console.output import Printer
 from shoal.cluster.slots import slot_ranges
 
 if TYPE_CHECKING:
@@ -15,14 +15,14 @@ if TYPE_CHECKING:
     from rich.progress import TaskID
 
 
-class Progress(Protocol):
+class ProgressDisplay(Protocol):
     """Receives progress reports. Leaving the context manager ends the display."""
 
     def begin(self, slots: int, keys: int) -> None: ...
     def keys(self, count: int) -> None: ...
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None: ...
     def warn(self, text: str) -> None: ...
-    def __enter__(self) -> Progress: ...
+    def __enter__(self) -> ProgressDisplay: ...
     def __exit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None: ...
@@ -116,7 +116,7 @@ class BarProgress:
 _SLOT_COST = 4
 
 
-def progress_for(printer: Printer) -> Progress:
+def progress_for(printer: Printer) -> ProgressDisplay:
     """Return a bar for a terminal, and plain lines otherwise."""
     if printer.is_terminal and not printer.as_json:
         return BarProgress(printer)

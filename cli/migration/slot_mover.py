@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from shoal.cli.client import Command, Connection, connected
-from shoal.cli.discovery import Cluster, expect_ok
 from shoal.cli.errors import ReplyError, UnavailableError
-from shoal.cli.key_counts import count_keys
 from shoal.cli.migration.batches import group_slots
-from shoal.cli.migration.key_mover import Drainer, MigrateOptions, Route, route_between
+from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route_between
 from shoal.cli.migration.other_tools import SlotGuard
-from shoal.cli.migration.progress import Progress
-from shoal.cli.replies import Reply
-from shoal.cli.slot_plans import Move
+from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.network.client import Client, Command, connected
+from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, expect_ok
+from shoal.cli.topology.key_counts import count_keys
+from shoal.cli.topology.slot_plans import Move
 
 _CONCURRENT_SOURCES = 4
 _LANES = 2
@@ -39,16 +39,16 @@ class SlotMover:
     Source: Redis Cluster specification, "Live resharding"; CLUSTER SETSLOT documentation.
     """
 
-    def __init__(self, cluster: Cluster, options: MigrateOptions, progress: Progress) -> None:
+    def __init__(self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay) -> None:
         self._cluster = cluster
         self._progress = progress
-        self._drainer = Drainer(options, cluster.credentials, progress)
+        self._key_mover = KeyMover(options, cluster.credentials, progress)
         self.guard = SlotGuard(cluster.view)
         self.remaining: dict[str, set[int]] = {}
         self.keys_moved = 0
         self.slots_moved = 0
 
-    async def carry_out(self, moves: Sequence[Move]) -> None:
+    async def execute(self, moves: Sequence[Move]) -> None:
         """Run the moves one target at a time, with that target's sources running concurrently.
 
         Taking slots raises the target's config epoch without a vote. Two concurrent targets could pick the
@@ -79,13 +79,13 @@ class SlotMover:
         await for_each(range(_LANES), lane)
 
     async def _move_group(self, route: Route, slots: Sequence[int]) -> None:
-        ours = await self.guard.look(route, slots, opened=False)
+        ours = await self.guard.filter_ours(route, slots, opened=False)
         await self._mark_target(route, ours)
         opened = await self.guard.change_source(route, ours, "MIGRATING")
         await self._abandon(route, set(ours).difference(opened))
-        drained = await self._drainer.drain(route, opened)
+        drained = await self._key_mover.drain(route, opened)
         self.keys_moved += drained.keys
-        ours = await self.guard.look(route, opened, opened=True)
+        ours = await self.guard.filter_ours(route, opened, opened=True)
         self.guard.refused |= {slot: why for slot, why in drained.refused.items() if slot in ours}
         done = await self._assign(route, [slot for slot in ours if slot not in drained.refused])
         await self._abandon(route, self.guard.taken.intersection(opened))
@@ -114,7 +114,7 @@ class SlotMover:
         and deletes the keys. So with another tool active, the source goes first. It then no longer claims the
         slot, and the target's IMPORTING mark protects the keys until the target owns it.
         """
-        if self.guard.in_company:
+        if self.guard.other_tool_active:
             slots = await self.guard.change_source(route, slots, "NODE")
         commands: list[Command] = [("CLUSTER", "SETSLOT", slot, "NODE", route.target_id) for slot in slots]
         for slot, reply in zip(slots, await route.target.call_many(commands), strict=True):
@@ -130,7 +130,7 @@ class SlotMover:
             if node.id not in (route.source_id, route.target_id)
         ]
 
-        async def notify(other: Connection) -> None:
+        async def notify(other: Client) -> None:
             try:
                 await other.call_many(commands)
             except UnavailableError as problem:

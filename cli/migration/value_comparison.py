@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from shoal.cli.client import Command, Connection
-from shoal.cli.replies import Reply
+from shoal.cli.network.client import Client, Command
+from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 
 _VALUES_AT_ONCE = 64
 
 
-async def find_differing(first: Connection, second: Connection, keys: Sequence[bytes]) -> list[bytes]:
+async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
     """Return the keys that exist on both nodes with different values.
 
     DEBUG DIGEST-VALUE avoids transferring the values, but most servers refuse DEBUG. The digest ignores
@@ -33,7 +33,7 @@ async def find_differing(first: Connection, second: Connection, keys: Sequence[b
     return differing
 
 
-async def _digests(node: Connection, keys: Sequence[bytes]) -> Sequence[Reply]:
+async def _digests(node: Client, keys: Sequence[bytes]) -> Sequence[Reply]:
     """Return each value's digest, or None for each if the node refuses."""
     if not keys:
         return []
@@ -41,7 +41,7 @@ async def _digests(node: Connection, keys: Sequence[bytes]) -> Sequence[Reply]:
     return reply if isinstance(reply, list) and len(reply) == len(keys) else [None] * len(keys)
 
 
-async def _compare(first: Connection, second: Connection, keys: Sequence[bytes]) -> list[bytes]:
+async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
     """Read the values and return the keys that differ."""
     both = [first, second]
     metadata = await for_each(both, lambda node: _metadata(node, keys))
@@ -61,13 +61,15 @@ async def _compare(first: Connection, second: Connection, keys: Sequence[bytes])
     return [key for key, _, _ in present if key not in equal]
 
 
-async def _metadata(node: Connection, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:
+async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:
     """Return each key's type, and whether it has no expiry."""
-    replies = await _call_asking(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
+    replies = await _call_asking(
+        node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))]
+    )
     return [(kind, expiry == -1) for kind, expiry in zip(replies[::2], replies[1::2], strict=True)]
 
 
-async def _contents(node: Connection, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
+async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
     """Read the values in a canonical form. A malformed reply compares unequal to everything."""
     replies = await _call_asking(node, [_read_command(key, kind) for key, kind in keys])
     contents: list[object] = []
@@ -79,7 +81,7 @@ async def _contents(node: Connection, keys: Sequence[tuple[bytes, Reply]]) -> li
     return contents
 
 
-async def _field_expiries(node: Connection, key: bytes) -> dict[Reply, Reply]:
+async def _field_expiries(node: Client, key: bytes) -> dict[Reply, Reply]:
     """Return the expiry of each hash field that has one. A server without HPEXPIRETIME has none."""
     (names,) = await _call_asking(node, [("HKEYS", key)])
     fields = [name for name in names if isinstance(name, bytes)] if isinstance(names, list) else []
@@ -88,7 +90,7 @@ async def _field_expiries(node: Connection, key: bytes) -> dict[Reply, Reply]:
     return {field: time for field, time in known if time != -1}
 
 
-async def _call_asking(node: Connection, commands: Sequence[Command]) -> list[Reply]:
+async def _call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:
     """Send each command after ASKING, so that either end of an open slot serves it."""
     asked: list[Command] = []
     for command in commands:

@@ -1,0 +1,8 @@
+"""The planning and execution behind `shoal fix`.
+
+- plan.py: decides which node gets each broken slot, without I/O. Start here.
+- successors.py: finds the node that replaced a failed migration target.
+- slot_repair.py: executes the plan in an order that is safe to interrupt.
+
+This package may import `migration`, `topology` and `network`.
+"""

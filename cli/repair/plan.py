@@ -20,8 +20,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from shoal.cli.errors import CliError
-from shoal.cli.key_counts import KeyCounts
-from shoal.cli.topology import ClusterView, slots_in
+from shoal.cli.topology.key_counts import KeyCounts
+from shoal.cli.topology.views import Topology, slots_in
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -45,7 +45,7 @@ class SlotFacts:
         return {*self.migrating, *self.importing}
 
     @property
-    def in_order(self) -> bool:
+    def is_healthy(self) -> bool:
         return len(self.claimants) == 1 and not self.marked and set(self.keys) <= set(self.claimants)
 
 
@@ -76,7 +76,7 @@ class Repair:
 
 
 def collect_facts(
-    view: ClusterView, counts: KeyCounts, successors: Mapping[str, str] | None = None
+    view: Topology, counts: KeyCounts, successors: Mapping[str, str] | None = None
 ) -> list[SlotFacts]:
     """The facts about each slot that was counted. A node that was replaced counts as its successor."""
     owners = view.owners()
@@ -101,16 +101,16 @@ def collect_facts(
     ]
 
 
-def slots_in_question(view: ClusterView) -> list[int]:
+def slots_in_question(view: Topology) -> list[int]:
     """Return the slots that are open or do not have exactly one owner."""
     owners = view.owners()
     marked = {slot for node in view.primaries for slot, _ in (*node.line.migrating, *node.line.importing)}
     return [slot for slot in range(SLOT_COUNT) if slot in marked or len(owners.get(slot, ())) != 1]
 
 
-def plan_repairs(view: ClusterView, facts: Iterable[SlotFacts]) -> list[Repair]:
+def plan_repairs(view: Topology, facts: Iterable[SlotFacts]) -> list[Repair]:
     """A repair for each slot that needs one, by slot."""
-    wrong = [each for each in facts if not each.in_order]
+    wrong = [each for each in facts if not each.is_healthy]
     epochs = {node.id: node.line.config_epoch for node in view.primaries}
     ownerless = [each.slot for each in wrong if not each.claimants and not each.keys]
     spread = spread_slots(ownerless, {node.id: node.slot_count for node in view.primaries})
@@ -151,7 +151,7 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
     )
 
 
-def find_uninformed(view: ClusterView, repair: Repair) -> str | None:
+def find_uninformed(view: Topology, repair: Repair) -> str | None:
     """Find a yielding node that does not know the new owner as a primary.
 
     This happens when a primary is partitioned from its peers but not from us, and its replica has taken over.
@@ -211,7 +211,7 @@ def describe_problem(facts: SlotFacts) -> str:
     return problem
 
 
-def mistaken_views(view: ClusterView) -> dict[str, dict[int, str]]:
+def mistaken_views(view: Topology) -> dict[str, dict[int, str]]:
     """For each primary, map the slots whose sole owner it has wrong to the real owner."""
     owners = {slot: nodes[0].id for slot, nodes in view.owners().items() if len(nodes) == 1}
     mistakes: dict[str, dict[int, str]] = {}

@@ -28,19 +28,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import trio
 
-from shoal.cli.client import Command
-from shoal.cli.cluster_setup import wait_until
-from shoal.cli.discovery import Cluster
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.key_counts import count_keys
 from shoal.cli.migration.batches import group_slots
-from shoal.cli.migration.key_mover import Drainer, MigrateOptions, route_between
-from shoal.cli.migration.progress import Progress
+from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_between
+from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.slot_mover import SlotMover
+from shoal.cli.network.client import Command
 from shoal.cli.repair.plan import Repair, find_uninformed
-from shoal.cli.slot_plans import Move
 from shoal.cli.tasks import for_each
-from shoal.cli.topology import Node
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.key_counts import count_keys
+from shoal.cli.topology.readiness import wait_until
+from shoal.cli.topology.slot_plans import Move
+from shoal.cli.topology.views import LiveNode
 
 _SLOTS_AT_ONCE = 256
 _SERVING_TIMEOUT = 10.0
@@ -52,17 +52,17 @@ Steps = Callable[[str, Repair], Iterable[Command]]
 class Repairer:
     """Executes repairs on a loaded cluster. `failures` has the error for each slot that failed."""
 
-    def __init__(self, cluster: Cluster, options: MigrateOptions, progress: Progress) -> None:
+    def __init__(self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay) -> None:
         self._cluster = cluster
         self._options = options
         self._progress = progress
-        self._drainer = Drainer(options, cluster.credentials, progress)
+        self._key_mover = KeyMover(options, cluster.credentials, progress)
         self._owned = {node.id: set(node.slots) for node in cluster.view.primaries}
         self.failures: dict[int, CliError] = {}
         self.slots_repaired = 0
         self.keys_moved = 0
 
-    async def carry_out(self, repairs: Sequence[Repair]) -> None:
+    async def execute(self, repairs: Sequence[Repair]) -> None:
         """Run all repairs. A failed repair does not stop the others.
 
         Owners are assigned first. While any slot has none, the cluster may be down and refuse MIGRATE.
@@ -116,7 +116,9 @@ class Repairer:
         if node == repair.owner and repair.claim:
             yield ("CLUSTER", "SETSLOT", repair.slot, "NODE", node)
 
-    async def _run_step(self, repairs: Sequence[Repair], steps: Steps, *, ignore_errors: bool = False) -> None:
+    async def _run_step(
+        self, repairs: Sequence[Repair], steps: Steps, *, ignore_errors: bool = False
+    ) -> None:
         """Run one step of all remaining repairs, on all primaries concurrently.
 
         `ignore_errors` is for changes that also spread by gossip, for example to a node that has become a
@@ -124,7 +126,7 @@ class Repairer:
         """
         left = self._not_failed(repairs)
 
-        async def act(node: Node) -> None:
+        async def act(node: LiveNode) -> None:
             work = {repair.slot: list(steps(node.id, repair)) for repair in left}
             slots = [slot for slot, commands in work.items() if commands]
             for start in range(0, len(slots), _SLOTS_AT_ONCE):
@@ -135,7 +137,7 @@ class Repairer:
 
         await for_each(self._cluster.view.primaries, act)
 
-    async def _transact(self, node: Node, work: Mapping[int, Sequence[Command]]) -> dict[int, CliError]:
+    async def _transact(self, node: LiveNode, work: Mapping[int, Sequence[Command]]) -> dict[int, CliError]:
         """Run the commands for several slots in one transaction, so that no slot is left half changed.
 
         Returns the errors by slot. DELSLOTS of a slot that is already unassigned is not an error.
@@ -168,7 +170,7 @@ class Repairer:
                 f"somebody else is moving slots from {source} at the same time; run this again"
             )
             try:
-                await mover.carry_out([Move(source, target, tuple(slots))])
+                await mover.execute([Move(source, target, tuple(slots))])
             except CliError as stopped:
                 failure = stopped
                 await self._cluster.load()  # replace the interrupted connections
@@ -185,7 +187,7 @@ class Repairer:
             held = [slot for slot in slots if counts[slot]]
             for group in group_slots(held, [counts[slot] for slot in held]):
                 try:
-                    drained = await self._drainer.drain(route, group)
+                    drained = await self._key_mover.drain(route, group)
                 except CliError as failure:
                     self.failures |= dict.fromkeys(group, failure)
                     continue

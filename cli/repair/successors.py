@@ -17,15 +17,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from shoal.cli.key_counts import KeyCounts
-from shoal.cli.replies import Reply
-from shoal.cli.topology import ClusterView
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.key_counts import KeyCounts
+from shoal.cli.topology.views import Topology
 
 Shards = Sequence[frozenset[str]]
 """The ids of the nodes of each shard."""
 
 
-def missing_targets(view: ClusterView) -> dict[str, list[int]]:
+def missing_targets(view: Topology) -> dict[str, list[int]]:
     """Map each migration target that is not a reachable primary to its slots."""
     primaries = {node.id for node in view.primaries}
     missing: dict[str, list[int]] = {}
@@ -36,7 +36,7 @@ def missing_targets(view: ClusterView) -> dict[str, list[int]]:
     return missing
 
 
-def find_successors(view: ClusterView, counts: KeyCounts, shards: Shards) -> dict[str, str]:
+def find_successors(view: Topology, counts: KeyCounts, shards: Shards) -> dict[str, str]:
     """For each missing target the primary that has replaced it, if one has."""
     successors: dict[str, str] = {}
     for target, slots in missing_targets(view).items():
@@ -51,19 +51,19 @@ def find_successors(view: ClusterView, counts: KeyCounts, shards: Shards) -> dic
     return successors
 
 
-def _followed(view: ClusterView, node_id: str) -> set[str]:
+def _followed(view: Topology, node_id: str) -> set[str]:
     """Return the node's primary according to the other nodes, if it has one."""
     lines = {line.id: line for node in view.nodes for line in node.view if line.primary_id}
     followed = lines[node_id].primary_id if node_id in lines else None
     return {node.id for node in view.primaries if node.id == followed}
 
 
-def _shard_mates(view: ClusterView, node_id: str, shards: Shards) -> set[str]:
+def _shard_mates(view: Topology, node_id: str, shards: Shards) -> set[str]:
     mates = {mate for shard in shards if node_id in shard for mate in shard}
     return {node.id for node in view.primaries if node.id in mates}
 
 
-def _holders(view: ClusterView, counts: KeyCounts, slots: Iterable[int]) -> set[str]:
+def _holders(view: Topology, counts: KeyCounts, slots: Iterable[int]) -> set[str]:
     """Return the nodes that import these slots, or hold their keys without owning them."""
     owners = {slot: {node.id for node in nodes} for slot, nodes in view.owners().items()}
     wanted = set(slots)

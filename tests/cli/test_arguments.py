@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from shoal import __version__
-from shoal.cli.addresses import Address
 from shoal.cli.arguments import build_parser
+from shoal.cli.network.addresses import Address
 from tests.cli.conftest import shoal_process
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, VALKEY8_CLI, needs

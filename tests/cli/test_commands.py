@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from shoal.cli.addresses import parse_address
-from shoal.cli.client import Credentials
 from shoal.cli.commands.check import run_check
-from shoal.cli.output import Printer
-from shoal.cli.topology import parse_cluster_nodes
+from shoal.cli.console.output import Printer
+from shoal.cli.network.addresses import parse_address
+from shoal.cli.network.client import Credentials
+from shoal.cli.topology.views import parse_cluster_nodes
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal, shoal_process
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs

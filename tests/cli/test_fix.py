@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
-from shoal.cli.addresses import Address
 from shoal.cli.commands.backup import snapshot_name
-from shoal.cli.topology import Node, parse_cluster_nodes
+from shoal.cli.network.addresses import Address
+from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 from tests.cli.twins import FIRST_SLOT, Twin, nodes_text, own_line, tag
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
@@ -147,4 +147,4 @@ def test_a_cluster_whose_making_was_cut_short_is_completed(nodes: Nodes) -> None
 
 def test_a_folder_is_never_left_by_the_name_of_a_snapshot() -> None:
     line = parse_cluster_nodes(f"{'a' * 40} :1@1 myself,master - 0 0 1 connected")[0]
-    assert "/" not in snapshot_name(Node(line, Address("../../etc", 1), 0, (line,)))
+    assert "/" not in snapshot_name(LiveNode(line, Address("../../etc", 1), 0, (line,)))

@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -259,7 +260,7 @@ def test_a_pid_that_belongs_to_somebody_else_by_now_is_not_signalled(bench: Benc
     assert recorded is not None
     with subprocess.Popen(["sleep", "60"]) as bystander:
         stale = ProcessIdentity(bystander.pid, recorded.processes[0].started)
-        save_state(bench.directory, recorded.started_as([stale]))
+        save_state(bench.directory, replace(recorded, processes=(stale,)))
         assert bench.run("down").lines == ["[OK] No node was running."]
         assert bystander.poll() is None
         bystander.kill()

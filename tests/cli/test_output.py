@@ -8,7 +8,7 @@ import json
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.output import Printer, escape, text_of
+from shoal.cli.console.output import Printer, escape, text_of
 
 
 @given(st.binary(max_size=200))

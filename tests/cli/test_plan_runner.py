@@ -10,15 +10,15 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Credentials, connected
 from shoal.cli.errors import UnavailableError
 from shoal.cli.main import main
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.plan_runner import moves_left
-from shoal.cli.slot_plans import Move
-from shoal.cli.topology import ClusterView, Node, parse_cluster_nodes
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, connected
+from shoal.cli.topology.slot_plans import Move
+from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 from tests.cli.conftest import Nodes, Outcome, ask, client, eventually, node_id, shoal
 from tests.cli.test_fix_after_failover import port, shards, take_over
 from tests.cli.test_hostile_server import nodes_reply, server_that_says
@@ -196,31 +196,33 @@ def test_marks_that_followed_a_failover_of_the_target_are_nobody_elses(flags: st
         f"{C} h:3@4 master - 0 0 3 connected 10-19",
     )
 
-    async def look(address: str) -> SlotGuard:
+    async def filter_ours(address: str) -> SlotGuard:
         host, _, port = address.rpartition(":")
         guard = SlotGuard(view(a="0-9", b="10-19"))
         async with connected(Address(host, int(port)), Credentials()) as source:
-            assert await guard.look(Route(A, B, source, source, source.address), [7], opened=True) == []
+            assert (
+                await guard.filter_ours(Route(A, B, source, source, source.address), [7], opened=True) == []
+            )
         return guard
 
     with server_that_says(nodes_reply(*lines)) as address:
         if is_taken:
-            assert trio.run(look, address).taken == {7}
+            assert trio.run(filter_ours, address).taken == {7}
         else:
             with pytest.raises(UnavailableError):
-                trio.run(look, address)
+                trio.run(filter_ours, address)
 
 
 A, B, C, D = "a" * 40, "b" * 40, "c" * 40, "d" * 40
 
 
-def view(**slots: str) -> ClusterView:
+def view(**slots: str) -> Topology:
     """A view of primaries, by the slots each says it has."""
     nodes = []
     for name, owned in slots.items():
         lines = tuple(parse_cluster_nodes(f"{name * 40} h:1@2 myself,master - 0 0 1 connected {owned}"))
-        nodes.append(Node(lines[0], Address("h", 1), 0, lines))
-    return ClusterView(Address("h", 1), tuple(nodes))
+        nodes.append(LiveNode(lines[0], Address("h", 1), 0, lines))
+    return Topology(Address("h", 1), tuple(nodes))
 
 
 def test_what_is_left_after_a_failover_goes_from_successor_to_successor() -> None:

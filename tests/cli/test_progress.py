@@ -9,8 +9,8 @@ import subprocess
 
 import pytest
 
+from shoal.cli.console.output import Printer
 from shoal.cli.migration.progress import BarProgress, PlainProgress, progress_for
-from shoal.cli.output import Printer
 from tests.cli.conftest import ask, shoal_command
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_SERVER, needs

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.addresses import Address
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
 from shoal.cli.repair.plan import (
     Repair,
     SlotFacts,
@@ -19,7 +19,7 @@ from shoal.cli.repair.plan import (
     plan_repair,
     spread_slots,
 )
-from shoal.cli.topology import ClusterView, Node, parse_cluster_nodes
+from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 
 NODES = ("a", "b", "c", "d")
 EPOCHS = {"a": 1, "b": 2, "c": 3, "d": 4}
@@ -55,7 +55,7 @@ def test_after_a_repair_one_node_owns_the_slot_holds_all_its_keys_and_no_mark_is
 
 @given(all_facts)
 def test_a_slot_in_order_is_left_as_it_is(facts: SlotFacts) -> None:
-    if facts.in_order:
+    if facts.is_healthy:
         repair = plan(facts)
         assert not (repair.claim or repair.yielding or repair.close or repair.move_from)
 
@@ -144,15 +144,15 @@ def test_spare_slots_make_nodes_as_even_as_they_can(slots: set[int], sizes: dict
 def test_a_view_is_mistaken_where_it_differs_from_what_the_owner_alone_claims() -> None:
     first, second = "a" * 40, "b" * 40
 
-    def sees(myself: str, own: str, other: str) -> Node:
+    def sees(myself: str, own: str, other: str) -> LiveNode:
         text = (
             f"{myself} 127.0.0.1:1@2 myself,master - 0 0 1 connected {own}\n"
             f"{second if myself == first else first} 127.0.0.1:3@4 master - 0 0 2 connected {other}\n"
         )
         view = tuple(parse_cluster_nodes(text))
-        return Node(view[0], Address("127.0.0.1", 1), 0, view)
+        return LiveNode(view[0], Address("127.0.0.1", 1), 0, view)
 
-    view = ClusterView(Address("127.0.0.1", 1), (sees(first, "0-9 11", "10"), sees(second, "10 11", "0-8")))
+    view = Topology(Address("127.0.0.1", 1), (sees(first, "0-9 11", "10"), sees(second, "10 11", "0-8")))
     assert mistaken_views(view) == {second: {9: first}}, (
         "slot 11 has two claimants, so nobody is right about it"
     )
@@ -165,14 +165,14 @@ def test_who_takes_the_new_owner_for_a_replica_is_not_asked_to_hand_over_to_it(
     """A primary that is cut off from the others, not from us, while its replica takes over."""
     first, second = "a" * 40, "b" * 40
 
-    def sees(myself: str, other: str, role: str) -> Node:
+    def sees(myself: str, other: str, role: str) -> LiveNode:
         lines = tuple(
             parse_cluster_nodes(
                 f"{myself} h:1@2 myself,master - 0 0 1 connected 7\n{other} h:2@3 {role} - 0 0 2 connected"
             )
         )
-        return Node(lines[0], Address("h", 1), 0, lines)
+        return LiveNode(lines[0], Address("h", 1), 0, lines)
 
-    view = ClusterView(Address("h", 1), (sees(first, second, role), sees(second, first, "master")))
+    view = Topology(Address("h", 1), (sees(first, second, role), sees(second, first, "master")))
     repair = Repair(7, "2 owners", second, claim=True, yielding=(first,))
     assert find_uninformed(view, repair) == uninformed

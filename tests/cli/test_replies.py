@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.cli.errors import ReplyError
-from shoal.cli.replies import Limits, ProtocolError, Reply, ReplyParser
+from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser
 
 simple_text = st.binary(max_size=20).filter(lambda data: b"\r" not in data and b"\n" not in data)
 wire = st.recursive(
@@ -68,7 +68,7 @@ def test_an_error_is_a_value_with_its_code() -> None:
 )
 def test_a_hostile_reply_is_refused_before_it_costs_anything(hostile: bytes) -> None:
     parser = ReplyParser(Limits(line=100, bulk=1000, total=2000, elements=2000, depth=8))
-    with pytest.raises(ProtocolError):
+    with pytest.raises(MalformedReplyError):
         parser.feed(hostile)
 
 
@@ -76,7 +76,7 @@ def test_a_hostile_reply_is_refused_before_it_costs_anything(hostile: bytes) -> 
 def test_no_bytes_raise_anything_but_a_protocol_error(data: bytes) -> None:
     try:
         ReplyParser().feed(data)
-    except ProtocolError as refused:
+    except MalformedReplyError as refused:
         assert str(refused)
 
 

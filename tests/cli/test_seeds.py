@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from shoal.cli.addresses import Address, Seeds, parse_seeds
-from shoal.cli.client import Credentials, connect
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.local.state import LocalCluster, ProcessIdentity, save_state, start_of
+from shoal.cli.network.addresses import Address, Seeds, parse_seeds
+from shoal.cli.network.client import Credentials, connect
 from tests.cli.conftest import shoal, shoal_process
 from tests.cli.mock_server import nodes_reply, server_that_says
 from tests.ports import HOST, free_port

@@ -9,17 +9,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.addresses import Address
 from shoal.cli.errors import CliError
-from shoal.cli.slot_plans import (
+from shoal.cli.network.addresses import Address
+from shoal.cli.topology.slot_plans import (
     Move,
     Shard,
+    apportion,
     even_ranges,
     plan_cluster,
     plan_named_slots,
     plan_rebalance,
     plan_reshard,
-    share_out,
 )
 from shoal.cluster.slots import SLOT_COUNT
 
@@ -106,9 +106,9 @@ def test_three_primaries_get_the_ranges_redis_gives_them() -> None:
 def test_shares_add_up_and_are_less_than_one_from_exact(total: int, weights: list[Fraction]) -> None:
     if not any(weights):
         with pytest.raises(CliError):
-            share_out(total, weights)
+            apportion(total, weights)
         return
-    shares = share_out(total, weights)
+    shares = apportion(total, weights)
     assert sum(shares) == total
     for share, weight in zip(shares, weights, strict=True):
         assert abs(share - Fraction(total) * weight / sum(weights)) < 1

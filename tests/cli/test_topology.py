@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.addresses import Address, parse_address
-from shoal.cli.cluster_checks import check, find_open_slots
-from shoal.cli.cluster_setup import find_misseen, is_agreed
 from shoal.cli.errors import CliError
-from shoal.cli.topology import ClusterView, Node, TopologyError, parse_cluster_nodes
+from shoal.cli.network.addresses import Address, parse_address
+from shoal.cli.topology.agreement import find_stale_views, views_agree
+from shoal.cli.topology.health import check, find_open_slots
+from shoal.cli.topology.views import LiveNode, Topology, TopologyError, parse_cluster_nodes
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
 SAMPLE = f"""\
@@ -20,13 +20,13 @@ SAMPLE = f"""\
 """
 
 
-def view_of(*texts: str) -> ClusterView:
+def view_of(*texts: str) -> Topology:
     nodes = []
     for text in texts:
         lines = parse_cluster_nodes(text)
         myself = next(line for line in lines if line.is_myself)
-        nodes.append(Node(myself, Address(myself.host, myself.port), 0, tuple(lines)))
-    return ClusterView(nodes[0].address, tuple(nodes))
+        nodes.append(LiveNode(myself, Address(myself.host, myself.port), 0, tuple(lines)))
+    return Topology(nodes[0].address, tuple(nodes))
 
 
 def seen_by_b(text: str) -> str:
@@ -41,7 +41,7 @@ def test_every_field_of_a_line_is_read() -> None:
     assert first.migrating == ((5, B),)
     assert first.importing == ((5461, B),)
     assert (second.host, second.port, second.config_epoch) == ("127.0.0.1", 7001, 2)
-    assert third.primary_id == A and not third.connected and not third.is_reachable_in_principle
+    assert third.primary_id == A and not third.connected and not third.is_addressable
 
 
 @pytest.mark.parametrize(
@@ -97,13 +97,13 @@ def test_nodes_agree_when_slots_and_roles_do_whatever_handshake_still_lingers() 
     )
     b = f"{A} h:1@2 master - 0 1 1 connected 0-16383\n{B} h:2@3 myself,slave {A} 0 0 2 connected\n"
     lingering = f"{C} h:1@2 handshake - 0 1 0 connected\n"
-    assert is_agreed([a, parse_cluster_nodes(b + lingering)], 2)
-    assert not is_agreed([a, parse_cluster_nodes(b)], 3)
+    assert views_agree([a, parse_cluster_nodes(b + lingering)], 2)
+    assert not views_agree([a, parse_cluster_nodes(b)], 3)
     stale = parse_cluster_nodes(b.replace("0-16383", "0-99"))
-    assert not is_agreed([a, stale], 2)
+    assert not views_agree([a, stale], 2)
     first, second = Address("h", 1), Address("h", 2)
-    assert find_misseen({first: a, second: stale}) == [(first, second)]
-    assert find_misseen({first: a, second: parse_cluster_nodes(b + lingering)}) == []
+    assert find_stale_views({first: a, second: stale}) == [(first, second)]
+    assert find_stale_views({first: a, second: parse_cluster_nodes(b + lingering)}) == []
 
 
 def test_a_node_is_found_by_id_or_address_and_an_unknown_name_lists_what_there_is() -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 import redis
 
-from shoal.cli.topology import NodeLine, parse_cluster_nodes, slots_in
+from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes, slots_in
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 
@@ -128,7 +128,7 @@ class Twin:
         """They also tell the same epochs: no claim is on its way any more."""
         return self._tell_the_same(lambda line: (line.id, line.ranges, line.config_epoch))
 
-    def _tell_the_same(self, facts: Callable[[NodeLine], tuple[Any, ...]]) -> bool:
+    def _tell_the_same(self, facts: Callable[[NodeEntry], tuple[Any, ...]]) -> bool:
         views = {
             tuple(sorted(facts(line) for line in parse_cluster_nodes(text) if line.ranges))
             for text in map(nodes_text, self.addresses)

@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from shoal.cli.addresses import Address
+from shoal.cli.network.addresses import Address
 from shoal.cli.repair.plan import Repair, SlotFacts, collect_facts, plan_repairs, slots_in_question
-from shoal.cli.topology import ClusterView, Node, parse_cluster_nodes
+from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 from shoal.cluster.events import AddSlots, BumpEpoch, DelSlots, SetSlotImporting, SetSlotNode, SetSlotStable
 from shoal.cluster.reports import cluster_nodes
 from tests.sim.data import Version
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class Fixer(Tool):
     """One run of the command."""
 
-    def look(self) -> ClusterView:
+    def look(self) -> Topology:
         """What every node says. StepFailed if a primary does not answer: its keys could be lost."""
         nodes = []
         for process in self.world.operator.expected_members():
@@ -31,10 +31,10 @@ class Fixer(Tool):
             lines = tuple(parse_cluster_nodes(cluster_nodes(machine.view).decode()))
             own = next(line for line in lines if line.is_myself)
             keys = sum(map(len, process.data.slots.values()))
-            nodes.append(Node(own, Address(process.ip, own.port), keys, lines))
-        return ClusterView(nodes[0].address, tuple(nodes))
+            nodes.append(LiveNode(own, Address(process.ip, own.port), keys, lines))
+        return Topology(nodes[0].address, tuple(nodes))
 
-    def facts(self, view: ClusterView, *, everywhere: bool) -> list[SlotFacts]:
+    def facts(self, view: Topology, *, everywhere: bool) -> list[SlotFacts]:
         """What there is to know about slots that are not in order; `everywhere` looks for stray keys too."""
         slots = set(slots_in_question(view))
         if everywhere:
@@ -70,7 +70,7 @@ class Fixer(Tool):
         for repair in repairs:
             yield from self._collect(repair, facts[repair.slot])
 
-    def _assign(self, view: ClusterView, repair: Repair) -> Script[None]:
+    def _assign(self, view: Topology, repair: Repair) -> Script[None]:
         """Shelter, claim and tell."""
         slot, owner = repair.slot, self._process(repair.owner)
         for node_id in repair.yielding:
@@ -101,7 +101,7 @@ class Fixer(Tool):
             self.ask(self._process(node_id), SetSlotStable(repair.slot))
             yield self.pause()
 
-    def _primaries(self, view: ClusterView) -> Iterable[Process]:
+    def _primaries(self, view: Topology) -> Iterable[Process]:
         return [self._process(node.id) for node in view.primaries]
 
     def _process(self, node_id: str) -> Process:

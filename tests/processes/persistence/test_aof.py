@@ -11,7 +11,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from shoal.cli.file_checks import check_log, files_of_manifest
+from shoal.cli.file_checks import check_aof, files_of_manifest
 from shoal.node.resp.writer import encode_command
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER, needs
@@ -162,7 +162,7 @@ def test_field_expiries_survive_an_aof_round_trip(tmp_path: Path, program: Path,
             expected = node.ask(*times)
             node.kill()
             manifest = node.directory / "appendonlydir" / "appendonly.aof.manifest"
-            assert {check_log(file, 0).error for file in files_of_manifest(manifest)} == {""}
+            assert {check_aof(file, 0).error for file in files_of_manifest(manifest)} == {""}
             node.command = command
             node.start()
             assert node.ask(*times) == expected

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.file_checks import check_log
+from shoal.cli.file_checks import check_aof
 from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
@@ -107,7 +107,7 @@ def test_a_base_of_valkey_9_loads_and_the_check_agrees(tmp_path: Path) -> None:
     fields = b"\x01a\x011" + deadline_ms.to_bytes(8, "little") + b"\x01b\x012" + b"\xff" * 8
     base.write_bytes(b"VALKEY080\xfe\x00\x16\x04hash\x02" + fields + b"\xff" + bytes(8))
     assert loaded(tmp_path).run("HPEXPIRETIME", "hash", "FIELDS", 3, "a", "b", "c") == [deadline_ms, -1, -2]
-    report = check_log(base, NOW_MS)
+    report = check_aof(base, NOW_MS)
     assert (report.error, report.snapshot.keys) == ("", 1)
 
 

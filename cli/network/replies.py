@@ -15,7 +15,7 @@ from shoal.cli.errors import CliError, ReplyError
 Reply = bytes | int | ReplyError | list["Reply"] | None
 
 
-class ProtocolError(CliError):
+class MalformedReplyError(CliError):
     """The bytes are not a RESP2 reply, or the reply exceeds the limits."""
 
 
@@ -79,7 +79,7 @@ class ReplyParser:
         """Put a value into the innermost open array, closing every array this completes."""
         if isinstance(value, _OpenArray):
             if len(self._open) >= self._limits.depth:
-                raise ProtocolError(f"the server's reply nests deeper than {self._limits.depth} arrays")
+                raise MalformedReplyError(f"the server's reply nests deeper than {self._limits.depth} arrays")
             if value.missing:
                 self._open.append(value)
                 return _INCOMPLETE
@@ -109,14 +109,14 @@ class ReplyParser:
             return self._bulk(self._integer(rest), start)
         if kind == b"*":
             return self._array(self._integer(rest))
-        raise ProtocolError(f"not a RESP2 reply but {line[:16]!r}; is this a Redis-compatible port?")
+        raise MalformedReplyError(f"not a RESP2 reply but {line[:16]!r}; is this a Redis-compatible port?")
 
     def _line(self) -> bytes | None:
         """The next line without its CR LF, or None if it has not arrived."""
         end = self._buffer.find(b"\r\n", max(self._at, self._searched))
         length = (end if end >= 0 else len(self._buffer)) - self._at
         if length > self._limits.line:
-            raise ProtocolError(f"the server sent a line of more than {self._limits.line} bytes")
+            raise MalformedReplyError(f"the server sent a line of more than {self._limits.line} bytes")
         if end < 0:
             self._searched = max(len(self._buffer) - 1, 0)
             return None
@@ -128,14 +128,14 @@ class ReplyParser:
     def _integer(self, digits: bytes) -> int:
         unsigned = digits[1:] if digits[:1] == b"-" else digits
         if not unsigned.isdigit() or len(unsigned) > _MAX_INTEGER_DIGITS:
-            raise ProtocolError(f"the server sent {digits[:32]!r} where a number belongs")
+            raise MalformedReplyError(f"the server sent {digits[:32]!r} where a number belongs")
         return int(digits)
 
     def _bulk(self, length: int, start: int) -> bytes | _Incomplete | None:
         if length == -1:
             return None
         if not 0 <= length <= self._limits.bulk:
-            raise ProtocolError(f"the server announced a string of {length} bytes")
+            raise MalformedReplyError(f"the server announced a string of {length} bytes")
         end = self._at + length
         if len(self._buffer) < end + 2:
             self._spent_bytes -= self._at - start
@@ -143,7 +143,7 @@ class ReplyParser:
             self._searched = start
             return _INCOMPLETE
         if self._buffer[end : end + 2] != b"\r\n":
-            raise ProtocolError("the server sent a string that does not end where it should")
+            raise MalformedReplyError("the server sent a string that does not end where it should")
         value = bytes(self._buffer[self._at : end])
         self._at = end + 2
         self._spend(length + 2)
@@ -154,10 +154,10 @@ class ReplyParser:
             return None
         self._spent_elements += max(count, 0)
         if count < 0 or self._spent_elements > self._limits.elements:
-            raise ProtocolError(f"the server announced an array of {count} elements")
+            raise MalformedReplyError(f"the server announced an array of {count} elements")
         return _OpenArray(count, [])
 
     def _spend(self, size: int) -> None:
         self._spent_bytes += size
         if self._spent_bytes > self._limits.total:
-            raise ProtocolError(f"the server's reply is larger than {self._limits.total} bytes")
+            raise MalformedReplyError(f"the server's reply is larger than {self._limits.total} bytes")

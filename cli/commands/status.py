@@ -2,54 +2,26 @@
 
 from __future__ import annotations
 
-import signal
 from dataclasses import dataclass
 from pathlib import Path
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Credentials, connected
-from shoal.cli.cluster_setup import is_serving, read_state
-from shoal.cli.discovery import read_node
+from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
-from shoal.cli.local.nodes import STOP_TIMEOUT, until_stopped
-from shoal.cli.local.state import LocalCluster, load_state
-from shoal.cli.local.up import describe_local, slots_or_primary
-from shoal.cli.output import Json, Printer
+from shoal.cli.local.state import require_state
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import for_each
-from shoal.cli.topology import Node
-
-
-def require_state(directory: Path) -> LocalCluster:
-    cluster = load_state(directory)
-    if cluster is None:
-        raise CliError(f"no cluster in {directory}; start one with shoal up, or name another --dir or --port")
-    return cluster
-
-
-async def run_down(directory: Path, printer: Printer) -> int:
-    """Stop the recorded nodes: SIGTERM to all, SIGKILL to those that hang."""
-    cluster = require_state(directory)
-    alive = cluster.alive
-    for process in alive:
-        process.signal(signal.SIGTERM)
-    await until_stopped(directory, lambda: not cluster.alive)
-    killed = cluster.alive
-    for process in killed:
-        process.signal(signal.SIGKILL)
-    if killed:
-        printer.warning(
-            f"{len(killed)} nodes did not stop within {STOP_TIMEOUT:g} s, nor save data, and were killed."
-        )
-    printer.ok(f"Stopped {len(alive)} nodes." if alive else "No node was running.")
-    printer.document({"stopped": [process.pid for process in alive]})
-    return 0
+from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.readiness import is_serving, read_state
+from shoal.cli.topology.reports import describe_local, slots_or_primary
+from shoal.cli.topology.views import LiveNode
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
     """The view and the INFO fields of a running node."""
 
-    node: Node
+    node: LiveNode
     state: dict[str, str]
 
     @property

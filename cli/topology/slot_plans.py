@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 from itertools import pairwise
 
-from shoal.cli.addresses import Address
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
 from shoal.cluster.slots import SLOT_COUNT
 
 SAFE_PRIMARIES = 3
@@ -118,7 +118,7 @@ def _sharing(shard: Sequence[Address]) -> int:
     return len(shard) - len({address.host for address in shard})
 
 
-def share_out(total: int, weights: Sequence[Fraction | int]) -> list[int]:
+def apportion(total: int, weights: Sequence[Fraction | int]) -> list[int]:
     """Split `total` in proportion to the weights by largest remainder. Ties go to the first."""
     total_weight = sum(weights)
     if total_weight <= 0:
@@ -138,7 +138,7 @@ def plan_reshard(sources: Mapping[str, Sequence[int]], target: str, count: int) 
         raise CliError(f"the sources have {available} slots, fewer than the {count} asked for; ask for less")
     if count <= 0:
         return []
-    shares = share_out(count, [len(slots) for slots in sources.values()])
+    shares = apportion(count, [len(slots) for slots in sources.values()])
     return [
         Move(source, target, tuple(sorted(slots)[:share]))
         for (source, slots), share in zip(sources.items(), shares, strict=True)
@@ -169,7 +169,9 @@ def plan_rebalance(
     largest deficit receives from the one with the largest surplus, lowest slots first.
     """
     surplus = _surplus(slots, weights)
-    if not any(_exceeds_threshold(len(slots[node]), surplus[node], threshold_percent, len(slots)) for node in slots):
+    if not any(
+        _exceeds_threshold(len(slots[node]), surplus[node], threshold_percent, len(slots)) for node in slots
+    ):
         return []
     left_over = sum(surplus.values())
     while left_over > 0:

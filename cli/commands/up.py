@@ -13,18 +13,19 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.addresses import BUS_PORT_OFFSET, Address
-from shoal.cli.client import Connection, Credentials, connect
-from shoal.cli.cluster_checks import format_ranges
-from shoal.cli.cluster_setup import Links, form_cluster, is_serving, read_state, require_empty, wait_until
-from shoal.cli.discovery import read_node
+from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, require_free_ports
 from shoal.cli.local.state import LocalCluster, load_state, save_state
-from shoal.cli.output import Json, Printer
-from shoal.cli.slot_plans import plan_cluster
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, Address
+from shoal.cli.network.client import Client, Credentials, Links, connect
 from shoal.cli.tasks import POLL_SECONDS, first_of, for_each
-from shoal.cli.topology import Node
+from shoal.cli.topology.creation import form_cluster, require_empty
+from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.readiness import is_serving, read_state, wait_until
+from shoal.cli.topology.reports import describe_local, slots_or_primary
+from shoal.cli.topology.slot_plans import plan_cluster
+from shoal.cli.topology.views import LiveNode
 
 START_TIMEOUT = 40.0
 _EXIT_WAIT_SECONDS = 1.0
@@ -99,7 +100,7 @@ async def run_up(
             save_state(directory, cluster)
             ready = await first_of(
                 lambda: _bring_up(cluster, credentials, nodes),
-                nodes.fail_when_one_ends,
+                nodes.fail_on_first_exit,
                 lambda: _wait_for_signal(signals),
             )
             if ready is None:
@@ -121,17 +122,17 @@ async def _wait_for_signal(signals: AsyncIterator[int]) -> None:
         return
 
 
-async def _bring_up(cluster: LocalCluster, credentials: Credentials, nodes: LocalNodes) -> list[Node]:
+async def _bring_up(cluster: LocalCluster, credentials: Credentials, nodes: LocalNodes) -> list[LiveNode]:
     """Run `_make_ready`. If a connection is lost because a node exited, report the exit instead."""
     try:
         return await _make_ready(cluster, credentials)
     except ConnectionLostError:
         with trio.move_on_after(_EXIT_WAIT_SECONDS):
-            await nodes.fail_when_one_ends()
+            await nodes.fail_on_first_exit()
         raise
 
 
-async def _make_ready(cluster: LocalCluster, credentials: Credentials) -> list[Node]:
+async def _make_ready(cluster: LocalCluster, credentials: Credentials) -> list[LiveNode]:
     """Connect to the starting nodes and wait until all serve. Returns them in port order."""
     links: Links = {}
     with trio.move_on_after(START_TIMEOUT):
@@ -148,7 +149,7 @@ async def _make_ready(cluster: LocalCluster, credentials: Credentials) -> list[N
     )
 
 
-async def _why_not_serving(link: Connection) -> str:
+async def _why_not_serving(link: Client) -> str:
     """Explain why a node is not serving. Empty if it is."""
     try:
         state = await read_state(link)
@@ -164,7 +165,7 @@ async def _why_not_serving(link: Connection) -> str:
     )
 
 
-async def _connect_with_retry(address: Address, credentials: Credentials) -> Connection:
+async def _connect_with_retry(address: Address, credentials: Credentials) -> Client:
     while True:
         try:
             return await connect(address, credentials)
@@ -175,7 +176,7 @@ async def _connect_with_retry(address: Address, credentials: Credentials) -> Con
 async def _form(links: Links, cluster: LocalCluster) -> None:
     """Form the cluster. First reset the nodes of an interrupted attempt, which have no keys yet."""
 
-    async def reset(link: Connection) -> None:
+    async def reset(link: Client) -> None:
         node = await read_node(link)
         if len(node.view) > 1 or node.line.ranges or node.line.config_epoch:
             await link.call("CLUSTER", "RESET", "HARD")
@@ -192,7 +193,7 @@ async def _supervise(nodes: LocalNodes, signals: AsyncIterator[int], printer: Pr
         printer.line(f"Node {port} ended with status {status}.")
 
     async def all_exited() -> int:
-        await nodes.until_all_ended(report)
+        await nodes.until_all_exited(report)
         printer.line("All nodes have ended.")
         return 1 if any(nodes.exited().values()) else 0
 
@@ -207,7 +208,7 @@ async def _supervise(nodes: LocalNodes, signals: AsyncIterator[int], printer: Pr
 def _announce(
     cluster: LocalCluster,
     directory: Path,
-    nodes: Sequence[Node],
+    nodes: Sequence[LiveNode],
     seconds: float,
     printer: Printer,
     *,
@@ -240,22 +241,3 @@ def _announce(
             "nodes": [describe_local(node, pids[node.address.port]) for node in nodes],
         }
     )
-
-
-def slots_or_primary(node: Node, nodes: Sequence[Node]) -> str:
-    """Format a primary's slots, or the address of a replica's primary."""
-    if node.is_primary:
-        return format_ranges(node.line.ranges)
-    followed = next((other for other in nodes if other.id == node.line.primary_id), None)
-    return f"of {followed.address}" if followed else f"of {node.line.primary_id}"
-
-
-def describe_local(node: Node, pid: int | None) -> dict[str, Json]:
-    return {
-        "id": node.id,
-        "address": str(node.address),
-        "role": "primary" if node.is_primary else "replica",
-        "primary_id": node.line.primary_id,
-        "slots": [list(pair) for pair in node.line.ranges],
-        "pid": pid,
-    }

@@ -1,119 +1,19 @@
-"""Health checks over the views of all nodes: agreement, open slots and coverage. No I/O."""
+"""Reports on a cluster's nodes and health, as text in redis-cli's wording or as JSON."""
 
 from __future__ import annotations
 
-from collections import Counter
-from dataclasses import dataclass
+from collections.abc import Sequence
 
-from shoal.cli.key_counts import KeyCounts
-from shoal.cli.output import Json, Printer
-from shoal.cli.topology import ClusterView, Node, SlotRange
+from shoal.cli.console.output import Json, Printer
+from shoal.cli.topology.health import Health
+from shoal.cli.topology.views import LiveNode, SlotRange, Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _DETAILS_SHOWN = 5
 
 
-@dataclass(frozen=True, slots=True)
-class OpenSlot:
-    """A slot that is moving from `source` to `target`. In a normal migration, both ends mark it."""
-
-    slot: int
-    source: str
-    target: str
-    source_marked: bool
-    target_marked: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Health:
-    """The result of all checks. `multiple_owners` maps a slot to the nodes that claim it or hold its keys."""
-
-    disagreeing: tuple[str, ...]
-    open_slots: tuple[OpenSlot, ...]
-    uncovered: tuple[SlotRange, ...]
-    multiple_owners: dict[int, list[str]]
-    unreachable: tuple[str, ...]
-
-    @property
-    def agreed_and_covered(self) -> bool:
-        """Whether slots may be moved. Open slots are allowed, because the move may close them."""
-        return not (self.disagreeing or self.uncovered)
-
-    @property
-    def sound(self) -> bool:
-        return self.agreed_and_covered and not self.open_slots
-
-
-def check(view: ClusterView, counts: KeyCounts | None = None) -> Health:
-    """Run all checks. With `counts`, also find nodes that hold keys of slots that they do not own."""
-    owners = view.owners()
-    return Health(
-        disagreeing=tuple(_disagreements(view)),
-        open_slots=tuple(find_open_slots(view)),
-        uncovered=tuple(slot_ranges(slot for slot in range(SLOT_COUNT) if slot not in owners)),
-        multiple_owners=_multiple_owners(view, counts or {}),
-        unreachable=tuple(
-            f"{lost.line.host}:{lost.line.port} ({lost.line.id[:8]}...): {lost.reason}"
-            for lost in view.unreachable
-        ),
-    )
-
-
-def _multiple_owners(view: ClusterView, counts: KeyCounts) -> dict[int, list[str]]:
-    owners = {slot: {node.id for node in nodes} for slot, nodes in view.owners().items()}
-    for slot, holders in counts.items():
-        owners.setdefault(slot, set()).update(holders)
-    return {
-        slot: [str(node.address) for node in view.primaries if node.id in ids]
-        for slot, ids in sorted(owners.items())
-        if len(ids) > 1
-    }
-
-
-def find_open_slots(view: ClusterView) -> list[OpenSlot]:
-    """Pair up the marks of sources and targets. The result is sorted by slot."""
-    marks: dict[tuple[int, str, str], set[str]] = {}
-    for node in view.primaries:
-        for slot, target in node.line.migrating:
-            marks.setdefault((slot, node.id, target), set()).add("source")
-        for slot, source in node.line.importing:
-            marks.setdefault((slot, source, node.id), set()).add("target")
-    return [
-        OpenSlot(slot, source, target, "source" in ends, "target" in ends)
-        for (slot, source, target), ends in sorted(marks.items())
-    ]
-
-
-def _disagreements(view: ClusterView) -> list[str]:
-    """Describe each node whose slot map differs from the most common one."""
-    views = {node.id: node.slot_owners() for node in view.nodes}
-    common, _ = Counter(views.values()).most_common(1)[0]
-    expected = _owner_by_slot(common)
-    sentences: list[str] = []
-    for node in view.nodes:
-        if views[node.id] == common:
-            continue
-        believed = _owner_by_slot(views[node.id])
-        differing = [slot for slot in range(SLOT_COUNT) if believed.get(slot) != expected.get(slot)]
-        slot = differing[0] if differing else 0
-        sentences.append(
-            f"{node.address} sees {len(differing)} slots otherwise than most nodes; slot {slot}: "
-            f"{believed.get(slot, 'nobody')} instead of {expected.get(slot, 'nobody')}"
-        )
-    return sentences
-
-
-def _owner_by_slot(owners: tuple[tuple[str, tuple[SlotRange, ...]], ...]) -> dict[int, str]:
-    return {
-        slot: node_id
-        for node_id, ranges in owners
-        for first, last in ranges
-        for slot in range(first, last + 1)
-    }
-
-
 def report(
-    view: ClusterView, health: Health, printer: Printer, *, show_nodes: bool = True, owners: bool = False
+    view: Topology, health: Health, printer: Printer, *, show_nodes: bool = True, owners: bool = False
 ) -> None:
     """Print the checks as redis-cli does; with `owners`, also whether a slot is claimed by several nodes."""
     printer.step(f"Performing Cluster Check (using node {view.seed})")
@@ -140,7 +40,7 @@ def report(
         _report_owners(health, printer)
 
 
-def _report_open_slots(view: ClusterView, health: Health, printer: Printer) -> None:
+def _report_open_slots(view: Topology, health: Health, printer: Printer) -> None:
     for node in view.primaries:
         for state, marks in (("importing", node.line.importing), ("migrating", node.line.migrating)):
             if marks:
@@ -168,7 +68,7 @@ def _report_owners(health: Health, printer: Printer) -> None:
             printer.line(f"    {node}")
 
 
-def print_node(view: ClusterView, node: Node, printer: Printer, indent: str = "") -> None:
+def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "") -> None:
     """Print a node in redis-cli's format."""
     kind, role = ("M", "master") if node.is_primary else ("S", "slave")
     printer.line(f"{indent}{kind}: {node.id} {node.address}")
@@ -180,7 +80,7 @@ def print_node(view: ClusterView, node: Node, printer: Printer, indent: str = ""
         printer.line(f"{indent}   {replicas} additional replica(s)")
 
 
-def print_summary(view: ClusterView, printer: Printer, *, whole: bool = True) -> None:
+def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> None:
     """Print each primary's keys, slots and replicas, then the totals. [OK] appears only if `whole`."""
     primaries = view.primaries
     for node in primaries:
@@ -201,7 +101,7 @@ def format_ranges(ranges: tuple[SlotRange, ...]) -> str:
     return ",".join(texts)
 
 
-def describe(view: ClusterView) -> list[Json]:
+def describe(view: Topology) -> list[Json]:
     """The nodes for `--json`."""
     return [
         {
@@ -230,4 +130,23 @@ def describe_health(health: Health) -> dict[str, Json]:
         ],
         "multiple_owners": {str(slot): list(nodes) for slot, nodes in health.multiple_owners.items()},
         "unreachable": list(health.unreachable),
+    }
+
+
+def slots_or_primary(node: LiveNode, nodes: Sequence[LiveNode]) -> str:
+    """Format a primary's slots, or the address of a replica's primary."""
+    if node.is_primary:
+        return format_ranges(node.line.ranges)
+    followed = next((other for other in nodes if other.id == node.line.primary_id), None)
+    return f"of {followed.address}" if followed else f"of {node.line.primary_id}"
+
+
+def describe_local(node: LiveNode, pid: int | None) -> dict[str, Json]:
+    return {
+        "id": node.id,
+        "address": str(node.address),
+        "role": "primary" if node.is_primary else "replica",
+        "primary_id": node.line.primary_id,
+        "slots": [list(pair) for pair in node.line.ranges],
+        "pid": pid,
     }

@@ -6,11 +6,12 @@ from collections.abc import Mapping
 
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.cluster_setup import Links, meet_command
-from shoal.cli.discovery import read_node
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
-from shoal.cli.topology import Node
+from shoal.cli.topology.agreement import meet_command
+from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.views import LiveNode
 
 _REPEAT_MEET_SECONDS = 1.0
 
@@ -22,7 +23,7 @@ async def are_one_cluster(links: Links) -> bool:
     return len(nodes) > 1 and all(everyone <= {line.id for line in node.view} for node in nodes)
 
 
-async def reunite(links: Links) -> None:
+async def reconnect(links: Links) -> None:
     """Send CLUSTER MEET until all nodes are connected to each other. The caller sets the timeout.
 
     A node looks for its peers at their last known addresses. If one node moves, it contacts the others. If
@@ -34,7 +35,7 @@ async def reunite(links: Links) -> None:
     last_met: dict[tuple[Address, Address], float] = {}
     while True:
         nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
-        disconnected = find_apart(nodes)
+        disconnected = find_disconnected(nodes)
         if not disconnected:
             return
         now = trio.current_time()
@@ -45,7 +46,7 @@ async def reunite(links: Links) -> None:
         await trio.sleep(POLL_SECONDS)
 
 
-def find_apart(nodes: Mapping[Address, Node]) -> list[tuple[Address, Address]]:
+def find_disconnected(nodes: Mapping[Address, LiveNode]) -> list[tuple[Address, Address]]:
     """Return the (node, peer) pairs that are disconnected or disagree about the peer's address.
 
     A node learns its own address from a MEET, and keeps the old one after it moves.

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import trio
 
-from shoal.cli.addresses import Address
 from shoal.cli.errors import ConnectionLostError, ReplyError
-from shoal.cli.replies import ProtocolError, Reply, ReplyParser
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.replies import MalformedReplyError, Reply, ReplyParser
+from shoal.cli.tasks import for_each
 
 Argument = bytes | str | int
 Command = Sequence[Argument]
@@ -41,7 +42,7 @@ def encode_command(command: Command) -> bytes:
     return b"".join(parts)
 
 
-class Connection:
+class Client:
     """An authenticated connection. Tasks may share it; their pipelines run one at a time."""
 
     def __init__(self, address: Address, stream: trio.SocketStream) -> None:
@@ -86,7 +87,7 @@ class Connection:
             raise ConnectionLostError(f"{self.address} did not answer within {timeout:g} seconds") from None
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError) as problem:
             raise ConnectionLostError(f"lost the connection to {self.address}: {problem}") from problem
-        except ProtocolError as problem:
+        except MalformedReplyError as problem:
             raise ConnectionLostError(f"{self.address}: {problem}") from problem
 
     async def _receive(self, count: int) -> list[Reply]:
@@ -98,7 +99,7 @@ class Connection:
         replies, self._ready = self._ready[:count], self._ready[count:]
         return replies
 
-    def take_over(self) -> trio.SocketStream:
+    def raw_stream(self) -> trio.SocketStream:
         """Return the socket for traffic other than commands and replies. No reply may be pending."""
         return self._stream
 
@@ -106,9 +107,7 @@ class Connection:
         await self._stream.aclose()
 
 
-async def connect(
-    address: Address, credentials: Credentials, *, timeout: float = CONNECT_TIMEOUT
-) -> Connection:
+async def connect(address: Address, credentials: Credentials, *, timeout: float = CONNECT_TIMEOUT) -> Client:
     """Connect and authenticate. Raises ConnectionLostError or ReplyError with advice for the user."""
     try:
         with trio.fail_after(timeout):
@@ -121,7 +120,7 @@ async def connect(
         raise ConnectionLostError(
             f"cannot connect to {address} ({reason}); is the server running?"
         ) from problem
-    connection = Connection(address, stream)
+    connection = Client(address, stream)
     try:
         await _authenticate(connection, credentials, timeout)
     except BaseException:
@@ -131,7 +130,7 @@ async def connect(
 
 
 @asynccontextmanager
-async def connected(address: Address, credentials: Credentials) -> AsyncIterator[Connection]:
+async def connected(address: Address, credentials: Credentials) -> AsyncIterator[Client]:
     """Like `connect`, but closes the connection at the end of the block."""
     connection = await connect(address, credentials)
     try:
@@ -140,7 +139,7 @@ async def connected(address: Address, credentials: Credentials) -> AsyncIterator
         await connection.aclose()
 
 
-async def _authenticate(connection: Connection, credentials: Credentials, timeout: float) -> None:
+async def _authenticate(connection: Client, credentials: Credentials, timeout: float) -> None:
     command: Command = ("PING",)
     if credentials.password is not None:
         user = [credentials.user] if credentials.user is not None else []
@@ -171,3 +170,24 @@ def _reason(problem: BaseException) -> str:
     if isinstance(problem, OSError) and problem.errno:
         return os.strerror(problem.errno)
     return str(problem)
+
+
+Links = Mapping[Address, Client]
+"""Connections to several nodes."""
+
+
+@asynccontextmanager
+async def open_links(addresses: Sequence[Address], credentials: Credentials) -> AsyncIterator[Links]:
+    """Connect to all addresses concurrently."""
+    links: dict[Address, Client] = {}
+
+    async def open_one(address: Address) -> None:
+        links[address] = await connect(address, credentials)
+
+    try:
+        await for_each(list(addresses), open_one)
+        yield links
+    finally:
+        with trio.CancelScope(shield=True):
+            for link in links.values():
+                await link.aclose()

@@ -6,8 +6,7 @@ import argparse
 from collections.abc import Sequence
 from fractions import Fraction
 
-from shoal.cli.addresses import Address, parse_address, parse_seeds
-from shoal.cli.topology import SlotRange
+from shoal.cli.network.addresses import Address, parse_address, parse_seeds
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -44,9 +43,9 @@ def slot_amount(text: str) -> int:
     return integer(text, 1, SLOT_COUNT)
 
 
-def ranges(text: str) -> Sequence[SlotRange]:
+def ranges(text: str) -> Sequence[tuple[int, int]]:
     """Single slots and inclusive ranges, such as `0-99,200`."""
-    ranges: list[SlotRange] = []
+    ranges: list[tuple[int, int]] = []
     for part in text.split(","):
         first, dash, last = (word.strip() for word in part.partition("-"))
         start = integer(first, 0, SLOT_COUNT - 1)

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import Connection, Credentials, connected
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials, connected
 
 _MARK_LENGTH = 40
 _HEADER_MAX = 1024
@@ -38,7 +38,7 @@ async def save_snapshot(address: Address, credentials: Credentials, path: Path) 
             if await _has_valkey_field_expiry(link):
                 await link.call("REPLCONF", "version", "9.0.0")
             async with await trio.open_file(partial, "wb") as file:
-                async for data in _receive_snapshot(link.take_over(), address):
+                async for data in _receive_snapshot(link.raw_stream(), address):
                     if not size and not data.startswith(_MAGIC):
                         raise CliError(f"{address} sent something that is no snapshot: {data[:16]!r}")
                     size += len(data)
@@ -53,7 +53,7 @@ async def save_snapshot(address: Address, credentials: Credentials, path: Path) 
     return size
 
 
-async def _has_valkey_field_expiry(link: Connection) -> bool:
+async def _has_valkey_field_expiry(link: Client) -> bool:
     """Whether this is a Valkey with hash fields that expire.
 
     Unless its client names a version, Valkey sends an old format. More servers can load that, but it cannot

@@ -34,7 +34,7 @@ def discard_output() -> None:
         os.close(null)
 
 
-def tell(text: str, *, end: str = "\n") -> None:
+def print_stderr(text: str, *, end: str = "\n") -> None:
     """Print a notice or a prompt on standard error, ignoring failures."""
     with suppress(OSError):
         print(text, end=end, file=sys.stderr, flush=True)

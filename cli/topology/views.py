@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from shoal.cli.addresses import BUS_PORT_OFFSET, Address
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, Address
 from shoal.cluster.slots import SLOT_COUNT
 
 SlotRange = tuple[int, int]
@@ -23,7 +23,7 @@ class TopologyError(CliError):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeLine:
+class NodeEntry:
     """One line of CLUSTER NODES.
 
     `migrating` has (slot, target id) pairs and `importing` (slot, source id) pairs. Only the `myself` line
@@ -51,12 +51,12 @@ class NodeLine:
         return "myself" in self.flags
 
     @property
-    def is_reachable_in_principle(self) -> bool:
+    def is_addressable(self) -> bool:
         """Whether the node has an address and has completed its handshake."""
         return not self.flags & {"noaddr", "handshake"} and self.port > 0
 
 
-def parse_cluster_nodes(text: str) -> list[NodeLine]:
+def parse_cluster_nodes(text: str) -> list[NodeEntry]:
     """The lines of a CLUSTER NODES reply. Raises TopologyError unless exactly one is `myself`."""
     lines = [_parse_line(line) for line in text.split("\n") if line.strip()]
     if sum(line.is_myself for line in lines) != 1:
@@ -64,7 +64,7 @@ def parse_cluster_nodes(text: str) -> list[NodeLine]:
     return lines
 
 
-def _parse_line(line: str) -> NodeLine:
+def _parse_line(line: str) -> NodeEntry:
     fields = line.split()
     if len(fields) < 8 or not _is_node_id(fields[0]):
         raise TopologyError(f"cannot make sense of this CLUSTER NODES line: {line[:200]}")
@@ -79,7 +79,7 @@ def _parse_line(line: str) -> NodeLine:
             (migrating if arrow == "->-" else importing).append((slot, peer))
         else:
             ranges.append(_parse_range(item))
-    return NodeLine(
+    return NodeEntry(
         id=node_id,
         host=host,
         port=port,
@@ -148,13 +148,13 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class LiveNode:
     """A reachable node: its own line, its address, its key count and its whole view."""
 
-    line: NodeLine
+    line: NodeEntry
     address: Address
     keys: int
-    view: tuple[NodeLine, ...]
+    view: tuple[NodeEntry, ...]
 
     @property
     def id(self) -> str:
@@ -181,20 +181,20 @@ class Node:
 class Unreachable:
     """A known node that did not reply, and the reason."""
 
-    line: NodeLine
+    line: NodeEntry
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterView:
+class Topology:
     """Every node's view, the seed's first. `unreachable` holds nodes the seed knows that did not answer."""
 
     seed: Address
-    nodes: tuple[Node, ...]
+    nodes: tuple[LiveNode, ...]
     unreachable: tuple[Unreachable, ...] = field(default=())
 
     @property
-    def primaries(self) -> list[Node]:
+    def primaries(self) -> list[LiveNode]:
         return [node for node in self.nodes if node.is_primary]
 
     @property
@@ -213,13 +213,13 @@ class ClusterView:
         return [lost for lost in self.unreachable if lost.line.id in orphaned]
 
     @property
-    def replicas(self) -> list[Node]:
+    def replicas(self) -> list[LiveNode]:
         return [node for node in self.nodes if not node.is_primary]
 
-    def replicas_of(self, primary_id: str) -> list[Node]:
+    def replicas_of(self, primary_id: str) -> list[LiveNode]:
         return [node for node in self.replicas if node.line.primary_id == primary_id]
 
-    def find(self, text: str) -> Node:
+    def find(self, text: str) -> LiveNode:
         """Find a node by id, address, unique id prefix or unique port. Raises CliError."""
         for node in self.nodes:
             if node.id == text.lower() or str(node.address) == text:
@@ -234,22 +234,22 @@ class ClusterView:
         known = ", ".join(str(node.address) for node in self.nodes)
         raise CliError(f"no node {text} in this cluster; give a node's id or one of {known}")
 
-    def find_primary(self, text: str) -> Node:
+    def find_primary(self, text: str) -> LiveNode:
         """As `find`, but the node must be a primary."""
         node = self.find(text)
         if not node.is_primary:
             raise CliError(f"{node.address} is a replica; give its primary, {node.line.primary_id}")
         return node
 
-    def owners(self) -> dict[int, list[Node]]:
+    def owners(self) -> dict[int, list[LiveNode]]:
         """Map each slot to the primaries that claim it. A healthy cluster has one per slot."""
-        owners: dict[int, list[Node]] = {}
+        owners: dict[int, list[LiveNode]] = {}
         for node in self.primaries:
             for slot in slots_in(node.line.ranges):
                 owners.setdefault(slot, []).append(node)
         return owners
 
-    def least_replicated_primary(self, *, excluding: str = "") -> Node:
+    def least_replicated_primary(self, *, excluding: str = "") -> LiveNode:
         """The primary with the fewest replicas. Ties go to the first."""
         candidates = [node for node in self.primaries if node.id != excluding]
         if not candidates:
@@ -257,6 +257,6 @@ class ClusterView:
         return min(candidates, key=lambda node: len(self.replicas_of(node.id)))
 
 
-def node_address(line: NodeLine, reached_at: Address) -> Address:
+def node_address(line: NodeEntry, reached_at: Address) -> Address:
     """The node's address. If it has no IP yet, use the host at which we reached the seed."""
     return Address(line.host or reached_at.host, line.port)

@@ -7,16 +7,16 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from shoal.cli.addresses import Address
-from shoal.cli.client import CONNECT_TIMEOUT, Connection, Credentials, connect
+from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.output import text_of
-from shoal.cli.replies import Reply
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect
+from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
-from shoal.cli.topology import (
-    ClusterView,
-    Node,
-    NodeLine,
+from shoal.cli.topology.views import (
+    LiveNode,
+    NodeEntry,
+    Topology,
     TopologyError,
     Unreachable,
     node_address,
@@ -33,17 +33,17 @@ class Cluster:
     def __init__(self, seed: Address, credentials: Credentials) -> None:
         self.seed = seed
         self.credentials = credentials
-        self._connections: dict[str, Connection] = {}
+        self._connections: dict[str, Client] = {}
         self._silent: set[str] = set()
-        self.view = ClusterView(seed, ())
+        self.view = Topology(seed, ())
 
-    def connection(self, node_id: str) -> Connection:
+    def connection(self, node_id: str) -> Client:
         """The connection to a node that answered when the view was loaded."""
         if node_id not in self._connections:
             raise ConnectionLostError(f"node {node_id} does not answer")
         return self._connections[node_id]
 
-    async def load(self) -> ClusterView:
+    async def load(self) -> Topology:
         """Read the node list from the seed, then every node's view. Raises if no seed is usable.
 
         Nodes that did not reply last time get a shorter timeout.
@@ -52,11 +52,11 @@ class Cluster:
             await self._drop(node_id)
         first, seed = await self._read_seed()
         self._connections[first.id] = seed
-        others = [line for line in first.view if not line.is_myself and line.is_reachable_in_principle]
+        others = [line for line in first.view if not line.is_myself and line.is_addressable]
         answers = await for_each(others, lambda line: self._read_other(line, seed.address))
-        self.view = ClusterView(
+        self.view = Topology(
             self.seed,
-            (first, *(answer for answer in answers if isinstance(answer, Node))),
+            (first, *(answer for answer in answers if isinstance(answer, LiveNode))),
             tuple(answer for answer in answers if isinstance(answer, Unreachable)),
         )
         return self.view
@@ -75,7 +75,7 @@ class Cluster:
         for connection in self._connections.values():
             await connection.aclose()
 
-    async def _read_seed(self) -> tuple[Node, Connection]:
+    async def _read_seed(self) -> tuple[LiveNode, Client]:
         """Read the seed's view, falling back to any other connected node."""
         known = {link.address: (node_id, link) for node_id, link in self._connections.items()}
         lost: CliError | None = None
@@ -89,7 +89,7 @@ class Cluster:
         assert lost is not None
         raise lost
 
-    async def _read_first(self, address: Address, connected: Connection | None) -> tuple[Node, Connection]:
+    async def _read_first(self, address: Address, connected: Client | None) -> tuple[LiveNode, Client]:
         link = connected or await connect(address, self.credentials)
         try:
             return await read_node(link), link
@@ -103,7 +103,7 @@ class Cluster:
         if dropped is not None:
             await dropped.aclose()
 
-    async def _read_other(self, line: NodeLine, reached_at: Address) -> Node | Unreachable:
+    async def _read_other(self, line: NodeEntry, reached_at: Address) -> LiveNode | Unreachable:
         try:
             connection = self._connections.get(line.id)
             if connection is None:
@@ -137,7 +137,7 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
             await cluster.aclose()
 
 
-async def read_node(connection: Connection) -> Node:
+async def read_node(connection: Client) -> LiveNode:
     """Read one node's view and key count. Raises CliError if it is not in cluster mode."""
     nodes, keys = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",)])
     if isinstance(nodes, ReplyError):
@@ -146,7 +146,7 @@ async def read_node(connection: Connection) -> Node:
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))
     myself = next(line for line in view if line.is_myself)
-    return Node(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view))
+    return LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view))
 
 
 def expect_text(reply: Reply) -> str:

@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from typing import NoReturn
 
 
-class CommandLine(argparse.ArgumentParser):
+class CommandParser(argparse.ArgumentParser):
     """A parser whose first argument is the name of a command."""
 
     def __init__(self, *, prog: str, description: str, epilog: str) -> None:

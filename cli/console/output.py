@@ -13,8 +13,8 @@ import unicodedata
 from collections.abc import Mapping, Sequence
 from typing import TextIO
 
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import OutputError
-from shoal.cli.terminal import tell
 
 Json = str | int | float | bool | Sequence["Json"] | Mapping[str, "Json"] | None
 
@@ -80,7 +80,7 @@ class Printer:
         self.errors.append(text)
         self.line(f"[ERR] {text}", _RED)
 
-    def start_over(self) -> None:
+    def clear_problems(self) -> None:
         """Discard the warnings and errors so far, after they have been fixed."""
         self.errors.clear()
         self.warnings.clear()
@@ -113,7 +113,7 @@ def confirm(printer: Printer, question: str, *, assume_yes: bool) -> bool:
     """Ask for confirmation unless `assume_yes`. Only the full word `yes` counts, typed or piped."""
     if assume_yes:
         return True
-    tell(f"{escape(question)} (type 'yes' to accept): ", end="")
+    print_stderr(f"{escape(question)} (type 'yes' to accept): ", end="")
     answer = sys.stdin.readline()
     if answer.strip().lower() == "yes":
         return True

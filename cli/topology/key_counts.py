@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from shoal.cli.client import Connection
-from shoal.cli.discovery import Cluster
+from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
-from shoal.cli.topology import Node
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.views import LiveNode
 
 _COUNT_AT_ONCE = 2048
 
@@ -15,7 +15,7 @@ KeyCounts = Mapping[int, Mapping[str, int]]
 """Slot -> id of a primary that holds keys of it -> number of keys."""
 
 
-async def count_keys(node: Connection, slots: Sequence[int]) -> list[int]:
+async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
     """How many keys a node holds in each of these slots."""
     counts: list[int] = []
     for start in range(0, len(slots), _COUNT_AT_ONCE):
@@ -29,7 +29,7 @@ async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
     """Count the keys of these slots on all primaries."""
     primaries = [node for node in cluster.view.primaries if node.keys]
 
-    async def count(node: Node) -> list[int]:
+    async def count(node: LiveNode) -> list[int]:
         return await count_keys(cluster.connection(node.id), slots)
 
     columns = await for_each(primaries, count)

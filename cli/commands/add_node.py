@@ -1,0 +1,97 @@
+"""`shoal add-node`: add an empty node to a cluster."""
+
+from __future__ import annotations
+
+import trio
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.topology.agreement import GossipNudger, meet_command
+from shoal.cli.topology.creation import require_empty
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
+from shoal.cli.topology.health import check
+from shoal.cli.topology.readiness import SERVING_TIMEOUT, sees_whole_cluster, wait_until
+from shoal.cli.topology.reports import describe, report
+from shoal.cli.topology.views import LiveNode
+
+JOIN_TIMEOUT = 30.0
+
+
+async def run_add_node(
+    new: Address,
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    replica: bool,
+    primary_id: str | None,
+) -> int:
+    """Add the node as a replica or as a primary without slots."""
+    async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
+        view = cluster.view
+        printer.step(f"Adding node {new} to cluster {seed}")
+        health = check(view)
+        report(view, health, printer)
+        if not health.sound:
+            raise CliError(
+                "Please fix your cluster problems before adding a node: see the report above, and shoal fix"
+            )
+        primary = None
+        if primary_id is not None:
+            primary = view.find_primary(primary_id)
+        elif replica:
+            primary = view.least_replicated_primary()
+            printer.line(f"Automatically selected master {primary.address}")
+        await require_empty([link])
+        node = await read_node(link)
+        if primary is None:
+            await _copy_functions(cluster, link, printer)
+        printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
+        known = view.nodes[0]
+        expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
+        await _wait_until_joined(cluster, node, role=None)
+        if primary is not None:
+            printer.step(f"Configure node as replica of {primary.address}.")
+            expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
+            await _wait_until_joined(cluster, node, role=primary.id)
+        # A node refuses commands for a while after it starts, including keys migrated to it.
+        with trio.move_on_after(SERVING_TIMEOUT):
+            await wait_until({new: link}, sees_whole_cluster)
+        printer.ok("New node added correctly.")
+        printer.document({"nodes": describe(cluster.view)})
+    return 0
+
+
+async def _wait_until_joined(cluster: Cluster, new: LiveNode, *, role: str | None) -> None:
+    """Wait until every node knows the new one, as a replica of `role` if that is given."""
+    before = {node.id for node in cluster.view.nodes} | {new.id}
+    nudger = GossipNudger()
+    with trio.move_on_after(JOIN_TIMEOUT):
+        while True:
+            view = await cluster.load()
+            links = {node.address: cluster.connection(node.id) for node in view.nodes}
+            await nudger.nudge(links, {node.address: node.view for node in view.nodes})
+            seen = [line for node in view.nodes for line in node.view if line.id == new.id]
+            everywhere = before <= {node.id for node in view.nodes} and len(seen) == len(view.nodes)
+            if everywhere and all(line.primary_id == role and "handshake" not in line.flags for line in seen):
+                return
+            await trio.sleep(POLL_SECONDS)
+    raise CliError(
+        f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds; "
+        "can the nodes reach each other's bus ports?"
+    )
+
+
+async def _copy_functions(cluster: Cluster, link: Client, printer: Printer) -> None:
+    """Copy the function libraries to a new primary. A replica gets them by replication."""
+    source = cluster.connection(cluster.view.primaries[0].id)
+    (dump,) = await source.call_many([("FUNCTION", "DUMP")])
+    if not isinstance(dump, bytes):
+        return
+    printer.step(f"Send FUNCTION RESTORE to {link.address}")
+    (reply,) = await link.call_many([("FUNCTION", "RESTORE", dump)])
+    if isinstance(reply, ReplyError):
+        raise ReplyError(f"{link.address} does not take the cluster's functions ({reply}); FUNCTION FLUSH it")

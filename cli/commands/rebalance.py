@@ -1,0 +1,84 @@
+"""`shoal rebalance`: distribute the slots among the primaries by weight."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from fractions import Fraction
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_runner import describe_moves, run_plan
+from shoal.cli.migration.preparation import require_movable, resumed_moves
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
+from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.slot_plans import Move, plan_rebalance
+from shoal.cli.topology.views import Topology
+
+
+async def run_rebalance(
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    options: MigrateOptions,
+    *,
+    weights: Sequence[tuple[str, Fraction]],
+    use_empty: bool,
+    threshold: float,
+    simulate: bool,
+) -> int:
+    """Move the fewest slots that give every primary its share."""
+    async with open_cluster(seed, credentials) as cluster:
+        open_slots = await require_movable(cluster, printer)
+        view = cluster.view
+        shares = _weights(view, weights, use_empty, printer)
+        moves = resumed_moves(open_slots)
+        moves += plan_rebalance(_slots_after(view, moves, shares), shares, threshold)
+        if not moves:
+            printer.line(
+                f"*** No rebalancing needed! All nodes are within the {threshold:.2f}% threshold.",
+                "\x1b[33;1m",
+            )
+            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
+            return 0
+        total = float(sum(shares.values()))
+        printer.step(f"Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
+        addresses = {node.id: node.address for node in view.nodes}
+        for move in moves:
+            count = len(move.slots)
+            printer.line(f"Moving {count} slots from {addresses[move.source]} to {addresses[move.target]}")
+        if simulate:
+            printer.line("Simulated only: nothing was moved.")
+            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": describe_moves(moves)})
+            return 0
+        return await run_plan(cluster, moves, printer, options)
+
+
+def _slots_after(
+    view: Topology, moves: Sequence[Move], shares: Mapping[str, Fraction]
+) -> dict[str, list[int]]:
+    """Return the slots that each participating node will own after `moves`."""
+    owner = {slot: node.id for node in view.primaries for slot in node.slots}
+    owner.update({slot: move.target for move in moves for slot in move.slots})
+    slots: dict[str, list[int]] = {node_id: [] for node_id in shares}
+    for slot, node_id in owner.items():
+        if node_id in slots:
+            slots[node_id].append(slot)
+    return slots
+
+
+def _weights(
+    view: Topology, given: Sequence[tuple[str, Fraction]], use_empty: bool, printer: Printer
+) -> dict[str, Fraction]:
+    """Return each participating primary's weight, 1 by default. Empty primaries need `use_empty`."""
+    named = {view.find_primary(text).id: weight for text, weight in given}
+    shares = {
+        node.id: named.get(node.id, Fraction(1)) for node in view.primaries if node.line.ranges or use_empty
+    }
+    for node_id in named.keys() - shares.keys():
+        address = view.find(node_id).address
+        printer.warning(f"{address} has no slots, and gets none without --use-empty-primaries.")
+    if not any(shares.values()):
+        raise CliError("all weights are zero; give at least one node a weight above 0")
+    return shares

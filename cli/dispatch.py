@@ -1,0 +1,176 @@
+"""Map parsed arguments to the function that runs the command."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+
+from shoal.cli.commands import (
+    add_node,
+    backup,
+    call,
+    check,
+    create,
+    del_node,
+    down,
+    fix,
+    import_keys,
+    info,
+    rebalance,
+    reshard,
+    set_timeout,
+    status,
+    up,
+)
+from shoal.cli.console.output import Printer
+from shoal.cli.console.terminal import ask_password
+from shoal.cli.errors import CliError
+from shoal.cli.local.nodes import ServerCommand
+from shoal.cli.local.settings import initial_settings, refuse_lone_password
+from shoal.cli.local.state import default_directory
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.network.client import Credentials
+
+_CALL_FLAGS = {
+    "--cluster-only-masters": "only_primaries",
+    "--cluster-only-primaries": "only_primaries",
+    "--cluster-only-replicas": "only_replicas",
+    "--cluster-only-slaves": "only_replicas",
+}
+
+Work = Callable[[], Awaitable[int]]
+
+
+def bind_command(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+    """Return the command's async function with all its arguments bound."""
+    match options.command:
+        case "up" | "down" | "status":
+            return _bind_local(options, credentials, printer)
+        case "create" | "add-node" | "del-node":
+            return _bind_membership(options, credentials, printer)
+        case "reshard" | "rebalance" | "fix" | "import":
+            return _bind_migration(options, credentials, printer)
+        case "check-rdb" | "check-aof":
+            return _bind_file_check(options, printer)
+    common = options.seed, credentials, printer
+    match options.command:
+        case "check":
+            return partial(check.run_check, *common, search_multiple_owners=options.search_multiple_owners)
+        case "info":
+            return partial(info.run_info, *common)
+        case "backup":
+            return partial(backup.run_backup, *common, directory=Path(options.directory))
+        case "set-timeout":
+            return partial(set_timeout.run_set_timeout, *common, milliseconds=options.milliseconds)
+    return _bind_call(options, credentials, printer)
+
+
+def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+    directory = Path(options.dir).absolute() if options.dir else default_directory(options.port)
+    if options.command == "down":
+        return partial(down.run_down, directory, printer)
+    if options.command == "status":
+        return partial(status.run_status, directory, credentials, printer)
+    cluster = up.choose_cluster(directory, options.host, options.port, options.primaries, options.replicas)
+    refuse_lone_password(options.directives, credentials)
+    settings = initial_settings(
+        credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
+    )
+    directives = [*options.directives]
+    if options.node_timeout is not None:
+        directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]
+    server = ServerCommand(up.find_server(options.server), directives, settings)
+    return partial(up.run_up, cluster, directory, server, credentials, printer, detach=options.detach)
+
+
+def _bind_membership(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+    if options.command == "create":
+        return partial(
+            create.run_create,
+            options.addresses,
+            credentials,
+            printer,
+            replicas=options.replicas,
+            yes=options.yes,
+            if_needed=options.if_needed,
+        )
+    if options.command == "add-node":
+        return partial(
+            add_node.run_add_node,
+            options.new,
+            options.seed,
+            credentials,
+            printer,
+            replica=options.replica,
+            primary_id=options.primary_id,
+        )
+    return partial(del_node.run_del_node, options.seed, credentials, printer, node_id=options.node)
+
+
+def _bind_migration(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+    migrate = MigrateOptions(options.timeout, options.pipeline, options.replace)
+    common = options.seed, credentials, printer, migrate
+    if options.command == "reshard":
+        return partial(
+            reshard.run_reshard,
+            *common,
+            sources=getattr(options, "from"),
+            target=options.to,
+            count=options.slots,
+            ranges=options.ranges,
+            yes=options.yes,
+        )
+    if options.command == "rebalance":
+        return partial(
+            rebalance.run_rebalance,
+            *common,
+            weights=options.weight,
+            use_empty=options.use_empty_primaries,
+            threshold=options.threshold,
+            simulate=options.simulate,
+        )
+    if options.command == "fix":
+        return partial(
+            fix.run_fix,
+            *common,
+            search_multiple_owners=options.search_multiple_owners,
+            with_unreachable=options.fix_with_unreachable_masters,
+            dry_run=options.dry_run,
+            yes=options.yes,
+        )
+    source = getattr(options, "from")
+    password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
+    login = Credentials(options.from_user, password, options="--from-pass (and --from-user)")
+    return partial(
+        import_keys.run_import, *common, source=source, source_credentials=login, copy=options.copy
+    )
+
+
+def _bind_file_check(options: Namespace, printer: Printer) -> Work:
+    # Imported late, because only these commands need the server's file readers and value types.
+    from shoal.cli.commands import check_aof, check_rdb
+
+    path = Path(options.file)
+    if options.command == "check-rdb":
+        return partial(check_rdb.run_check_rdb, path, printer)
+    return partial(check_aof.run_check_aof, path, printer, fix=options.fix, yes=options.yes)
+
+
+def _bind_call(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+    words: list[str] = options.words
+    # redis-cli also accepts these flags after the command, and no command has such arguments.
+    while words and words[-1] in _CALL_FLAGS:
+        setattr(options, _CALL_FLAGS[words.pop()], True)
+    if not words:
+        raise CliError("no command to send; write it after the address: shoal call HOST:PORT DBSIZE")
+    return partial(
+        call.run_call,
+        options.seed,
+        credentials,
+        printer,
+        words,
+        only_primaries=options.only_primaries,
+        only_replicas=options.only_replicas,
+    )

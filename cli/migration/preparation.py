@@ -1,0 +1,65 @@
+"""Before a reshard or rebalance: check the cluster and pick up what an interrupted run left."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.health import OpenSlot, check, find_open_slots
+from shoal.cli.topology.reports import report
+from shoal.cli.topology.slot_plans import Move
+
+AGREEMENT_TIMEOUT = 5.0
+
+
+async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
+    """Refuse a cluster with disagreement or uncovered slots. Return the open slots that can be resumed.
+
+    A run that was interrupted near its end may leave nodes that have yet to learn the new owner, or a stale
+    mark on the source. Both are dealt with first.
+    """
+    await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
+    await _close_finished(cluster)
+    view = cluster.view
+    health = check(view)
+    report(view, health, printer, show_nodes=False)
+    if not health.agreed_and_covered:
+        raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
+    owners = view.owners()
+    continuable: list[OpenSlot] = []
+    for opened in health.open_slots:
+        if opened.target not in {node.id for node in view.primaries}:
+            raise CliError(
+                f"slot {opened.slot} is open towards {opened.target}, which is no primary here; run shoal fix"
+            )
+        if opened.source not in {node.id for node in owners[opened.slot]}:
+            raise CliError(
+                f"slot {opened.slot} is open from {opened.source}, which does not own it; run shoal fix"
+            )
+        continuable.append(opened)
+    return continuable
+
+
+async def _close_finished(cluster: Cluster) -> None:
+    """Close slots on their source if the target already owns them and no keys are left behind."""
+    owners = cluster.view.owners()
+    closed = False
+    for opened in find_open_slots(cluster.view):
+        if opened.target_marked or [node.id for node in owners.get(opened.slot, ())] != [opened.target]:
+            continue
+        source = cluster.connection(opened.source)
+        if await source.call("CLUSTER", "COUNTKEYSINSLOT", opened.slot) == 0:
+            await source.call("CLUSTER", "SETSLOT", opened.slot, "STABLE")
+            closed = True
+    if closed:
+        await cluster.load()
+
+
+def resumed_moves(open_slots: Sequence[OpenSlot]) -> list[Move]:
+    """Moves that finish what an earlier run left open."""
+    slots: dict[tuple[str, str], list[int]] = {}
+    for opened in open_slots:
+        slots.setdefault((opened.source, opened.target), []).append(opened.slot)
+    return [Move(source, target, tuple(opened)) for (source, target), opened in slots.items()]

@@ -1,0 +1,65 @@
+"""Check whether nodes agree on slots and roles, and help them agree sooner."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import trio
+
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Command, Links
+from shoal.cli.topology.views import NodeEntry, SlotRange
+
+_REPEAT_MEET_SECONDS = 0.3
+Views = Mapping[Address, Sequence[NodeEntry]]
+
+
+def meet_command(link: Client, line: NodeEntry) -> Command:
+    """The command that makes its receiver meet the node at the other end of `link`."""
+    return ("CLUSTER", "MEET", link.peer_ip, line.port, line.bus_port)
+
+
+class GossipNudger:
+    """Speeds up gossip with redundant CLUSTER MEET commands.
+
+    Slots and roles spread with pings, and a node pings each peer only about once per half node timeout. Even
+    a small cluster can take many seconds to agree. CLUSTER MEET makes a node send its header at once, and a
+    peer that already knows the node applies it like any other. So we have each node meet the peers whose view
+    of it is stale.
+    """
+
+    def __init__(self) -> None:
+        self._last: dict[tuple[Address, Address], float] = {}
+
+    async def nudge(self, links: Links, views: Views) -> None:
+        """Send one round of MEETs. Call this repeatedly until the nodes agree."""
+        now = trio.current_time()
+        for subject, viewer in find_stale_views(views):
+            if now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
+                self._last[subject, viewer] = now
+                line = next(line for line in views[viewer] if line.is_myself)
+                await links[subject].call(*meet_command(links[viewer], line))
+
+
+def views_agree(views: Sequence[Sequence[NodeEntry]], count: int) -> bool:
+    """Whether all views have `count` nodes with the same slots and roles.
+
+    Pending handshakes are ignored. A duplicate handshake with a known node can last a whole node timeout.
+    """
+    shapes = {tuple(sorted(_shape(line) for line in view if line.is_addressable)) for view in views}
+    return len(shapes) == 1 and all(len(shape) == count for shape in shapes)
+
+
+def find_stale_views(views: Views) -> list[tuple[Address, Address]]:
+    """Return the (subject, viewer) pairs in which the viewer has the subject's slots or role wrong."""
+    pairs: list[tuple[Address, Address]] = []
+    for subject, own_view in views.items():
+        truth = next(line for line in own_view if line.is_myself)
+        for viewer, view in views.items():
+            if any(line.id == truth.id and _shape(line) != _shape(truth) for line in view):
+                pairs.append((subject, viewer))
+    return pairs
+
+
+def _shape(line: NodeEntry) -> tuple[str, str, tuple[SlotRange, ...]]:
+    return line.id, line.primary_id or "", line.ranges

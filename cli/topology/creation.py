@@ -1,0 +1,126 @@
+"""Form a cluster from empty nodes, as quickly as the protocol allows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import trio
+
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Command, Links
+from shoal.cli.tasks import POLL_SECONDS, for_each
+from shoal.cli.topology.agreement import (
+    GossipNudger,
+    meet_command,
+    views_agree,
+)
+from shoal.cli.topology.discovery import expect_ok, expect_text, read_node
+from shoal.cli.topology.slot_plans import Shard
+from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
+
+JOIN_TIMEOUT = 30.0
+_FULL_MESH_UP_TO = 32
+
+
+async def require_empty(links: Sequence[Client]) -> None:
+    """Raise unless every node is in cluster mode, knows no other node and holds no key."""
+
+    async def inspect(link: Client) -> None:
+        node = await read_node(link)
+        if len(node.view) > 1 or node.keys or node.line.ranges:
+            raise CliError(
+                f"Node {link.address} is not empty: it knows {len(node.view) - 1} other nodes, owns "
+                f"{node.slot_count} slots and holds {node.keys} keys. Give an unused node, or clear this "
+                "one with FLUSHALL and CLUSTER RESET HARD."
+            )
+
+    await for_each(links, inspect)
+
+
+async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
+    """Join empty nodes into one cluster. Returns when all nodes agree on slots and roles."""
+    order = [address for shard in shards for address in (shard.primary, *shard.replicas)]
+    await _assign_slots_and_epochs(links, shards, order)
+    nodes = {address: await read_node(links[address]) for address in order}
+    await _introduce(links, nodes)
+    with trio.move_on_after(JOIN_TIMEOUT) as deadline:
+        await for_each(
+            [(replica, shard.primary) for shard in shards for replica in shard.replicas],
+            lambda pair: _replicate(links[pair[0]], nodes[pair[1]].id),
+        )
+        await _wait_for_agreement(links, nodes)
+    if deadline.cancelled_caught:
+        raise CliError(
+            f"the nodes did not join within {JOIN_TIMEOUT:g} seconds; can they reach each other's bus ports?"
+        )
+
+
+async def _assign_slots_and_epochs(links: Links, shards: Sequence[Shard], order: Sequence[Address]) -> None:
+    """Assign slots to the primaries and a distinct config epoch to every node.
+
+    Otherwise all nodes would start at epoch 0 and have to resolve the collisions one by one.
+    """
+    ranges = {shard.primary: (shard.first, shard.last) for shard in shards}
+
+    async def assign(address: Address) -> None:
+        link = links[address]
+        if address in ranges:
+            await _add_slots(link, *ranges[address])
+        epoch = order.index(address) + 1
+        (reply,) = await link.call_many([("CLUSTER", "SET-CONFIG-EPOCH", epoch)])
+        expect_ok(reply, f"setting the config epoch of {address}")
+
+    await for_each(order, assign)
+
+
+async def _add_slots(link: Client, first: int, last: int) -> None:
+    commands: list[Command] = [("CLUSTER", "ADDSLOTSRANGE", first, last)]
+    (reply,) = await link.call_many(commands)
+    if isinstance(reply, ReplyError) and "subcommand" in str(reply).lower():
+        # Servers before version 7 have only the long form.
+        (reply,) = await link.call_many([("CLUSTER", "ADDSLOTS", *range(first, last + 1))])
+    expect_ok(reply, f"assigning slots to {link.address}")
+
+
+async def _introduce(links: Links, nodes: Mapping[Address, LiveNode]) -> None:
+    """Send CLUSTER MEET. In a small cluster all pairs meet, which avoids waiting for gossip."""
+    order = list(nodes)
+    mesh = len(order) <= _FULL_MESH_UP_TO
+
+    async def introduce(address: Address) -> None:
+        index = order.index(address)
+        others = order[:index] if mesh else order[: min(index, 1)]
+        commands = [meet_command(links[other], nodes[other].line) for other in others]
+        for reply in await links[address].call_many(commands):
+            expect_ok(reply, f"letting {address} meet the other nodes")
+
+    await for_each(order, introduce)
+
+
+async def _replicate(link: Client, primary_id: str) -> None:
+    """Make a node a replica, as soon as it knows the primary."""
+    while True:
+        try:
+            await link.call("CLUSTER", "REPLICATE", primary_id)
+            return
+        except ReplyError as error:
+            if "Unknown node" not in str(error):
+                raise
+        await trio.sleep(POLL_SECONDS)
+
+
+async def _wait_for_agreement(links: Links, nodes: Mapping[Address, LiveNode]) -> None:
+    """Wait until all nodes know each other and report the same slot owners and roles."""
+    nudger = GossipNudger()
+    while True:
+        texts = await for_each(list(links.values()), _nodes_text)
+        views = dict(zip(links, (parse_cluster_nodes(text) for text in texts), strict=True))
+        if views_agree(list(views.values()), len(nodes)):
+            return
+        await nudger.nudge(links, views)
+        await trio.sleep(POLL_SECONDS)
+
+
+async def _nodes_text(link: Client) -> str:
+    return expect_text(await link.call("CLUSTER", "NODES"))

@@ -1,0 +1,109 @@
+"""Health checks over the views of all nodes: agreement, open slots and coverage. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+
+from shoal.cli.topology.key_counts import KeyCounts
+from shoal.cli.topology.views import SlotRange, Topology
+from shoal.cluster.slots import SLOT_COUNT, slot_ranges
+
+
+@dataclass(frozen=True, slots=True)
+class OpenSlot:
+    """A slot that is moving from `source` to `target`. In a normal migration, both ends mark it."""
+
+    slot: int
+    source: str
+    target: str
+    source_marked: bool
+    target_marked: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Health:
+    """The result of all checks. `multiple_owners` maps a slot to the nodes that claim it or hold its keys."""
+
+    disagreeing: tuple[str, ...]
+    open_slots: tuple[OpenSlot, ...]
+    uncovered: tuple[SlotRange, ...]
+    multiple_owners: dict[int, list[str]]
+    unreachable: tuple[str, ...]
+
+    @property
+    def agreed_and_covered(self) -> bool:
+        """Whether slots may be moved. Open slots are allowed, because the move may close them."""
+        return not (self.disagreeing or self.uncovered)
+
+    @property
+    def sound(self) -> bool:
+        return self.agreed_and_covered and not self.open_slots
+
+
+def check(view: Topology, counts: KeyCounts | None = None) -> Health:
+    """Run all checks. With `counts`, also find nodes that hold keys of slots that they do not own."""
+    owners = view.owners()
+    return Health(
+        disagreeing=tuple(_disagreements(view)),
+        open_slots=tuple(find_open_slots(view)),
+        uncovered=tuple(slot_ranges(slot for slot in range(SLOT_COUNT) if slot not in owners)),
+        multiple_owners=_multiple_owners(view, counts or {}),
+        unreachable=tuple(
+            f"{lost.line.host}:{lost.line.port} ({lost.line.id[:8]}...): {lost.reason}"
+            for lost in view.unreachable
+        ),
+    )
+
+
+def _multiple_owners(view: Topology, counts: KeyCounts) -> dict[int, list[str]]:
+    owners = {slot: {node.id for node in nodes} for slot, nodes in view.owners().items()}
+    for slot, holders in counts.items():
+        owners.setdefault(slot, set()).update(holders)
+    return {
+        slot: [str(node.address) for node in view.primaries if node.id in ids]
+        for slot, ids in sorted(owners.items())
+        if len(ids) > 1
+    }
+
+
+def find_open_slots(view: Topology) -> list[OpenSlot]:
+    """Pair up the marks of sources and targets. The result is sorted by slot."""
+    marks: dict[tuple[int, str, str], set[str]] = {}
+    for node in view.primaries:
+        for slot, target in node.line.migrating:
+            marks.setdefault((slot, node.id, target), set()).add("source")
+        for slot, source in node.line.importing:
+            marks.setdefault((slot, source, node.id), set()).add("target")
+    return [
+        OpenSlot(slot, source, target, "source" in ends, "target" in ends)
+        for (slot, source, target), ends in sorted(marks.items())
+    ]
+
+
+def _disagreements(view: Topology) -> list[str]:
+    """Describe each node whose slot map differs from the most common one."""
+    views = {node.id: node.slot_owners() for node in view.nodes}
+    common, _ = Counter(views.values()).most_common(1)[0]
+    expected = _owner_by_slot(common)
+    sentences: list[str] = []
+    for node in view.nodes:
+        if views[node.id] == common:
+            continue
+        believed = _owner_by_slot(views[node.id])
+        differing = [slot for slot in range(SLOT_COUNT) if believed.get(slot) != expected.get(slot)]
+        slot = differing[0] if differing else 0
+        sentences.append(
+            f"{node.address} sees {len(differing)} slots otherwise than most nodes; slot {slot}: "
+            f"{believed.get(slot, 'nobody')} instead of {expected.get(slot, 'nobody')}"
+        )
+    return sentences
+
+
+def _owner_by_slot(owners: tuple[tuple[str, tuple[SlotRange, ...]], ...]) -> dict[int, str]:
+    return {
+        slot: node_id
+        for node_id, ranges in owners
+        for first, last in ranges
+        for slot in range(first, last + 1)
+    }
