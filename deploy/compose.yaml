@@ -3,10 +3,10 @@
 #     docker compose -f deploy/compose.yaml up --detach --wait
 #     docker compose -f deploy/compose.yaml exec cluster shoal info node-0:7000
 #
-# Clients in containers connect to node-0:7000, clients on this machine to 127.0.0.1:7000. A cluster tells
-# its clients the address of every other node too, and these must be reachable from where the client is:
-# by default they are the containers' own, which on Linux the host reaches as well. For Docker Desktop,
-# rootless engines and clients on other machines, set SHOAL_HOST. deploy/README.md has the whole story.
+# Clients in containers connect to node-0:7000, clients on this machine to 127.0.0.1:7000. Clients must also
+# reach the addresses that the nodes announce. By default these are the containers' own, which a Linux host
+# can reach. For Docker Desktop, rootless engines and clients on other machines, set SHOAL_HOST.
+# See deploy/README.md for details.
 name: shoal
 
 x-image: &image
@@ -17,15 +17,15 @@ x-image: &image
 
 x-node: &node
   <<: *image
-  # What all nodes share is in the entry point, what they differ in is in each one's command.
+  # Shared options are in the entry point. Each node's own options are in its command.
   entrypoint: >-
     shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
     --cluster-announce-ip ${SHOAL_HOST:-''} --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-ip}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Saving a large dataset on the way out takes its time. There is no restart policy on purpose: a primary
-  # that comes back faster than its replica takes over comes back with what it last saved.
+  # Saving a large dataset at shutdown takes time. There is deliberately no restart policy: a primary that
+  # restarts before its replica takes over would serve its last snapshot and lose later writes.
   stop_grace_period: 60s
 
 x-health: &health
@@ -77,7 +77,7 @@ services:
     volumes: ["data-5:/data"]
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7005"]}
 
-  # Runs at every start: makes a cluster of new nodes, reunites old ones whose addresses have changed.
+  # Runs at every start. Creates the cluster, or reconnects nodes whose addresses have changed.
   create:
     <<: *image
     entrypoint: [shoal, create, --if-needed, "--yes", --replicas, "1"]
@@ -91,10 +91,10 @@ services:
       node-5: {condition: service_healthy}
     healthcheck: {disable: true}
     tmpfs: [/data]
-    # For engines that start everything at once, whatever the conditions say.
+    # For engines that ignore the conditions and start everything at once.
     restart: on-failure:30
 
-  # What an application depends on (condition: service_healthy), and a place to run `shoal` in.
+  # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
   cluster:
     <<: *image
     entrypoint: [sleep, infinity]

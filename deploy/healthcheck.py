@@ -1,11 +1,11 @@
 #!/usr/bin/env -S python3 -IS
-"""Tell by the exit status whether a node answers, or whether a cluster serves.
+"""Health check for containers. The exit status says whether a node replies or a cluster serves.
 
-    shoal-health [HOST:PORT]                 0 if the node answers (default 127.0.0.1:6379)
-    shoal-health --cluster HOST:PORT...      0 if one of these nodes says cluster_state:ok
+    shoal-health [HOST:PORT]                 0 if the node replies (default 127.0.0.1:6379)
+    shoal-health --cluster HOST:PORT...      0 if one of these nodes reports cluster_state:ok
 
-It runs every few seconds in every container, so it uses the standard library only and does without
-`site`. The password is taken from REDISCLI_AUTH; a node that asks for one is alive.
+It runs every few seconds in every container, so it uses only the standard library and skips `site`. The
+password comes from REDISCLI_AUTH. A node that asks for a password counts as alive.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ def main(arguments: list[str]) -> int:
 
 
 def is_alive(address: str) -> bool:
-    """The node takes commands, though maybe not ours."""
+    """Whether the node replies to PING, even with NOAUTH."""
     reply = exchange(address, ["PING"])
     return b"+PONG" in reply or b"-NOAUTH" in reply
 
 
 def sees_whole_cluster(address: str) -> bool:
-    """The node sees an owner for every slot."""
+    """Whether the node's cluster state is ok."""
     return b"cluster_state:ok" in exchange(address, ["CLUSTER", "INFO"])
 
 
 def exchange(address: str, command: list[str]) -> bytes:
-    """All that the node answers until it hangs up; nothing if it cannot be reached."""
+    """Send a command and read until the node disconnects. Returns no bytes if it is unreachable."""
     host, _, port = address.rpartition(":")
     password = os.environ.get("REDISCLI_AUTH")
     login = [["AUTH", password]] if password else []
@@ -52,9 +52,9 @@ def exchange(address: str, command: list[str]) -> bytes:
     return answer
 
 
-def encode(words: list[str]) -> bytes:
+def encode(arguments: list[str]) -> bytes:
     """A command as a RESP array of bulk strings."""
-    bulks = [b"$%d\r\n%b\r\n" % (len(word), word) for word in map(str.encode, words)]
+    bulks = [b"$%d\r\n%b\r\n" % (len(argument), argument) for argument in map(str.encode, arguments)]
     return b"*%d\r\n" % len(bulks) + b"".join(bulks)
 
 

@@ -1,4 +1,4 @@
-"""A command of your own: GREET key puts a greeting into the string a key holds, and returns it."""
+"""An example plug-in. GREET key replaces the name in a string with a greeting, and returns it."""
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import command
@@ -8,7 +8,7 @@ from shoal.node.resp.replies import Reply
 
 @command(
     "GREET", arity=2, flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST, group="string", since="1.0.0",
-    complexity="O(1)", summary="Greets whom a key names.", keys=one_key(KeyUse.RW | KeyUse.UPDATE),
+    complexity="O(1)", summary="Greets the name in a key.", keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(key_arg(),),
 )  # fmt: skip
 def greet(call: Call, key: bytes) -> Reply:
