@@ -1,0 +1,19 @@
+"""A node without its I/O: bytes and time go in, replies and effects come out.
+
+A runtime creates one `Server` and drives it in turns:
+
+1. `begin_turn` with the current time. Keys expire, timeouts fire and left-over commands run.
+2. `connect`, `receive_all` and `disconnect` for what happened on the sockets. Commands run here.
+3. `take_effects`, and perform them in order: append to the AOF, fsync, save nodes.conf, and so on.
+4. Only then send `session.out` for each session in `outgoing`, and close the sessions in `closing`.
+5. Start the next turn at once if `wants_turn`. Otherwise wait for input or for the next tick.
+
+`node/runtime/network/reactor.py` is the real loop, and `tests/unit/server/client.py` a minimal one.
+
+Start reading at `server.py`, which creates the parts. They share a `ServerContext`. A SET goes through
+`client_input.py`, `dispatch.py`, its handler in `node/commands`, and `propagation.py`. While one of the
+`gates.py` is closed, it also passes `gate_checks.py`, `eviction.py` and `runner.py` before its handler.
+
+This package may import `shoal.cluster` and all of `shoal.node` except the runtime. Within it, only `commands`
+and `server_session.py` may import `Server`.
+"""

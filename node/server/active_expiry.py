@@ -1,7 +1,7 @@
-"""The active expire cycle: keys whose time has come go though nobody asks for them.
+"""Deletes expired keys and hash fields in the background.
 
-On access an expired key is found at once. This is for those nobody asks for: so many a turn, and with more
-left the next turn goes on, so that a million keys of the same hour hold up nobody.
+An access detects an expired key by itself. This cycle is for keys that nobody accesses. It deletes a bounded
+number per turn, so that a million keys with the same expiry do not stall clients.
 """
 
 from __future__ import annotations
@@ -13,14 +13,12 @@ from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.propagation import Propagation
 
 EXPIRE_EVERY_MS = 20
-"""How often they are looked for."""
 
 EXPIRED_KEYS_PER_TURN = 100
-"""How many of them one turn deletes."""
 
 
 class ActiveExpiry:
-    """When it looks next, and what it does then."""
+    """The active expire cycle. `next_ms` is when it is due."""
 
     def __init__(self, context: ServerContext, propagation: Propagation, timer: CommandTimer) -> None:
         self._context = context
@@ -28,15 +26,15 @@ class ActiveExpiry:
         self._timer = timer
         self.next_ms = 0
         self.is_on = True
-        """Off only while a test wants expired keys to stay: DEBUG SET-ACTIVE-EXPIRE."""
+        """Tests turn it off with DEBUG SET-ACTIVE-EXPIRE."""
 
     @property
     def is_behind(self) -> bool:
-        """Whether more keys are due than a turn deletes."""
+        """Whether the last cycle left expired keys behind."""
         return self.next_ms <= self._context.keyspace.steady_ms
 
     def run(self, steady_ms: int) -> None:
-        """Delete keys and fields whose time has come, so many at a time."""
+        """Delete one batch of expired keys and fields from each database."""
         self.next_ms = steady_ms + EXPIRE_EVERY_MS
         if not self.is_on:
             return

@@ -20,17 +20,16 @@ from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.session import Session
 
 COMMANDS_PER_CLIENT_PER_TURN = 1000
-"""After so many commands a client waits for the next turn, so that a long pipeline starves nobody. It waits
-sooner if they take longer than `timer.SHARE_NS`."""
+"""Keeps a long pipeline from starving other clients. `command_timing.SHARE_NS` limits its time as well."""
 
 PARSE_BYTES = 64 * 1024
-"""How many bytes of what was read ahead become commands at a time: about a share of a turn."""
+"""How much of `read_ahead` is parsed at a time: about one client's share of a turn."""
 
 READ_ON_BYTES = 1024 * 1024
-"""How many of a large argument are read, or taken apart, in one turn."""
+"""How much of a large argument is read or parsed in one turn."""
 
 LEFT_OVER_NS = 5_000_000
-"""How long a turn goes on with commands left over from earlier ones, before it looks at what is new."""
+"""How long a turn runs left-over commands before it reads new input."""
 
 
 class ClientInput:
@@ -57,14 +56,14 @@ class ClientInput:
         """The clients that had commands left over when this turn began. The runtime does not read them."""
 
     def receive(self, session: Session, data: bytes) -> None:
-        """Bytes came from a client: run the commands they complete, up to the client's share of the turn."""
+        """Run the commands that `data` completes, up to the client's share of the turn."""
         self.receive_all([(session, data)])
 
     def receive_all(self, received: Iterable[tuple[Session, bytes]]) -> None:
-        """Bytes came from some clients: what each sent is taken apart before anything of it is run.
+        """Parse the input of several clients, then run their commands as one batch.
 
-        With a limit to their memory each is done with before the next: who takes too much then goes at once.
-        The commonest read, one short command, does not go by way of `feed`: a GET is a fiftieth cheaper so.
+        With `maxmemory-clients`, clients run one by one, so that one that uses too much is closed at once.
+        The most common read, one short command, bypasses `feed` because this is the hot path.
         """
         statistics, steady_ms = self._context.statistics, self._context.keyspace.steady_ms
         credit = self._client_limits.credit_bytes
@@ -119,7 +118,7 @@ class ClientInput:
             self._after_share(session)
 
     def _defer(self, session: Session, data: bytes) -> bool:
-        """Put aside what a client sends while earlier commands of it wait; whether that is so."""
+        """Buffer a client's input if it cannot run yet. Returns True if it must not be parsed now."""
         if self._client_eviction.limit:
             self._client_eviction.before_input(session, data)
             if session.closing:
@@ -139,7 +138,7 @@ class ClientInput:
         return False
 
     def run_left_over(self) -> None:
-        """Give everybody with commands left over a share of this turn, as far as there is time for it."""
+        """Give each client with left-over commands its share of this turn, as long as time allows."""
         self.busy = set(self._context.runnable)
         clock_ns = self._context.clock_ns
         until_ns = clock_ns() + LEFT_OVER_NS
@@ -149,10 +148,10 @@ class ClientInput:
                 return
 
     def run_pending(self, session: Session) -> None:
-        """Go on with a client's waiting commands, up to its share of a turn."""
+        """Run a client's pending commands, up to its share of a turn."""
         pending = session.pending
         if not self._client_limits.may_continue(session):
-            return  # whoever ends the wait, or sends the rest, calls again
+            return  # called again once the client is unblocked or has read its output
         if self._client_eviction.limit:
             self._client_eviction.touched.add(session)
         if _should_parse_more(session):
@@ -167,7 +166,7 @@ class ClientInput:
         self._after_share(session)
 
     def _after_share(self, session: Session) -> None:
-        """A client has had its share of the turn, or was stopped earlier: see to what else it has sent."""
+        """Schedule the remaining input of a client that has stopped running, or report its protocol error."""
         if session.closing:
             session.forget_input()
         elif session.has_input:
@@ -176,7 +175,7 @@ class ClientInput:
             self._refuse_protocol(session)
 
     def _refuse_protocol(self, session: Session) -> None:
-        """The client broke the protocol: say so and close, once everything before the break is done."""
+        """Report a protocol error and close the client, once all earlier commands have finished."""
         error = session.parser.error
         if session.closing or session.blocked is not None:
             return
@@ -189,10 +188,10 @@ class ClientInput:
 
 
 def _should_parse_more(session: Session) -> bool:
-    """Whether to take apart more of what a client sent: there is nothing to run, or too little for a turn.
+    """Whether there is unparsed input and too little is pending to fill a turn.
 
-    The second has what came in several reads while it waited run like what came in one. An AUTH among the
-    commands changes how those behind it are read, so there it has to run first.
+    Topping up lets input from several reads run like input from one. A pending AUTH changes the parser's
+    limits, so nothing is parsed ahead for a client that has not authenticated.
     """
     if not session.pending:
         return session.has_input
@@ -202,7 +201,7 @@ def _should_parse_more(session: Session) -> bool:
 
 
 def _next_part(session: Session) -> bytes:
-    """What the parser gets next of what was read ahead: nothing while it has more of what it got before."""
+    """Take the next chunk of `read_ahead`. It is empty while the parser is still busy with the last one."""
     parser = session.parser
     if parser.has_more:
         return b""

@@ -1,4 +1,4 @@
-"""One command as one server has it in its table."""
+"""A row of a server's command table."""
 
 from __future__ import annotations
 
@@ -8,34 +8,36 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.spec import CommandSpec, Flag, Handler, KeyUse
 
 NO_SINGLE_KEY = -1
-"""`CommandEntry.key_position` of a command that names several keys, or finds them by its other arguments."""
+"""The `key_position` of a command that has several keys, or whose arguments decide where its key is."""
 
 HISTOGRAM_BUCKETS = 64
 
 NOT_SERVED, SERVED_IF_ASKED, SERVED = range(3)
-"""Whom a node serves a key of this slot without a closer look: nobody; of an arriving slot those who ask for
-it (ASKING); of a slot that is its own, and neither leaves nor arrives, everybody."""
+"""Which commands may take the fast path for a slot: none, those that imply ASKING, or all.
+
+An importing slot is SERVED_IF_ASKED. A slot is SERVED if this node owns it and it is not open.
+"""
 
 ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
-"""Where commands belong that name no key, and are served, or keys of several slots, and are not."""
+"""Pseudo-slots for commands without keys (always served) and with keys in several slots (never served)."""
 
 
 RUN_INSIDE_MULTI = frozenset({"EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"})
 """Commands that a transaction does not queue."""
 
 READS, WRITES = range(2)
-"""The gates to the short way, see `Server.open_for`."""
+"""Indexes into `Gates.open_for`."""
 
 
 def nothing_served() -> bytearray:
-    """A node's table of how it serves each slot, before it has any."""
+    """The initial value of `Gates.served`."""
     served = bytearray(SLOT_COUNT + 2)
     served[ANY_SLOT] = SERVED
     return served
 
 
 class CommandEntry:
-    """A command in one server's table: its declaration, unpacked for speed, and what was counted of it."""
+    """A command's declaration, unpacked for speed, and its statistics."""
 
     __slots__ = (
         "changes_data",
@@ -71,32 +73,32 @@ class CommandEntry:
         self.min_args = spec.min_args
         self.max_args = spec.max_args
         self.shares_clock = True
-        """See `CommandTimer.flush`."""
+        """Whether consecutive calls are timed together. See `command_timing.py`."""
         self.is_light = False
-        """Whether its client simply goes on after it: it is quick, and changes nothing but its key."""
+        """Whether the command is quick and affects only its keys, so that the next one can follow at once."""
         self.is_write = bool(spec.flags & (Flag.WRITE | Flag.MAY_REPLICATE))
         self.gate = WRITES if self.is_write or spec.flags & Flag.NO_ASYNC_LOADING else READS
-        """Which gate must be open for it to take the short way. On a replica that of writes is closed."""
+        """The gate that must be open for the fast path. On a replica, WRITES is closed."""
         self.key_position = _single_key_position(spec)
-        """Where its only key or shard channel stands: 0 without one, NO_SINGLE_KEY if that takes a look."""
+        """The position of the only key or shard channel, 0 if there is none, or NO_SINGLE_KEY."""
         self.count_position = _count_position(spec)
-        """Where the number of its keys stands, which follow on it; 0 if there is no such number."""
+        """The position of a `numkeys` argument that the keys follow, or 0."""
         self.key_slice = _key_slice(spec)
-        """Where its keys stand if nothing but the number of its words tells; None if that takes a look."""
+        """The positions of the keys, if they depend only on the number of arguments."""
         self.names_keys = bool(spec.keys)
         self.needs_slot = SERVED_IF_ASKED if spec.flags & Flag.ASKING else SERVED
-        """How its key's slot must at least be served here for the command to take the short way."""
+        """The lowest level in `Gates.served` at which the command takes the fast path."""
         self.flag_bits = int(spec.flags)
-        """The flags as a plain number, which is quicker to test than an enumeration."""
+        """The flags as an int, which is faster to test than an enum."""
         self.changes_data = bool(spec.flags & Flag.WRITE)
         self.runs_in_scripts = not spec.flags & Flag.NOSCRIPT
         self.script_at = 1 if spec.group == "scripting" and spec.keys else 0
-        """Where the script or function stands that it runs; 0 if it runs none."""
+        """The position of the script or function that the command runs, or 0."""
         is_queued = spec.name not in RUN_INSIDE_MULTI and not spec.flags & Flag.NO_MULTI
         self.may_be_queued = is_queued and not self.script_at
-        """Whether a transaction takes it as it is: of a script the flags are to be looked up first."""
+        """Whether MULTI can queue it on the fast path. A script's flags must be looked up first."""
         self.looks_beyond_keys = not spec.keys or bool(self.script_at)
-        """Whether it may look at more than its keys hold, such as how far the stream of changes is."""
+        """Whether it may read state other than its keys, such as the replication offset."""
         self.reset_statistics()
 
     def slot(self, argv: Sequence[bytes]) -> int:
@@ -118,7 +120,6 @@ class CommandEntry:
         return slot
 
     def reset_statistics(self) -> None:
-        """Count from zero."""
         self.histogram_ns = [0] * HISTOGRAM_BUCKETS
         """How many calls took less than 2**n nanoseconds, but not less than 2**(n-1)."""
         self.nanoseconds = 0
@@ -132,12 +133,11 @@ class CommandEntry:
 
     @property
     def microseconds(self) -> int:
-        """How long all calls took together."""
+        """The total time of all calls."""
         return self.nanoseconds // 1000
 
     @property
     def calls(self) -> int:
-        """How often the command ran."""
         return sum(self.histogram_ns)
 
 
@@ -173,4 +173,4 @@ def _single_key_position(spec: CommandSpec) -> int:
 
 
 UNKNOWN = CommandEntry(CommandSpec("UNKNOWN", -(1 << 31), Flag(0), "", "", "", ""), lambda: None)
-"""Stands for a name that no command has, or only with another word. No number of words is enough for it."""
+"""Stands for an unknown or container command. No arity matches it, so it never takes the fast path."""

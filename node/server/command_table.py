@@ -1,4 +1,4 @@
-"""Every command as one server knows it, by the names its clients may call it and its subcommands."""
+"""Finds commands and subcommands by name."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LONGEST_QUOTED = 128
 
 
 class RenamingError(Exception):
-    """A `rename-command` that makes no sense; the message says why."""
+    """An invalid `rename-command` directive."""
 
     def __init__(self, renaming: Renaming, reason: str) -> None:
         super().__init__(reason)
@@ -24,14 +24,14 @@ class RenamingError(Exception):
 
 
 class CommandTable:
-    """The commands of one server, renamed as its configuration says."""
+    """The commands of one server, after `rename-command`."""
 
     def __init__(self, renamings: Iterable[Renaming]) -> None:
         self.entries: dict[bytes, CommandEntry] = {}
-        """By the name as clients spell it: lower case, upper case, and any mixture once seen."""
+        """Keyed by the name in lower case, in upper case, and in mixed spellings that clients have used."""
         self.subcommands: dict[bytes, dict[bytes, CommandEntry]] = {}
         self._bare_containers: dict[bytes, CommandEntry] = {}
-        """Containers that also do something by themselves: COMMAND."""
+        """Containers that also run without a subcommand, such as COMMAND."""
         self.all_entries: list[CommandEntry] = []
         self._foreign = {
             spec.full_name.encode(): CommandEntry(spec, spec.handler)
@@ -47,11 +47,11 @@ class CommandTable:
         return self.look_up(argv) is not None
 
     def can_replay(self, argv: Arguments) -> bool:
-        """Whether a primary or an append-only file may have this command, whatever its arguments."""
+        """Whether the command is accepted from a primary or the AOF. Its arguments are not checked."""
         return self.look_up(argv) is not None or argv[0].lower() in self._foreign
 
     def find_replayed(self, argv: Arguments) -> tuple[CommandEntry, Arguments]:
-        """`find` for a command of a primary or an append-only file; also returns the words to run it with."""
+        """`find` for a command from a primary or the AOF. Also returns the arguments to run it with."""
         try:
             entry = self.find(argv)
         except CommandError:
@@ -63,7 +63,7 @@ class CommandTable:
         return entry, argv if reword is None else reword(argv)
 
     def look_up(self, words: Sequence[bytes]) -> CommandEntry | None:
-        """The entry of a command line, whatever its arity; None if there is no such command."""
+        """Find a command without checking its arity."""
         name = words[0].lower()
         children = self.subcommands.get(name)
         if children is None:
@@ -71,7 +71,7 @@ class CommandTable:
         return children.get(words[1].lower()) if len(words) > 1 else self._bare_containers.get(name)
 
     def find(self, argv: Arguments) -> CommandEntry:
-        """The entry of a command line, its arity checked."""
+        """Find a command. Raises CommandError if it is unknown or has the wrong arity."""
         name = argv[0].lower()
         entry = self.entries.get(name)
         if entry is None:
@@ -113,7 +113,7 @@ class CommandTable:
         return entry
 
     def _rename(self, renaming: Renaming) -> None:
-        """The old name is unknown from now on; so is the command, if the new one is empty."""
+        """Rename a command, or remove it if the new name is empty."""
         name, new_name = [word.lower().encode("utf-8", "surrogateescape") for word in renaming[:2]]
         entry = self.entries.pop(name, None)
         self.entries.pop(name.upper(), None)

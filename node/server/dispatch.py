@@ -1,8 +1,10 @@
-"""From an argument vector to a reply: which command it is, whether it may run, and what follows from it.
+"""Takes a client's command from its arguments to its reply, by the fast path or the slow path.
 
-Most commands come from a client in no special state to a server in no special state, name at most one key,
-and that key is ours. For these `execute_all` asks three questions and runs the command. Whatever does not
-pass all three goes through `execute_checked`, and there through every gate, see `gates.py`.
+The fast path asks three questions: is the client plain, is the gate open, and is the slot served here? If so,
+it calls the handler directly. It inlines `CommandRunner`, because this is the hottest loop (see
+`tests/bench`).
+
+Every other command takes the slow path, `execute_checked`: first `gate_checks.py`, then `runner.py`.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ SPOKE_HTTP = (
 
 
 class Dispatcher:
-    """Runs the commands of one server."""
+    """The entry point for the commands of clients."""
 
     def __init__(
         self,
@@ -56,7 +58,7 @@ class Dispatcher:
 
     @property
     def all_entries(self) -> list[CommandEntry]:
-        """Every command and what was counted of it, up to now."""
+        """All commands, with their statistics up to date."""
         self._timer.flush()
         return self.table.all_entries
 
@@ -73,7 +75,7 @@ class Dispatcher:
     # --- the fast path -----------------------------------------------------------------------------
 
     def execute_all(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> list[Session]:
-        """Run the commands of some clients and queue their replies; returns those it was not through with."""
+        """Run the commands of several clients and queue the replies. Returns the clients that had to stop."""
         stopped = self._run_all(batch)
         self._propagation.flush()
         return stopped
@@ -150,7 +152,7 @@ class Dispatcher:
         return stopped
 
     def _take_slow_path(self, session: Session, argv: Arguments, unsent: int) -> int:
-        """`execute_checked`, where a client is owed so many bytes; returns how many it is owed then."""
+        """Leave the fast path for one command. Takes and returns the size of the client's unsent output."""
         session.out_bytes = unsent
         if not (session.only_queues and self._queue_fast(session, argv)):
             self.execute_checked(session, argv)
@@ -158,7 +160,7 @@ class Dispatcher:
         return session.out_bytes
 
     def _queue_fast(self, session: Session, argv: Arguments) -> bool:
-        """Queue a command of a transaction the short way; False if it needs a closer look."""
+        """Queue a command inside MULTI. Returns False if it needs the gate checks."""
         entry = self.entries.get(argv[0], UNKNOWN)
         if (
             not self._gates.open_for[WRITES]
@@ -168,7 +170,7 @@ class Dispatcher:
         ):
             return False
         if self._timer.calls:
-            self._timer.flush()  # MULTI has ended, and took less than all that follows
+            self._timer.flush()  # keep the time spent on queueing out of MULTI's statistics
         if self._queue(session, entry, argv, entry.flag_bits) is QUEUED:
             session.send_bytes(b"+QUEUED\r\n")
         return True
@@ -185,9 +187,9 @@ class Dispatcher:
     def _stop(
         self, session: Session, unsent: int, argv: Arguments, left: Iterable[Arguments], was_plain: bool
     ) -> Session:
-        """A client waits, is owed much or leaves after this command: the others stay for later.
+        """Stop a client after `argv` and keep its remaining commands for later.
 
-        That is so after every long reply. If it did not take the short way, it has been noted.
+        Every large reply stops its client, so this is where the fast path logs one.
         """
         if was_plain and session.out:
             self._runner.replies.command_logs.note_reply(session, argv, len(session.out[-1]))
@@ -236,10 +238,10 @@ class Dispatcher:
 
 
 def _fail_transaction(session: Session, entry: CommandEntry | None, error: CommandError) -> CommandError:
-    """What a refusal inside MULTI leads to: EXEC will run nothing. Returns what the client is told.
+    """Mark the client's transaction as failed, if there is one. Returns the error to reply with.
 
-    If EXEC itself is refused, the transaction is over. Its client takes it for over in any case, and what it
-    says next would be queued instead of run.
+    If EXEC itself is refused, the transaction ends. The client assumes so in any case, and its next commands
+    would otherwise be queued instead of run.
     """
     transaction = session.transaction
     if transaction is None:

@@ -1,25 +1,19 @@
-"""`maxmemory`: how much memory is used, what is evicted when it is too much, and when writes are refused.
+"""Enforces `maxmemory`: evicts keys, and has writes refused if none can be evicted.
 
-To ask how much memory is in use takes a walk through the allocator's pools, a thousandth of a second for
-some hundred megabytes: too much to do it before each command. So what is left below the limit (the headroom)
-is kept as an estimate, on the careful side, and measured anew when it is used up and now and then. There
-are two ways to keep it:
+Measuring memory is too slow to do before each command (see `memory_usage.py`). So the headroom below the
+limit is estimated conservatively, and measured when the estimate runs out and at intervals:
 
-- Far from the limit, commands take the short way, and the bytes that came in count against the headroom.
-- Near it, writes take the long way, past `before_command`. What a write can add follows from its words,
-  or else (SETRANGE, scripts) it is measured before the next command. What is kept of commands whose rest is
-  still to come, and of replies that a socket has no room for, counts with the next turn.
+- Far from the limit, commands take the fast path, and `begin_turn` charges the bytes that arrived.
+- Near the limit, writes take the slow path, and `before_command` charges their arguments. After a write that
+  can add more than that (SETRANGE, a script), memory is measured. Buffered input and output are charged in
+  the next turn.
 
-Once the headroom is used up, keys are evicted until the measured excess and a small reserve are made up for
-by what the evicted keys are thought to have held. If they held less, the next measurement tells.
+Both call `make_room` when the headroom is used up. It evicts keys until their estimated sizes cover the
+excess and a small reserve. If they were smaller, the next measurement shows it.
 
-Who only wants to know, INFO above all, is told what was measured a moment ago, if there is much to walk
-through and little can have changed: an agent that asks every second is not to cost clients more, the more
-they store.
-
-Eviction happens between commands, as an act of nobody: replicas and the log get a DEL for each key, and those
-who track it are told before they are answered. It takes a bounded time per command or turn and goes on in the
-next. Only if no key may go are commands refused that need memory.
+Eviction runs between commands and belongs to no client. Each key is propagated as a DEL, and a tracking
+client gets the invalidation before its next reply. Eviction takes a bounded time per command or turn, and
+continues in the next.
 """
 
 from __future__ import annotations
@@ -41,38 +35,37 @@ UNKNOWN = -1
 """The headroom after a command that may have used any amount."""
 
 RESERVE_SHARE, MIN_RESERVE_BYTES, MAX_RESERVE_BYTES = 1000, 8 << 10, 1 << 20
-"""How much more than necessary is evicted at once: a thousandth of the limit, within bounds."""
+"""The extra amount to evict: 0.1% of the limit, within these bounds."""
 
 MARGIN_SHARE, MIN_MARGIN_BYTES = 16, 1 << 20
-"""With less headroom than a sixteenth of the limit, or than this, the limit is near."""
+"""The limit is near when the headroom is below 1/16 of it, or below this minimum."""
 
 MEASURE_EVERY_MS = 100
 MEASURE_SHARE = 50
-"""Measuring takes no more than a fiftieth of the time, as long as nothing has to be evicted."""
+"""Measuring takes at most 1/50 of the time while no eviction is needed."""
 
 RETRY_SHARE = 10
-"""Nor more than a tenth of it while there is nothing to evict: clients may give memory back."""
+"""It takes at most 1/10 while out of memory. Retrying is useful because clients may release memory."""
 
 SAMPLES_PER_VALUE = 5
 ELEMENT_BYTES, COMMAND_BYTES = 64, 128
-"""What each word of a write, and each write, may take beside the bytes of the words themselves."""
+"""The overhead to expect for each argument of a write, and for each write."""
 
 SLOT_GROUP_BYTES = 1024
-"""What the tables of a group of slots take that had no key before. With few keys, most new ones need them."""
+"""The size of the tables that the first key in a group of slots allocates. It matters in small datasets."""
 
 KEYS_PER_CLOCK_CHECK = 16
-"""After so many evicted keys it is time to look at the clock."""
 
 TENACITY_STEP_US, MAX_LINEAR_TENACITY, TENACITY_GROWTH, NO_TIME_LIMIT = 50, 10, 1.15, 100
-"""maxmemory-eviction-tenacity: 50 µs a step up to 10, from there 15 % more with each; 100 is no limit."""
+"""`maxmemory-eviction-tenacity`: 50 µs per step up to 10, then 15% more per step. 100 means no limit."""
 
 _FAST = int(Flag.FAST)
 _GROWS_BY_ITS_ARGUMENTS = frozenset(["SET", "SETEX", "PSETEX", "MSET", "MSETNX", "LINSERT"])
-"""Writes, beside the FAST ones, that add no more to the data than they carry."""
+"""Writes that, like the FAST ones, add no more data than their arguments contain."""
 
 
 class Eviction:
-    """Memory as one server counts and bounds it."""
+    """Tracks the headroom below `maxmemory` and restores it."""
 
     def __init__(
         self, context: ServerContext, memory: MemoryUsage, propagation: Propagation, timer: CommandTimer
@@ -83,21 +76,21 @@ class Eviction:
         self._timer = timer
         self._gates = context.gates
         self.limit = 0
-        """`maxmemory`; 0: none."""
+        """`maxmemory`, or 0 for no limit."""
         self.is_evicting = False
-        """There is more to evict than one go could: it goes on next turn."""
+        """Whether eviction ran out of time and continues in the next turn."""
         self.lfu_settings = LfuSettings(self._context.rng)
         self._headroom = UNKNOWN
         self._input_seen = 0
         self.kept_bytes = 0
-        """Of what came in and went out since the last turn began, what could be neither run nor sent."""
+        """Input and output that had to be buffered since the last turn began."""
         self._measure_at_ms = self._retry_at_ms = 0
         self._changes_seen = -1
         self._groups_seen = 0
         self._pool = EvictionPool(self._context.keyspace, self._context.rng)
 
     def apply_config(self) -> None:
-        """The limit or the policy was set: what follows from it, follows with the next command or turn."""
+        """Apply the limit and the policy. Eviction starts with the next command or turn."""
         config = self._context.config
         lfu = self.lfu_settings
         lfu.log_factor, lfu.decay_minutes = config.lfu_log_factor, config.lfu_decay_time
@@ -110,7 +103,7 @@ class Eviction:
         self._set_gates(is_near=bool(self.limit), is_out=False)
 
     def begin_turn(self, steady_ms: int) -> None:
-        """With a limit set: make room if there is none, and measure now and then."""
+        """Charge the last turn's traffic, and make room if needed. Called only while there is a limit."""
         arrived = self._context.statistics.input_bytes - self._input_seen
         self._input_seen += arrived
         self._headroom -= self.kept_bytes if self._gates.is_near_maxmemory else 2 * arrived + self.kept_bytes
@@ -119,7 +112,7 @@ class Eviction:
             self.make_room()
 
     def before_command(self, entry: CommandEntry, argv: Sequence[bytes]) -> None:
-        """Near the limit: make room if there is none, and count what the command may add."""
+        """Make room if needed, and charge what the command may add. Called only near the limit."""
         keyspace = self._context.keyspace
         if keyspace.groups_opened != self._groups_seen:
             self._headroom -= SLOT_GROUP_BYTES * (keyspace.groups_opened - self._groups_seen)
@@ -134,7 +127,7 @@ class Eviction:
             self._headroom = UNKNOWN
 
     def make_room(self) -> None:
-        """Measure, evict as much as is necessary and the time allows, and open or close the gates."""
+        """Measure, evict as needed within the time limit, and update the gates."""
         if not self._may_evict:
             self._headroom = 0
             self._set_gates(is_near=False, is_out=False)
@@ -160,7 +153,7 @@ class Eviction:
         self._changes_seen, self._groups_seen = keyspace.changes, keyspace.groups_opened
 
     def _evict(self) -> None:
-        """Delete keys until there is headroom again, no key may go, or the time is over."""
+        """Evict until there is enough headroom, no candidate is left, or the time is up."""
         config = self._context.config
         self.is_evicting = False
         if config.maxmemory_policy == "noeviction":
@@ -181,7 +174,7 @@ class Eviction:
         self._timer.note_spike("eviction-cycle", began_ns)
 
     def _evict_key(self, database: Database, key: bytes) -> int:
-        """Delete a key; returns about how many bytes it took."""
+        """Evict a key and return its estimated size."""
         value, expires = database.stored(key), database.expiry(key) is not None
         assert value is not None
         freed = key_bytes(key, value, expires=expires, samples=SAMPLES_PER_VALUE)
@@ -200,7 +193,7 @@ class Eviction:
 
     @property
     def _may_evict(self) -> bool:
-        """Whether this node may evict: a replica takes what its primary decides, and a pause is a pause."""
+        """Nothing is evicted during a pause. By default, a replica leaves eviction to its primary."""
         if not self.limit or self._gates.pause.until_ms:
             return False
         return self._gates.is_primary or not self._context.config.replica_ignore_maxmemory

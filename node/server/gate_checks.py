@@ -1,8 +1,7 @@
-"""Every gate a command passes before it runs, in the order in which Redis's clients expect to be refused.
+"""The checks of the slow path, in the order in which Redis's clients expect errors.
 
-Commands in no special state, which are nearly all, pass one of the two of `Server.open_for` instead, see
-`dispatch.py`. Whoever comes here is a restricted client, inside MULTI or in another state of its own, or the
-server is: it loads, is paused, short of memory, a replica, or does not serve the slot.
+A command gets here if its client is in a special state, such as restricted by ACL rules or subscribed, if one
+of the `Gates` is closed, or if its slot is not simply served by this node.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ _ENDS_TRANSACTION = frozenset({"EXEC", "DISCARD", "QUIT", "RESET"})
 
 _MAY_WRITE = Flag.WRITE | Flag.MAY_REPLICATE
 _NO_AUTH, _NO_MULTI, _WRITE, _ANY_WRITE = map(int, (Flag.NO_AUTH, Flag.NO_MULTI, Flag.WRITE, _MAY_WRITE))
-"""As plain numbers, which are quicker to test than an enumeration."""
+"""Ints are faster to test than enum members."""
 
 
 class GateChecks:
@@ -51,8 +50,7 @@ class GateChecks:
         self._gates = context.gates
 
     def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int:
-        """Refuse a command at the first gate that is closed; returns its flags, of a script those
-        declared."""
+        """Raise CommandError at the first closed gate. Returns the flags of the command or of its script."""
         flags = entry.flag_bits
         if session.must_authenticate and not flags & _NO_AUTH:
             raise CommandError("NOAUTH Authentication required.")
@@ -71,7 +69,7 @@ class GateChecks:
         if self._gates.is_near_maxmemory and not self._gates.is_script_suspended:
             self._eviction.before_command(entry, argv)
             if session.tracker is not None and session.tracker.pending:
-                self._tracking.send_pending(session.tracker)  # it is about the past, not about this command
+                self._tracking.send_pending(session.tracker)  # evictions precede this command's reply
         if self._gates.is_out_of_memory and _needs_memory(session, entry, flags):
             raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
         if is_write:
@@ -93,10 +91,10 @@ class GateChecks:
     def hold(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool
     ) -> bool:
-        """Let a command wait that may run, but not during a pause or while its keys move; whether it has to.
+        """Block the client if a pause or a MIGRATE delays its command. Returns whether it is blocked.
 
-        A pause also holds a command that is only to be queued in a transaction. Unlike in Redis, it never
-        holds CLIENT UNPAUSE, so an operator can end a pause that is too long.
+        A pause also holds a command that MULTI would only queue. Unlike in Redis, it never holds CLIENT
+        UNPAUSE, so an operator can end a pause that is too long.
         """
         may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
         if (
@@ -117,7 +115,7 @@ class GateChecks:
         return False
 
     def _check_slot(self, session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:
-        """Cluster mode: refuse a command whose keys this node does not serve, saying where to go."""
+        """Raise a redirect or a cluster error unless this node serves the command's keys."""
         cluster = self._context.cluster
         assert cluster is not None
         keys = keys_of(session.transaction, entry, argv)
@@ -139,15 +137,14 @@ class GateChecks:
             raise CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
 
     def _touches_migrating_key(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-        """Whether a write has to wait for MIGRATE: it names a key on its way, or (FLUSHALL) every key."""
+        """Whether a write names a key in flight, or names none and may change any, as FLUSHALL does."""
         if entry.spec.flags & (Flag.PUBSUB | Flag.ADMIN):
             return False
         keys = keys_of(session.transaction, entry, argv)
         return not keys or any(key in self._gates.migrating_keys for key in keys)
 
     def _check_runs_while_loading(self, session: Session, entry: CommandEntry, flags: int) -> None:
-        """Raise for a command that must wait for data on their way in, be it for itself or in a
-        transaction."""
+        """Raise LOADING unless the command, or every queued command for EXEC, may run during loading."""
         if self._gates.loading:
             is_refused = not _allowed(session, entry, flags, Flag.LOADING)
         else:
@@ -182,7 +179,7 @@ def _allowed(session: Session, entry: CommandEntry, flags: int, flag: Flag) -> b
 
 
 def _needs_memory(session: Session, entry: CommandEntry, flags: int) -> bool:
-    """Whether a command is refused while memory has run out: what is queued takes memory, whatever it is."""
+    """Whether a command is refused while out of memory. Queueing any command needs memory."""
     name = entry.spec.name
     if name == "EXEC" and session.transaction is not None:
         return bool(session.transaction.flags_of_any & Flag.DENYOOM)

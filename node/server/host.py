@@ -1,4 +1,4 @@
-"""What a server asks of the process and the machine it runs on, and must have answered at once."""
+"""The synchronous calls that a server makes to its process and operating system."""
 
 from __future__ import annotations
 
@@ -32,38 +32,38 @@ class Host(Protocol):
     """Whether DEBUG SLEEP has stopped the node."""
 
     def heap_bytes(self) -> int:
-        """How much of the memory this process holds is in use."""
+        """The part of the process's memory that is in use."""
 
     def cpu_seconds(self) -> float:
         """The processor time that this process has used."""
 
     def facts(self) -> ProcessFacts:
-        """The process as it is now."""
+        """The current state of the process."""
 
     def release_memory(self) -> None:
-        """Give memory that is free inside the process back to the system, as far as that is possible."""
+        """Return free memory to the operating system, where possible."""
 
     def sleep(self, seconds: float) -> None:
-        """Stop the whole process for a while: DEBUG SLEEP, to see what others make of a node that hangs."""
+        """Block the whole process, to simulate a hanging node (DEBUG SLEEP)."""
 
     def fault(self) -> None:
-        """Die as a bug in C code would have it: DEBUG SEGFAULT, to see what is left in the log."""
+        """Crash like a bug in C code, to test crash reports (DEBUG SEGFAULT)."""
 
     def read_file(self, path: str) -> str:
-        """A file's text, undecodable bytes by surrogateescape; OSError if it cannot be had."""
+        """Read a text file with `surrogateescape`. Raises OSError."""
 
     def rewrite_file(self, path: str, change: Callable[[str], str]) -> str:
-        """Replace a file's text by `change` of it, durably and all or nothing; OSError if that fails.
+        """Replace a file's text with `change(text)`, atomically and durably.
 
-        Returns the new text.
+        Returns the new text or raises OSError.
         """
 
     def random_bytes(self, size: int) -> bytes:
-        """Bytes that nobody can guess; OSError where there are none."""
+        """Cryptographically secure random bytes. Raises OSError if there is no source."""
 
 
 class NoHost:
-    """A server by itself, in a simulation or a test: no process to speak of and no disk."""
+    """The host in simulations and tests, which has no process and no disk."""
 
     is_asleep = False
 

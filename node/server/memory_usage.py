@@ -16,20 +16,20 @@ from shoal.node.server.replication.replication import Replication
 from shoal.node.server.scripting.scripts import Scripts
 
 EMPTY_SERVER_BYTES = 64 << 10
-"""What a server without data and clients counts: the heap may shrink below what it was at the start."""
+"""The usage of an empty server. It is also the minimum, since the heap may shrink below its initial size."""
 
 EXACT_BELOW_BYTES = 64 << 20
-"""With less in use measuring takes so little that whoever asks has it done anew."""
+"""A smaller heap is cheap enough to measure on every request."""
 
 CACHE_MS_PER_MEGABYTE = 7
-"""How long what was measured may be told, so that this takes a thousandth of the time at most."""
+"""How long a measurement is reused. This limits measuring to 0.1% of the time."""
 
 CACHE_SHARE = 50
-"""It is measured anew earlier if a fiftieth of it may have changed."""
+"""A measurement is dropped earlier if 1/50 of the memory may have changed."""
 
 
 class Measurement(NamedTuple):
-    """What was measured last, and how things stood then."""
+    """The memory in use, with the time, the input counter and the key count when it was measured."""
 
     used: int
     at_ms: int
@@ -49,11 +49,11 @@ class MemoryUsage:
         self._scripts = scripts
         self.peak_bytes = 0
         self.startup_bytes = 0
-        """What the interpreter and the program held before there was any data; not counted as used."""
+        """The heap before any data was loaded. It does not count as used."""
         self._last = Measurement(0, 0, 0, 0)
 
     def used_bytes(self) -> int:
-        """What is in use for data, clients, buffers and scripts: measured now."""
+        """Measure the memory used by the dataset, clients, buffers and scripts."""
         grown = max(self._context.host.heap_bytes() - self.startup_bytes, 0)
         used = EMPTY_SERVER_BYTES + grown
         self.peak_bytes = max(self.peak_bytes, used)
@@ -61,7 +61,7 @@ class MemoryUsage:
         return used
 
     def reported_bytes(self) -> int:
-        """`used_bytes`; of a large heap as it was a moment ago, if not much has come or gone since."""
+        """Like `used_bytes`, but may return a recent measurement."""
         measured = self._last
         steady_ms, received, keys = self._activity()
         may_have_changed = received - measured.received > measured.used // CACHE_SHARE
@@ -79,21 +79,25 @@ class MemoryUsage:
         )
 
     def uncounted_bytes(self) -> int:
-        """What waits for replicas and for the disk. To count it would be to evict because of evictions."""
+        """Output for replicas and the AOF.
+
+        If it counted, the DELs of an eviction would cause more evictions.
+        """
         attached = self._replication.attached
-        longest = max((output_bytes(replica.session) for replica in attached), default=0)  # they share pieces
+        longest = max(
+            (output_bytes(replica.session) for replica in attached), default=0
+        )  # the chunks are shared
         longest = max(longest, self.backlog_bytes)
         counted = self._context.config.repl_backlog_size
         return max(longest - counted, 0) + self._aof.unwritten_bytes
 
     @property
     def backlog_bytes(self) -> int:
-        """The stream that is kept for replicas that come back."""
         backlog = self._replication.history.backlog
         return len(backlog) if backlog is not None else 0
 
     def overhead_bytes(self) -> int:
-        """What is used for other things than the data: clients, buffers, scripts."""
+        """The memory used by clients, buffers and scripts."""
         unsent = sum(session.out_bytes for session in self._context.sessions.values())
         return (
             EMPTY_SERVER_BYTES

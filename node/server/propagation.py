@@ -1,11 +1,11 @@
-"""What commands change, told to those who repeat it: replicas and the append-only file.
+"""Sends writes to the replicas and the AOF.
 
-While a command runs, what it changed is recorded; when it is over, that goes out in one piece, as a
-transaction if it is several changes.
+Changes are recorded while a command runs. When it finishes they are propagated as one unit, inside MULTI and
+EXEC if there are several.
 
-Most writes are told on in one step, and alone. These gather as long as nothing else is run than such
-and commands that look at nothing but their keys; then they are rendered and sent in one go, which takes a
-third of the time. Whatever else is sent, or looks at how far the stream is, comes after `flush`.
+Most writes propagate as a single command. The fast path batches these and encodes them together, which is
+about three times faster. `flush` sends the batch. It must be called before anything else is sent, and before
+anything reads the replication offset.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.session import Session
 
 FINDS_UNNAMED_KEYS = frozenset({"SCAN", "RANDOMKEY"})
-"""Commands that touch keys nobody named."""
+"""Commands that can expire keys which are not among their arguments."""
 
 
 class ReplicationStream(Protocol):
@@ -37,31 +37,31 @@ class ReplicationStream(Protocol):
 
 
 class Propagation:
-    """The changes of the running command, and where they go."""
+    """Collects changes and appends them to the replication stream and the AOF."""
 
     def __init__(self, aof: AofState) -> None:
         self._aof = aof
         self.stream: ReplicationStream
         """Set by the server. Replication is created later, because it runs commands that end up here."""
         self.operations: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
-        """What is recorded: (database, words)."""
+        """The changes of the running command, as (database, arguments)."""
         self.only_for_replicas: list[Sequence[bytes]] = []
         self.only_for_aof: list[Sequence[bytes]] = []
-        """Words of those that are not for both."""
+        """The recorded commands that go to only one of the two destinations."""
         self._batch: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
-        """What commands that are over changed, each in one step, and nobody was told yet."""
+        """Finished writes that wait for `flush`."""
         self._writers: list[Session] = []
-        """Whose they were."""
+        """The client of each write in the batch."""
 
     @property
     def is_wanted(self) -> bool:
-        """Whether anybody, a replica or the append-only file, is to hear of changes."""
+        """Whether changes have a destination."""
         return self._aof.is_recording or self.stream.has_stream
 
     # --- recording ---------------------------------------------------------------------------------
 
     def record(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
-        """Note what the command that just ran is propagated as: itself, unless it said otherwise."""
+        """Record the command that just ran, or what it asked to propagate instead."""
         propagated, session.propagated = session.propagated, None
         if not self._aof.is_recording and (session.is_primary_link or not self.stream.has_stream):
             return
@@ -73,25 +73,25 @@ class Propagation:
             self.operations += [(session.db.index, words) for words in propagated]
 
     def _record_message(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
-        """Note a command that only replicas are to get: there is nothing in it to keep."""
+        """Record a command such as PUBLISH, which replicas need and the AOF does not."""
         if self.stream.has_stream:
             self.operations.append((session.db.index, argv))
             self.only_for_replicas.append(argv)
 
     def record_deletion(self, database: int, *keys: bytes) -> None:
-        """Note keys that are gone though no command says so: they expired, were evicted or moved away."""
+        """Record the deletion of keys that expired, were evicted or were migrated."""
         if self.is_wanted:
             self.operations.append((database, (b"DEL", *keys)))
 
     def record_field_deletion(self, database: int, key: bytes, fields: Sequence[bytes]) -> None:
-        """Note fields of a hash whose time has come."""
+        """Record the deletion of expired hash fields."""
         if self.is_wanted:
             self.operations.append((database, (b"HDEL", key, *fields)))
 
     # --- sending -----------------------------------------------------------------------------------
 
     def record_or_batch(self, session: Session, argv: Arguments) -> None:
-        """`record`; but what is one step, and alone, gathers with others like it."""
+        """`record` for the fast path. A write that propagates as a single command joins the batch."""
         propagated = session.propagated
         if self.operations or (propagated is not None and len(propagated) != 1):
             self.record(session, argv)
@@ -101,7 +101,7 @@ class Propagation:
             self._writers.append(session)
 
     def flush(self) -> None:
-        """Send what has _batch, so that the stream and its offset are up to date."""
+        """Send the batch, which brings the replication offset up to date."""
         if self._batch:
             operations, self._batch = self._batch, []
             writers, self._writers = self._writers, []
@@ -111,9 +111,9 @@ class Propagation:
                 session.write_offset = offset
 
     def propagate_recorded(self, session: Session | None = None, entry: CommandEntry | None = None) -> None:
-        """Send what the last command changed, as a transaction if it is several.
+        """Send the recorded changes, as a transaction if there are several.
 
-        Keys whose time has come have nothing to do with each other where a command only came upon them.
+        Expired keys that a command merely came across are unrelated, so they are sent separately.
         """
         if len(self.operations) > 1 and entry is not None and entry.spec.name in FINDS_UNNAMED_KEYS:
             self.propagate_each()
@@ -124,20 +124,20 @@ class Propagation:
             session.write_offset = self.stream.history.offset
 
     def send_to_replicas(self, commands: Sequence[Sequence[bytes]]) -> None:
-        """Send commands that are no writes, and so nothing for the append-only file, to the replicas."""
+        """Send commands that are not writes to the replicas only."""
         if self.stream.has_stream:
             self.flush()
             operations = [(0, words) for words in commands]
             self.stream.append(operations, render_each(operations))
 
     def propagate_each(self) -> None:
-        """Send the recorded operations as so many commands of their own, not as one transaction."""
+        """Send the recorded changes as separate commands."""
         operations, self.operations = self.operations, []
         for operation in operations:
             self._send([operation])
 
     def _send(self, operations: Operations) -> None:
-        """What one command changed, but for each reader without what is not for it."""
+        """Send the changes of one command, filtered for each destination."""
         if not self.is_wanted:
             return
         self.flush()
@@ -151,7 +151,7 @@ class Propagation:
     def _append(
         self, for_aof: Operations, for_replicas: Operations, rendering: Callable[[Operations], bytes]
     ) -> None:
-        """One rendering if both get the same. A replica's own writes are in no stream."""
+        """Encode only once if both destinations get the same. A replica's own writes go only to its AOF."""
         aof, replication, rendered = self._aof, self.stream, None
         if aof.is_recording and for_aof:
             rendered = rendering(for_aof)
@@ -163,6 +163,6 @@ class Propagation:
 
 
 def _without(operations: Operations, excluded: list[Sequence[bytes]]) -> Operations:
-    """The operations but for those of these words, each of which is an object of its own."""
+    """Filter out the excluded commands, which are compared by identity."""
     left_out = set(map(id, excluded))
     return [operation for operation in operations if id(operation[1]) not in left_out]

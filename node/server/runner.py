@@ -84,7 +84,7 @@ class CommandRunner:
         return reply
 
     def _call_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
-        """Run a command that reads, and let its keys look as long unread as before: CLIENT NO-TOUCH."""
+        """Call a read command and restore the last access of its keys."""
         db = session.db
         before = [(key, db.access_table(key).get(key)) for key in keys_of(session.transaction, entry, argv)]
         reply = self.call(session, entry, argv)
@@ -114,8 +114,7 @@ class CommandRunner:
         return True
 
     def failed(self, entry: CommandEntry, error: Exception) -> CommandError:
-        """Count an error. One no handler should raise goes to the log; its client is internal, others go
-        on."""
+        """Count a failed call and return its reply. An unexpected exception is logged, and is not fatal."""
         if not isinstance(error, CommandError):
             internal = CommandError(f"ERR internal error in '{entry.spec.full_name}' command, see the log")
             self._context.log(Level.WARNING, f"{internal}\n{format_exc()}")

@@ -1,7 +1,7 @@
-"""One client as the server sees it: its protocol state, its transaction, what it still has to be sent.
+"""The state of one client: its protocol settings, user, transaction and buffers.
 
-A session has no socket. The runtime feeds it bytes, and sends what gathers in `out`; a test does the
-same by hand. It is also the `Call` that every command of this client gets.
+A session has no socket. The runtime, or a test, supplies its input and sends what collects in `out`. The
+session is also the `Call` that each of the client's commands receives.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 UNIX_SOCKET_PORT = ":0"
-"""What stands for the port in the address of a client that came over a unix socket."""
+"""The port in the address of a Unix socket client."""
 
 
 def is_local_address(address: str) -> bool:
-    """Whether `address` is on this machine: over loopback or a unix socket."""
+    """Whether `address` is a loopback address or a Unix socket."""
     return address.startswith(("127.", "[::1]")) or address.endswith(UNIX_SOCKET_PORT)
 
 
@@ -187,7 +187,7 @@ class Session(Call, ABC):
     # --- input and output --------------------------------------------------------------------------
 
     def send(self, reply: Reply) -> None:
-        """Queue a reply or a push. Goes out at the end of the turn."""
+        """Queue a reply or a push, to be sent at the end of the turn."""
         data = encode(reply, self.resp)
         if data:
             self.send_bytes(data)
@@ -205,13 +205,13 @@ class Session(Call, ABC):
         """Apply the configured limits on the size of a command."""
 
     def forget_input(self) -> None:
-        """Whatever it asked for and did not get yet, it does not get."""
+        """Drop all input that has not run."""
         self.pending.clear()
         self.read_ahead.clear()
 
     @property
     def has_input(self) -> bool:
-        """Whether there is something to run, now or when a wait is over."""
+        """Whether any input is waiting to run."""
         return bool(self.pending or self.read_ahead or self.parser.has_more)
 
     # --- permissions -------------------------------------------------------------------------------
@@ -222,19 +222,17 @@ class Session(Call, ABC):
         self._update_flags()
 
     def become(self, user: User) -> None:
-        """Act for a user from now on."""
+        """Log in as `user`."""
         self.user = user
         self.authenticated = True
         self.parser.restrict(False)
 
     @property
     def must_authenticate(self) -> bool:
-        """Whether the client has to say who it is before it is served."""
         return not (self._authenticated or self._default_user.is_open)
 
     @property
     def is_local(self) -> bool:
-        """Whether the client is on this machine: over loopback or a unix socket."""
         return is_local_address(self.address)
 
     def require_permission(self, name: str, permission: str) -> None:
@@ -247,26 +245,26 @@ class Session(Call, ABC):
             )
 
     def may_use(self, permission: str) -> bool:
-        """What a `yes`, `no` or `local` directive, such as `enable-debug-command`, grants this client."""
+        """Evaluate a `yes`, `no` or `local` directive, such as `enable-debug-command`, for this client."""
         return permission == "yes" or (permission == "local" and self.is_local)
 
     # --- transactions ------------------------------------------------------------------------------
 
     def watch(self, key: bytes) -> None:
-        """Make the next EXEC fail if this key changes before."""
+        """Make the next EXEC fail if this key changes first."""
         if (self.db, key) not in self.watched:
             self.watched[self.db, key] = None
             self.db.watch(key, self)
 
     def unwatch(self) -> None:
-        """Forget every watched key, and that one of them changed."""
+        """Stop watching all keys."""
         for database, key in self.watched:
             database.unwatch(key, self)
         self.watched = {}
         self.watched_changed = False
 
     def end_transaction(self) -> None:
-        """Leave the transaction, run or not; watched keys are forgotten with it."""
+        """Leave MULTI and stop watching all keys."""
         self.transaction = None
         self.unwatch()
 
@@ -277,11 +275,11 @@ class Session(Call, ABC):
 
     @property
     def steady_ms(self) -> int:
-        """Milliseconds that never jump; see `Keyspace`."""
+        """The time on the monotonic clock. See `Keyspace`."""
         return self.keyspace.steady_ms
 
     def time_of_day_us(self) -> int:
-        """Unix microseconds by now. A transaction or script sees one moment all through."""
+        """The Unix time in microseconds. It is frozen within a transaction or script."""
         caller = self.client
         if caller is self and not self.in_exec:
             return self.keyspace.unix_us()

@@ -1,7 +1,7 @@
-"""The versions a server claims."""
+"""The versions that a server reports."""
 
 REDIS_VERSION = "8.0.0"
-"""The Redis whose commands and protocol this server follows; clients switch features on by it."""
+"""The Redis version whose commands and protocol this server follows. Clients enable features based on it."""
 
 VALKEY_VERSION = "9.0.0"
 """The Valkey whose snapshots and stream this server understands. Valkey primaries send what it can read."""

@@ -1,4 +1,4 @@
-"""When waits end by themselves, the next one first: looking costs nothing while none is due."""
+"""The timeouts of blocked clients."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ _STALE_ENTRIES_MIN = 1000
 
 
 class BlockTimeouts:
-    """The deadlines of blocked clients. Those of waits that ended before stay until most of them are such."""
+    """A heap of deadlines. The entries of unblocked clients are removed lazily."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, Session, Blocked]] = []
         self._number = count()
-        """Among equal deadlines the earlier wait ends first."""
+        """Breaks ties in favour of the client that blocked first."""
         self._compact_at = _STALE_ENTRIES_MIN
 
     def __len__(self) -> int:
         return len(self._heap)
 
     def add(self, session: Session, blocked: Blocked) -> None:
-        """Note when this client's wait ends, if it has an end."""
+        """Add the client's deadline, if it has one."""
         if blocked.deadline_ms is None:
             return
         heappush(self._heap, (blocked.deadline_ms, next(self._number), session, blocked))
@@ -35,7 +35,7 @@ class BlockTimeouts:
             self._compact_at = 2 * len(self._heap) + _STALE_ENTRIES_MIN
 
     def due(self, steady_ms: int) -> Iterator[tuple[Session, Blocked]]:
-        """Take out, one by one, every wait whose time is up and that has not ended otherwise."""
+        """Pop the clients that have timed out and are still blocked."""
         while self._heap and self._heap[0][0] <= steady_ms:
             _, _, session, blocked = heappop(self._heap)
             if session.blocked is blocked:

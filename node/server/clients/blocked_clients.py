@@ -1,7 +1,7 @@
-"""Blocked clients: whose command waits, for what, and how a wait ends.
+"""Blocks and unblocks clients.
 
-A wait ends because what it is for has come (`end_wait`), because its time is up (`wake_due`), or because the
-client is gone. What the client sent in the meantime has queued up behind, and runs then.
+A wait ends when its condition is met, when it times out, or when the client disconnects. Commands that the
+client sent in the meantime run afterwards.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from shoal.node.server.session import Session
 
 
 class BlockedClients:
-    """All clients that wait."""
+    """All blocked clients of a server."""
 
     def __init__(
         self, context: ServerContext, replies: Replies, run_pending: Callable[[Session], None]
@@ -26,36 +26,36 @@ class BlockedClients:
         self._replies = replies
         self.run_pending = run_pending
         self._sessions: dict[BlockReason, dict[int, Session]] = {reason: {} for reason in BlockReason}
-        """By what they wait for, so that looking at some costs nothing for others."""
+        """Grouped by reason, so that listing one group does not scan the others."""
         self.deadlines = BlockTimeouts()
 
     def __len__(self) -> int:
         return sum(map(len, self._sessions.values()))
 
     def waiting_for(self, reason: BlockReason) -> list[Session]:
-        """The clients that wait for this now, the earliest first."""
+        """The clients that are blocked for this reason, oldest first."""
         return list(self._sessions[reason].values())
 
     def block(self, session: Session, blocked: Blocked) -> None:
-        """Let a client wait; its later commands queue up behind."""
+        """Block a client. Its later commands wait too."""
         session.blocked = blocked
         self._sessions[blocked.reason][session.id] = session
         self.deadlines.add(session, blocked)
 
     def unblock(self, session: Session) -> None:
-        """End a client's wait: the command it was held at runs now, then those behind it."""
+        """Unblock a client without a reply, and run the held command and those after it."""
         blocked = self.forget(session)
         if blocked is not None and blocked.retry is not None:
             session.pending.appendleft(blocked.retry)
         self.run_pending(session)
 
     def end_wait(self, session: Session, reply: Reply) -> None:
-        """Answer the command a client waits for, and let it go on."""
+        """Reply to a blocked client and run its next commands."""
         self._reply(session, reply)
         self.run_pending(session)
 
     def end_wait_soon(self, session: Session, reply: Reply) -> None:
-        """`end_wait` in the middle of another client's command: what comes behind runs in the next turn."""
+        """`end_wait` for use inside another client's command. The next commands run in the next turn."""
         self._reply(session, reply)
         if session.has_input:
             self._context.run_later(session)
@@ -66,7 +66,7 @@ class BlockedClients:
         self._replies.send(session, session.last_entry, words, reply)
 
     def end_wait_in_vain(self, session: Session, error: CommandError) -> None:
-        """End a client's wait by an error that is not its command's own."""
+        """Unblock a client with an error that its command did not raise."""
         self._context.statistics.count_error(error)
         self.end_wait_soon(session, error)
 
@@ -76,7 +76,7 @@ class BlockedClients:
             self.unblock(session)
 
     def wake_due(self, steady_ms: int) -> None:
-        """End the waits whose time is up."""
+        """Unblock the clients that have timed out."""
         for session, blocked in self.deadlines.due(steady_ms):
             if blocked.on_timeout is None:
                 self.unblock(session)
@@ -84,7 +84,7 @@ class BlockedClients:
                 self.end_wait(session, blocked.on_timeout())
 
     def forget(self, session: Session) -> Blocked | None:
-        """The client waits no more; returns what it waited in."""
+        """Clear a client's blocked state and return it."""
         blocked, session.blocked = session.blocked, None
         if blocked is not None:
             del self._sessions[blocked.reason][session.id]

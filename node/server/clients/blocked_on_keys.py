@@ -1,17 +1,14 @@
-"""Clients that wait for keys: BLPOP and its like, XREAD BLOCK.
+"""Clients that are blocked on keys, as in BLPOP and XREAD BLOCK.
 
-For each key that somebody waits for there is a `BlockedKey`: those who wait for a list there, those who wait
-for a sorted set, and so on, in the order in which they began. A blocked_key watches its key just as WATCH
-does, so it hears of every write whatever the command, and a key that nobody waits for costs nothing. Hearing
-of one, in the middle of a command, it only notes that it has to be looked at.
+Each such key has a `BlockedKey`, with one queue of clients per value type. It watches the key as WATCH does,
+so it sees every write by any command, and other keys cost nothing. A write only marks the key as ready.
 
-Why not serve at once: a command, a transaction or a script is one step to everyone. LPUSH of three elements
-must have all three in place before BLPOP takes one, and MULTI, LPUSH, DEL, EXEC must wake nobody. So
-whoever runs a command calls `serve` after it, when it has been propagated. Serving may make further keys
-ready (BLMOVE pushes); they are looked at after those that were ready before. This ends, because each round
-either answers a client, which then waits no more, or leaves nothing to look at.
+Clients are not served at once, because a command, transaction or script is atomic. An LPUSH of three elements
+must push all three before BLPOP takes one, and MULTI, LPUSH, DEL, EXEC must wake nobody. So `CommandRunner`
+calls `serve` after the command has been propagated. Serving can make more keys ready (BLMOVE pushes), and
+these are served after the earlier ones. This terminates: each round unblocks a client or leaves no key ready.
 
-Who was answered goes on with its next commands in the next turn, not in the middle of somebody else's.
+A served client's next commands run in the next turn.
 """
 
 from __future__ import annotations
@@ -33,7 +30,7 @@ from shoal.node.server.propagation import Propagation
 from shoal.node.server.session import Session
 
 Queue = OrderedDict[Session, KeyWait]
-"""Clients in the order in which they came. A plain dict gets slow when much is taken from its front."""
+"""Clients in order of arrival. A plain dict gets slow when many items are removed from its front."""
 
 
 Retry = Callable[[Session, Callable[[], Reply]], bool]
@@ -41,7 +38,10 @@ Retry = Callable[[Session, Callable[[], Reply]], bool]
 
 
 def _in_order(queue: Queue) -> Iterator[tuple[Session, KeyWait]]:
-    """Each client once, while served ones leave. The queue is copied only if its first client stays."""
+    """Yield each client once while served ones are removed.
+
+    Copies the queue only if its first client stays.
+    """
     while queue:
         session, wait = next(iter(queue.items()))
         yield session, wait
@@ -51,7 +51,7 @@ def _in_order(queue: Queue) -> Iterator[tuple[Session, KeyWait]]:
 
 
 class BlockedKey:
-    """Everybody who waits for one key."""
+    """A key and the clients that are blocked on it."""
 
     __slots__ = ("database", "if_gone", "is_ready", "key", "owner", "queues")
 
@@ -60,25 +60,23 @@ class BlockedKey:
         self.database = database
         self.key = key
         self.queues: dict[type, Queue] = {}
-        """By the type of the value they wait for."""
+        """Keyed by the value type that the clients wait for."""
         self.if_gone: Queue = OrderedDict()
-        """Those among them who want to know when it holds such a value no more."""
+        """The clients to wake if the key is deleted or changes its type."""
         self.is_ready = False
 
     def watched_key_changed(self) -> None:
-        """The key may hold something now, or hold it no more."""
         if not self.is_ready:
             self.is_ready = True
             self.owner.ready.append(self)
 
     def join(self, session: Session, wait: KeyWait) -> None:
-        """Wait at the end."""
         self.queues.setdefault(wait.kind, OrderedDict())[session] = wait
         if wait.needs_keys or wait.gone is not None:
             self.if_gone[session] = wait
 
     def leave(self, session: Session, wait: KeyWait) -> None:
-        """Wait no more. A blocked_key without anybody is not kept."""
+        """Remove a client, and drop the key if that was its last one."""
         queue = self.queues[wait.kind]
         del queue[session]
         self.if_gone.pop(session, None)
@@ -90,7 +88,7 @@ class BlockedKey:
 
 @dataclass(slots=True, kw_only=True)
 class WaitingForKeys(Blocked):
-    """A client in a command that waits for keys."""
+    """The state of a client that is blocked on keys."""
 
     session: Session
     wait: KeyWait
@@ -102,7 +100,7 @@ class WaitingForKeys(Blocked):
 
 
 class BlockedOnKeys:
-    """All keys of a server."""
+    """All keys that clients are blocked on."""
 
     def __init__(
         self, context: ServerContext, clients: BlockedClients, propagation: Propagation, acl: AccessControl
@@ -113,32 +111,29 @@ class BlockedOnKeys:
         self._acl = acl
         self._is_serving = False
         self.ready: list[BlockedKey] = []
-        """Lines whose key changed since they were last looked at, in the order in which that happened.
-
-        Always this same list: who runs commands keeps it at hand.
-        """
+        """The keys that changed since they were last served, in order. The fast path holds this very list."""
         self._held: list[BlockedKey] = []
-        """Lines that cannot be served while MIGRATE has a key of theirs on its way."""
+        """Ready keys that cannot be served until a MIGRATE ends."""
         self._keys: dict[tuple[Database, bytes], BlockedKey] = {}
         self.retries: dict[BlockedKey, int] = {}
-        """Lines in which a client can be served at some Unix time though the key does not change."""
+        """Keys with a client that can be served at a given Unix time even if the key does not change."""
         self._first_retry_ms = 0
         """No retry is due before this time."""
 
     @property
     def keys(self) -> int:
-        """How many keys somebody waits for."""
+        """The number of keys that clients are blocked on."""
         return len(self._keys)
 
     @property
     def keys_that_must_stay(self) -> int:
-        """Of how many of them somebody wants to know when they are gone."""
+        """The number of keys whose deletion would wake a client."""
         return sum(bool(blocked_key.if_gone) for blocked_key in self._keys.values())
 
     # --- waiting -----------------------------------------------------------------------------------
 
     def block(self, session: Session, wait: KeyWait) -> None:
-        """Let a client wait at the end of the blocked_key of each of its keys."""
+        """Block a client at the end of the queue of each of its keys."""
         keys = tuple(self._blocked_key(session.db, key) for key in dict.fromkeys(wait.keys))
         for blocked_key in keys:
             blocked_key.join(session, wait)
@@ -162,7 +157,7 @@ class BlockedOnKeys:
         return blocked_key
 
     def drop(self, blocked_key: BlockedKey) -> None:
-        """Nobody is left in this blocked_key."""
+        """Stop watching a key that has no blocked clients left."""
         del self._keys[blocked_key.database, blocked_key.key]
         blocked_key.database.unwatch(blocked_key.key, blocked_key)
         self.retries.pop(blocked_key, None)
@@ -236,7 +231,7 @@ class BlockedOnKeys:
             self._context.run_later(session)
 
     def _is_still_permitted(self, session: Session) -> bool:
-        """Whether a client may still run what it waits in; if its user may not any more, it is told so."""
+        """Check the blocked command against the current ACL rules. If it is denied, reply with the error."""
         blocked, entry = session.blocked, session.last_entry
         assert blocked is not None and entry is not None
         try:
@@ -246,24 +241,24 @@ class BlockedOnKeys:
             return False
         return True
 
-    # --- keys on their way to another node ---------------------------------------------------------
+    # --- keys that MIGRATE has in flight -----------------------------------------------------------
 
     def _is_held(self, session: Session, wait: KeyWait) -> bool:
-        """Whether to serve the client would change a key that MIGRATE has sent off and may delete."""
+        """Whether serving the client would change a key that MIGRATE has sent and may delete."""
         moving = self._context.gates.migrating_keys
         if not moving or not (session.last_entry and session.last_entry.is_write):
             return False
         return any(key in moving for key in (*wait.keys, wait.destination))
 
     def release(self) -> None:
-        """No key is on its way any more: look again at the keys that were held."""
+        """Make the held keys ready again after a MIGRATE."""
         self.ready += self._held
         self._held = []
 
     # --- slots that went to another node -----------------------------------------------------------
 
     def redirect_clients(self) -> None:
-        """The cluster changed: tell those who would wait in vain here where to go, or that it is down."""
+        """Reply with a redirect or CLUSTERDOWN to the clients whose slot is not served here."""
         cluster = self._context.cluster
         assert cluster is not None
         for session in self.clients.waiting_for(BlockReason.KEYS):

@@ -1,11 +1,8 @@
-"""How much memory clients take, and `maxmemory-clients`: who is hung up on when it is too much in all.
+"""Enforces `maxmemory-clients` by closing the clients that use the most memory.
 
-A client takes memory for what came from it and has not been run, for what waits to be sent to it, and for
-what is kept for it: a transaction's commands, watched keys, subscriptions, prefixes. With a limit set, the
-sizes of those who said or were sent something in a turn are brought up to date before the next client has
-its say and at the end, so that idle clients cost nothing; what makes for a large command is looked at
-before it is run. If all together are too large, the largest go until they are not. Replicas and primaries
-never do, nor does who asked for CLIENT NO-EVICT.
+Only clients with input or output in a turn are measured, so idle ones cost nothing. They are measured before
+the next client runs and at the end of the turn. A large command is counted before it runs. Replicas,
+primaries and NO-EVICT clients are exempt.
 """
 
 from __future__ import annotations
@@ -20,19 +17,19 @@ EVICTED = "it takes the most memory of all clients, and together they exceed max
 
 
 class ClientEviction:
-    """The clients of one server, as far as there is a limit."""
+    """Tracks the memory of all clients while there is a limit."""
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self.limit = 0
-        """Bytes for all together; 0: no limit."""
+        """The limit for all clients together, in bytes, or 0."""
         self.touched: set[Session] = set()
-        """Whose size may have changed in this turn."""
+        """The clients whose size may have changed in this turn."""
         self._sizes: dict[Session, int] = {}
         self._total = 0
 
     def apply_config(self) -> None:
-        """`maxmemory-clients`, or what it is a part of, was set."""
+        """Apply `maxmemory-clients`. A negative value is a percentage of `maxmemory`."""
         config = self._context.config
         limit = config.maxmemory_clients
         self.limit = limit if limit >= 0 else -limit * config.maxmemory // 100
@@ -42,15 +39,11 @@ class ClientEviction:
             self.touched, self._sizes, self._total = set(), {}, 0
 
     def forget(self, session: Session) -> None:
-        """The client is gone."""
         self.touched.discard(session)
         self._total -= self._sizes.pop(session, 0)
 
     def before_input(self, session: Session, data: bytes) -> None:
-        """Bytes came from a client: make room first for what those before it in this turn were answered.
-
-        If the bytes are part of something large, there may be no room for that either.
-        """
+        """Enforce the limit before `data` is parsed. It counts too if it is part of a large command."""
         self.enforce()
         self.touched.add(session)
         if session.parser.buffered + len(data) >= LARGE_COMMAND_BYTES and not _is_peer(session):
@@ -58,7 +51,7 @@ class ClientEviction:
             self._evict()
 
     def enforce(self) -> None:
-        """Bring sizes up to date, and see whether they are too large together."""
+        """Measure the touched clients, and evict if the total exceeds the limit."""
         touched, self.touched = self.touched, set()
         for session in touched:
             if session.id in self._context.sessions and not _is_peer(session):
@@ -66,12 +59,12 @@ class ClientEviction:
         self._evict()
 
     def _evict(self) -> None:
-        """Hang up on the largest clients as long as all together are too large."""
+        """Close the largest clients until the total is within the limit."""
         if self._total <= self.limit:
             return
         for session in sorted(self._sizes, key=self._sizes.__getitem__, reverse=True):
             if session not in self.touched:
-                self._measure(session)  # it may have taken some of what it was owed
+                self._measure(session)  # it may have read some of its output
             if self._total <= self.limit:
                 return
             if not session.no_evict and not session.closing:

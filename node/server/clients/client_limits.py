@@ -1,4 +1,4 @@
-"""Who may connect, and which clients are hung up on: the idle, and those who do not take their answers."""
+"""Enforces `maxclients`, `protected-mode`, `timeout` and `client-output-buffer-limit`."""
 
 from __future__ import annotations
 
@@ -20,24 +20,23 @@ PROTECTED = (
 )
 TICK_INTERVAL_MS = 1000
 CREDIT_BYTES = (1 << 20) - 1
-"""What a client may be owed beyond what it was owed when the turn began, before it waits for the next turn.
+"""How much output a client may add in one turn before it has to wait for the next.
 
-A reply that is long enough for the command log, by default, exceeds it.
+A reply that reaches the command log's default threshold exceeds it.
 """
 
 MOST_UNSENT_BYTES = 32 << 20
-"""A client with more than this waiting runs nothing until it has taken some of it, unless there is a limit
-that says what becomes of it."""
+"""A client without an output limit runs no commands while it has more unsent output than this."""
 UNAUTHENTICATED_MAX_UNSENT_BYTES = 1024
 
 
 def is_owed_too_much(session: Session) -> bool:
-    """Whether to hang up on a client whose socket is full: one that has not said who it is gets no credit."""
+    """Whether to close a client with a full socket because it has not authenticated."""
     return session.must_authenticate and session.out_bytes > UNAUTHENTICATED_MAX_UNSENT_BYTES
 
 
 class ClientLimits:
-    """Looks after all clients once a second, and after one that is owed much whenever it is owed more."""
+    """Checks all clients once a second, and a client with much unsent output whenever that grows."""
 
     def __init__(
         self, context: ServerContext, default_user: User, client_eviction: ClientEviction, monitors: Monitors
@@ -48,11 +47,13 @@ class ClientLimits:
         self._monitors = monitors
         self.next_ms = 0
         self.credit_bytes = CREDIT_BYTES
-        """With more than this waiting to be sent, a client is worth a look: a limit may be exceeded."""
+        """Unsent output up to this size cannot exceed any limit, so it needs no check."""
         self.put_aside: list[Session] = []
-        """Clients that sent more in this turn than could be run; after a while no more of them is read."""
+        """The clients whose input was buffered in this turn.
+
+        The runtime stops reading them if it piles up.
+        """
         self._over_soft_limit_since: dict[Session, int] = {}
-        """Clients whose waiting output is above their soft limit: since when."""
 
     def refusal(self, address: str) -> bytes | None:
         """What a client is error that may not connect now; None for one that may. Counts the refused."""
@@ -67,15 +68,15 @@ class ClientLimits:
         return error
 
     def note_limits(self) -> None:
-        """`client-output-buffer-limit` changed."""
+        """Apply `client-output-buffer-limit`."""
         limits = self._context.config.client_output_buffer_limit
         named = [size for name in ("normal", "pubsub") for size in limits[name].sizes if size]
         self.credit_bytes = min([CREDIT_BYTES, *(size - 1 for size in named)])
 
     def tick(self, steady_ms: int) -> None:
-        """Hang up on every client that has been idle, or behind with its answers, for too long.
+        """Close the clients that have been idle, or above their soft limit, for too long.
 
-        Without `timeout`, which is the default, this looks only at the few above their soft limit.
+        Without `timeout`, which is the default, only the few clients above their soft limit are visited.
         """
         self.next_ms = steady_ms + TICK_INTERVAL_MS
         for session in list(self._over_soft_limit_since):
@@ -88,33 +89,32 @@ class ClientLimits:
                 self._close_idle(session)
 
     def check_output(self, session: Session) -> None:
-        """Hang up on a client that has not taken what it is sent: too much of it, or for too long."""
+        """Close a client whose unsent output exceeds the hard limit, or the soft limit for too long."""
         if session.closing or session.is_replica_link:
             return
         if self._is_behind(session, self._limit_of(session), self._context.keyspace.steady_ms):
             self._close_slow(session, "it does not take what it is sent")
 
     def may_continue(self, session: Session) -> bool:
-        """Whether a client's next command may run: it waits for nothing, and takes its answers.
+        """Whether a client's next command may run: it is not blocked, and it reads its replies.
 
-        One that does not take them is owed more and more. Where a limit says how much that may be, it grows
-        up to there, and then the client is hung up on. Without one it is slowed down: most such clients have
-        sent all their commands before they read anything, and nothing is wrong with them. What a replica is
-        owed does not count. It is the stream; what the replica sends asks for no answer.
+        If a limit applies, unread output grows until the client is closed. Otherwise the client is throttled:
+        most such clients just send a whole pipeline before they read. A replica is exempt, because its output
+        is the replication stream and its commands have no replies.
         """
         if session.blocked is not None or session.closing:
             return False
         return session.out_bytes <= MOST_UNSENT_BYTES or session.is_replica_link or self._is_limited(session)
 
     def output_budget(self, session: Session) -> int:
-        """How much a client that is owed something may be owed before it is looked at, or waits a turn."""
+        """The size of unsent output above which the client must be checked and wait for the next turn."""
         unsent, limit = session.out_bytes, self._limit_of(session)
         shared = self._client_eviction.limit
         most = unsent + min(CREDIT_BYTES, shared // 16 or CREDIT_BYTES)
         return min([most, *(size - 1 for size in limit.sizes if size > unsent)])
 
     def would_exceed(self, session: Session, size: int) -> bool:
-        """Hang up on a client for an answer of so many bytes, before it is made, if that is too much."""
+        """Close the client and return True if a reply of this size would exceed its hard limit."""
         limit = self._limit_of(session)
         if not limit.hard_bytes or session.out_bytes + size < limit.hard_bytes:
             return False
@@ -131,7 +131,6 @@ class ClientLimits:
         return is_evictable or any(self._limit_of(session).sizes)
 
     def forget(self, session: Session) -> None:
-        """The client is gone."""
         self._over_soft_limit_since.pop(session, None)
 
     def _is_idle(self, session: Session, since_ms: int) -> bool:

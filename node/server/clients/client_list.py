@@ -1,4 +1,4 @@
-"""Clients as CLIENT LIST and CLIENT INFO describe them, and as CLIENT KILL picks them."""
+"""Describes clients for CLIENT LIST and CLIENT INFO, and selects them for CLIENT KILL."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ SYNTAX_ERROR = "ERR syntax error"
 
 
 def describe(session: Session, *running: bytes) -> bytes:
-    """One line about a client, in Redis's fields; ages are in seconds, sizes in bytes.
+    """One line of CLIENT LIST. Ages are in seconds and sizes in bytes.
 
-    The command that it is `running`, if there is one, has not been read yet as Redis counts.
+    As in Redis, the `running` command still counts as part of the query buffer.
     """
     steady_ms = session.steady_ms
     in_multi = len(session.transaction.queued) if session.transaction is not None else -1
@@ -69,7 +69,7 @@ def _subscription_counts(session: Session) -> list[tuple[str, object]]:
 
 
 def redirection(session: Session) -> int:
-    """The client that hears of this one's keys in its place; 0: none, -1: its keys are not tracked."""
+    """The ID of the client's redirect target, 0 if it has none, or -1 if tracking is off."""
     return session.tracker.redirect if session.tracker is not None else -1
 
 
@@ -78,7 +78,7 @@ def _text(value: bytes) -> str:
 
 
 def flags_of(session: Session) -> str:
-    """The letters of a client's state; N for none."""
+    """The `flags` field of CLIENT LIST."""
     letters = ""
     if session.is_replica_link:
         letters += "S"
@@ -110,7 +110,7 @@ def _tracking_letters(tracker: Tracker) -> str:
 
 
 def type_of(session: Session) -> bytes:
-    """`normal`, `master`, `replica` or `pubsub`, as CLIENT LIST TYPE sorts them."""
+    """The client's type for CLIENT LIST TYPE and CLIENT KILL TYPE."""
     if session.is_primary_link:
         return b"master"
     if session.is_replica_link:
@@ -119,7 +119,7 @@ def type_of(session: Session) -> bytes:
 
 
 def checked_type(name: bytes) -> bytes:
-    """A client type as the user spells it, in today's spelling."""
+    """Validate a client type and resolve its aliases."""
     word = name.lower()
     if word not in TYPES:
         raise CommandError(f"ERR Unknown client type '{name.decode('utf-8', 'replace')}'")
@@ -128,7 +128,7 @@ def checked_type(name: bytes) -> bytes:
 
 @dataclass(slots=True)
 class KillFilter:
-    """What CLIENT KILL was told to look for; None means "any"."""
+    """The filters of CLIENT KILL. None matches any client."""
 
     id: int | None = None
     type: bytes | None = None
@@ -136,7 +136,7 @@ class KillFilter:
     addr: bytes | None = None
     laddr: bytes | None = None
     max_age: int = 0
-    """Only connections at least so many seconds old."""
+    """Matches connections that are at least this many seconds old."""
     skip_me: bool = True
 
     def matches(self, session: Session, killer: Session) -> bool:
@@ -152,7 +152,7 @@ class KillFilter:
 
 
 def parse_kill_filter(words: Sequence[bytes], users: Mapping[bytes, User]) -> KillFilter:
-    """Pairs such as `ID 7 TYPE normal SKIPME no`; CommandError if they make no sense."""
+    """Parse pairs such as `ID 7 TYPE normal SKIPME no`. Raises CommandError."""
     known = {field.name for field in fields(KillFilter)} - {"skip_me", "max_age"}
     wanted = KillFilter()
     if len(words) % 2:

@@ -12,20 +12,20 @@ from shoal.node.server.session import Session
 
 PIECES_SAMPLED = 100
 ALLOCATION_STEP = 16
-"""Objects take a multiple of this."""
+"""Allocation sizes are multiples of this."""
 
 LARGEST_POOLED_BYTES, HEADER_BYTES = 512, 8
-"""CPython has pools of its own for small objects. The C library, which has the rest, adds a header."""
+"""CPython pools small objects. Larger ones come from the C library, which adds a header."""
 
 SESSION_BYTES = 2048
-"""What a client takes that does nothing, about."""
+"""The approximate size of an idle client."""
 
 NAME_BYTES = 200
-"""What it takes to remember a key, a channel or a prefix for a client, about."""
+"""The approximate cost of a watched key, a subscription or a tracking prefix."""
 
 
 def output_bytes(session: Session) -> int:
-    """What waits to be sent to a client, with what keeping it in pieces takes, estimated from some."""
+    """The unsent output, plus the overhead of its chunks as estimated from a sample."""
     out = session.out
     if not out:
         return session.out_bytes
@@ -35,24 +35,22 @@ def output_bytes(session: Session) -> int:
 
 
 def _allocated(size: int) -> int:
-    """How much an object of such a size takes."""
+    """The memory allocated for an object of this size."""
     header = HEADER_BYTES if size > LARGEST_POOLED_BYTES else 0
     return -(-(size + header) // ALLOCATION_STEP) * ALLOCATION_STEP
 
 
 def input_bytes(session: Session) -> int:
-    """What came from a client and is no complete command yet, or waits to be run."""
+    """The input that has not run yet."""
     waiting = sum(len(word) for words in session.pending for word in words)
     return session.parser.buffered + len(session.read_ahead) + waiting
 
 
 def queued_bytes(session: Session) -> int:
-    """The commands of a transaction."""
     return session.transaction.queued_bytes if session.transaction is not None else 0
 
 
 def client_bytes(session: Session) -> int:
-    """Everything together."""
     names = len(session.watched)
     if session.subscriptions is not None:
         names += sum(map(len, session.subscriptions.names.values()))

@@ -15,11 +15,11 @@ from shoal.node.resp.replies import Push, Reply
 from shoal.node.resp.writer import encode
 
 INVALIDATION_CHANNEL = b"__redis__:invalidate"
-"""Where a client that speaks RESP2 hears of the keys of those who redirect to it."""
+"""The channel on which a RESP2 client receives invalidations that are redirected to it."""
 
 
 class ReplyMode(Enum):
-    """CLIENT REPLY: whether answers are sent, and if not, whether that ends after one command."""
+    """The mode set by CLIENT REPLY."""
 
     ON = "on"
     OFF = "off"
@@ -28,7 +28,7 @@ class ReplyMode(Enum):
 
 
 class BlockReason(Enum):
-    """Why a client's next command waits; INFO and CLIENT LIST count them together."""
+    """Why a client is blocked. INFO and CLIENT LIST do not distinguish the reasons."""
 
     PAUSE = "pause"
     WAIT = "wait"
@@ -40,10 +40,10 @@ class BlockReason(Enum):
 
 @dataclass(slots=True)
 class Blocked:
-    """A client whose next command waits. `retry` are run again at the end, if there are any.
+    """The state of a blocked client. `retry` is a held command that runs once the client is unblocked.
 
-    `on_timeout` gives the reply when time is up. A wait that has one may be ended by CLIENT UNBLOCK; the
-    others (a pause, work the runtime does) end by themselves.
+    `on_timeout` returns the reply for a timeout. CLIENT UNBLOCK can end only waits that have one, which
+    excludes pauses and work that the runtime does.
     """
 
     reason: BlockReason
@@ -51,14 +51,14 @@ class Blocked:
     retry: Arguments | None = None
     on_timeout: Callable[[], Reply] | None = None
     argv: Arguments = field(default_factory=list)
-    """The command that waits."""
+    """The command that blocked."""
 
     def end(self) -> None:
-        """The wait is over, whatever ended it."""
+        """Called when the wait ends for any reason."""
 
 
 class Kind(Enum):
-    """What a client can listen to. The value is how the words about it begin: `psubscribe`, `pmessage`."""
+    """A kind of subscription. The value is the prefix of its messages, as in `psubscribe` and `pmessage`."""
 
     CHANNEL = b""
     PATTERN = b"p"
@@ -66,7 +66,7 @@ class Kind(Enum):
 
 
 class Subscriptions:
-    """What one client listens to, in the order in which it asked."""
+    """One client's subscriptions, oldest first."""
 
     __slots__ = ("names",)
 
@@ -74,7 +74,7 @@ class Subscriptions:
         self.names: dict[Kind, dict[bytes, None]] = {kind: {} for kind in Kind}
 
     def count(self, kind: Kind) -> int:
-        """How many the client is told it has: channels and patterns together, shard channels apart."""
+        """The count in (un)subscribe replies. Channels and patterns count together, shard channels apart."""
         names = self.names
         if kind is Kind.SHARD:
             return len(names[Kind.SHARD])
@@ -86,7 +86,7 @@ class Subscriptions:
 
 
 class Invalidation:
-    """Keys that have changed (None: all there were), encoded once per protocol for whoever is told."""
+    """A message about changed keys (None for all keys), encoded at most once per protocol."""
 
     def __init__(self, keys: list[bytes] | None) -> None:
         self.keys = keys
@@ -104,34 +104,34 @@ class Invalidation:
 
 @dataclass(slots=True, eq=False)
 class Tracker:
-    """A client that has its keys tracked, and how."""
+    """The CLIENT TRACKING state of one client."""
 
     client_id: int
     redirect: int = 0
-    """The id of the client that is told in its place; 0: none."""
+    """The ID of the client that receives the invalidations instead, or 0."""
     prefixes: set[bytes] | None = None
-    """BCAST: which keys it wants to hear of."""
+    """The prefixes in BCAST mode, otherwise None."""
     opt_in: bool = False
-    """Only what is read right after CLIENT CACHING YES is remembered."""
+    """Track only the reads that follow CLIENT CACHING YES."""
     opt_out: bool = False
-    """All but what is read right after CLIENT CACHING NO is remembered."""
+    """Track all reads except those that follow CLIENT CACHING NO."""
     no_loop: bool = False
-    """It need not be told of its own changes."""
+    """Send no invalidations for the client's own writes."""
     caching: bool = False
     """CLIENT CACHING was given for the next command or transaction."""
     is_broken: bool = False
-    """There was something to tell, and the client redirected to is gone."""
+    """An invalidation was lost because the redirect target had disconnected."""
     pending: list[Invalidation] = field(default_factory=list)
-    """What its own running command has invalidated."""
+    """Invalidations caused by the client's running command."""
     alone: frozenset[int] = frozenset()
-    """The holders of a key that it alone has read: one object for all of these keys."""
+    """A set of just this client. All keys that only it has read share this object."""
 
     def __post_init__(self) -> None:
         self.alone = frozenset([self.client_id])
 
     @property
     def remembers(self) -> bool:
-        """Whether what the client reads now is to be remembered."""
+        """Whether the keys that the client reads now are tracked."""
         if self.prefixes is not None:
             return False
         return self.caching if self.opt_in else not (self.opt_out and self.caching)

@@ -1,8 +1,8 @@
-"""Keyspace notifications: what happens to keys, published to the clients of this node alone.
+"""Publishes keyspace notifications to the clients of this node.
 
-Each event is a message twice: on `__keyspace@<database>__:<key>` with its name, and on
-`__keyevent@<database>__:<name>` with the key. The directive `notify-keyspace-events` says which of the two,
-and which classes of events, each by a letter. While it is empty the keyspace calls nobody.
+An event has two messages: its name on `__keyspace@<database>__:<key>`, and the key on
+`__keyevent@<database>__:<name>`. The letters of `notify-keyspace-events` select the messages and the event
+classes. While it is empty, the keyspace has no listener.
 
 Source: Redis's "Keyspace notifications" page.
 """
@@ -33,11 +33,11 @@ _EVENTS_BY_CLASS = {
 }
 _PLUG_IN = "d"
 CLASS_OF = {event: letter for letter, events in _EVENTS_BY_CLASS.items() for event in events.split()}
-"""The class of each event; one that is not here is a plug-in's, class `d`."""
+"""The class of each built-in event. Events of plug-ins have class `d`."""
 
 
 class KeyspaceNotifier:
-    """Publishes the events of the wanted classes."""
+    """Publishes the events of the configured classes."""
 
     def __init__(self, pubsub: PubSub, classes: str) -> None:
         self.pubsub = pubsub
@@ -46,16 +46,13 @@ class KeyspaceNotifier:
         self.to_keyevent = "E" in classes
 
     def event(self, database: int, event: str, key: bytes) -> None:
-        """Something happened to a key."""
         if self.pubsub.has_listeners and CLASS_OF.get(event, _PLUG_IN) in self.classes:
             self._publish(database, event.encode(), key)
 
     def new_key(self, database: int, key: bytes) -> None:
-        """A key came into being."""
         self.event(database, "new", key)
 
     def miss(self, database: int, key: bytes) -> None:
-        """A read did not find its key."""
         self.event(database, "keymiss", key)
 
     def _publish(self, database: int, event: bytes, key: bytes) -> None:
@@ -66,7 +63,7 @@ class KeyspaceNotifier:
 
 
 def notify_as_configured(context: ServerContext, pubsub: PubSub) -> None:
-    """Have the keyspace tell of what `notify-keyspace-events` asks for, and of nothing else."""
+    """Install exactly the keyspace listeners that `notify-keyspace-events` needs."""
     classes = context.config.notify_keyspace_events
     notifier = KeyspaceNotifier(pubsub, classes)
     is_on = notifier.to_keyspace or notifier.to_keyevent

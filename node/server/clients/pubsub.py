@@ -1,10 +1,8 @@
-"""Who listens to which channel, and how a message gets to them all.
+"""Subscriptions and message delivery.
 
-Three kinds of subscription share one mechanism: to a channel, to every channel that matches a pattern, and
-to a shard channel, which belongs to a hash slot as a key does. A message is encoded once for all who speak
-RESP2 and once for all who speak RESP3, and costs as much as it has receivers, plus one match per pattern.
-
-Nothing is kept for a client that is not connected, and nothing of a message once it is queued.
+Channels, patterns and shard channels share one mechanism. A shard channel belongs to a slot, as a key does. A
+message is encoded once per protocol version. Its cost is linear in the number of receivers, plus one match
+per pattern. Messages are not stored, so a disconnected client misses them.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ _WHILE_SUBSCRIBED = frozenset(
 
 
 def check_runs_while_subscribed(spec: CommandSpec) -> None:
-    """RESP2 cannot tell a message from a reply, so a client that listens may ask for little else."""
+    """RESP2 cannot distinguish messages from replies, so a subscriber may run only a few commands."""
     if spec.name not in _WHILE_SUBSCRIBED:
         raise CommandError(
             f"ERR Can't execute '{spec.full_name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"
@@ -45,7 +43,7 @@ def check_runs_while_subscribed(spec: CommandSpec) -> None:
 
 
 Listeners = dict[bytes, dict["Session", None]]
-"""By channel or pattern: who listens, in the order of subscription. No name without a listener stays."""
+"""The subscribers of each channel or pattern, oldest first. Names without subscribers are removed."""
 
 
 class PubSub:
@@ -62,18 +60,18 @@ class PubSub:
             Kind.SHARD: self.shard_channels,
         }
         self._matches: dict[bytes, Callable[[bytes], bool]] = {}
-        """Every pattern with a listener, made ready to match channels."""
+        """The compiled form of each subscribed pattern."""
         self._channels_of_slot: dict[int, set[bytes]] = {}
-        """Shard channels with a listener, by slot."""
+        """The subscribed shard channels, by slot."""
         self.running: Session | None = None
-        """The client whose command runs. A subscriber never takes the short way, which does not set this."""
+        """The client whose command is running. Only the slow path sets it, which subscribers always take."""
         self.held: list[tuple[Session, bytes]] = []
         """Messages that a command published to its own client. They follow its reply."""
 
     # --- subscribing -------------------------------------------------------------------------------
 
     def subscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
-        """Let a client listen to each of these, and tell it so once for each, new or not."""
+        """Subscribe a client. Returns one confirmation per name, even if it was subscribed already."""
         subscriptions = session.subscriptions
         if subscriptions is None:
             subscriptions = session.subscriptions = Subscriptions()
@@ -89,9 +87,9 @@ class PubSub:
         return Pushes(replies)
 
     def unsubscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
-        """Let a client listen to these no more, or with no names to anything of the kind, and tell it so.
+        """Unsubscribe a client from `names`, or from everything of this kind if there are none.
 
-        A client that listened to nothing is told as well: it waits for an answer.
+        Returns at least one confirmation, because the client waits for a reply.
         """
         subscriptions = session.subscriptions or Subscriptions()
         word = kind.value + b"unsubscribe"
@@ -106,7 +104,7 @@ class PubSub:
         return Pushes(replies)
 
     def forget(self, session: Session) -> None:
-        """The client is gone or wants to begin anew: it listens to nothing, and is told nothing."""
+        """Remove all of a client's subscriptions without confirming it."""
         subscriptions = session.subscriptions
         if subscriptions is None:
             return
@@ -116,10 +114,9 @@ class PubSub:
         self._end_if_empty(session)
 
     def leave_slots(self, is_ours: Callable[[int], bool]) -> None:
-        """End every subscription to a shard channel whose slot has gone to other nodes.
+        """End the subscriptions to shard channels whose slots have moved to another shard.
 
-        Its messages are published there from now on. The client learns of it as of an unsubscription it
-        asked for, and looks for the slot's new owner.
+        Each client gets an ordinary `sunsubscribe` message, which makes it look for the slot's new owner.
         """
         for slot in [slot for slot in self._channels_of_slot if not is_ours(slot)]:
             for channel in list(self._channels_of_slot[slot]):
@@ -153,11 +150,11 @@ class PubSub:
 
     @property
     def has_listeners(self) -> bool:
-        """Whether a message could reach anybody here."""
+        """Whether any channel or pattern has a subscriber."""
         return bool(self.channels or self.patterns)
 
     def publish(self, channel: bytes, message: bytes) -> int:
-        """Deliver a message to the clients of this node. Returns how often it was delivered."""
+        """Deliver a message to the clients of this node. Returns the number of deliveries."""
         delivered = 0
         listeners = self.channels.get(channel)
         if listeners:
@@ -169,12 +166,12 @@ class PubSub:
         return delivered
 
     def publish_sharded(self, channel: bytes, message: bytes) -> int:
-        """`publish` to a shard channel; patterns do not see it."""
+        """`publish` for a shard channel. Patterns do not match it."""
         listeners = self.shard_channels.get(channel)
         return self._deliver(listeners, (b"smessage", channel, message)) if listeners else 0
 
     def send_held(self) -> None:
-        """The reply of a command is queued: send what the command published to its own client."""
+        """Send the held messages, once the command's reply is queued."""
         held, self.held = self.held, []
         for session, message in held:
             if not session.closing:

@@ -34,16 +34,16 @@ class Replies:
         self._on_replica_reply = on_replica_reply
 
     def send(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
-        """Queue a reply as CLIENT REPLY says, and let the one-shot ASKING lapse."""
+        """Queue a reply unless CLIENT REPLY suppresses it, and clear the modes that last for one command."""
         if session.blocked is not None:
-            return  # its command is not over
+            return  # the command has not finished
         if session.asking and (entry is None or entry.spec.name != "ASKING") and session.transaction is None:
             session.asking = False
         tracker = session.tracker
         if tracker is not None and tracker.caching and _ends_caching(session, entry):
             tracker.caching = False
         if session.is_replica_link:
-            if reply is not NO_REPLY:  # it would stand in the middle of the stream
+            if reply is not NO_REPLY:  # it would corrupt the replication stream
                 self._on_replica_reply(session, entry, reply)
                 self._context.effects.append(CloseSession(session))
             return
@@ -61,5 +61,5 @@ class Replies:
 
 
 def _ends_caching(session: Session, entry: CommandEntry | None) -> bool:
-    """Whether CLIENT CACHING lapses with this command: with the next, or with the next transaction's EXEC."""
+    """CLIENT CACHING lasts for the next command or the next transaction."""
     return session.transaction is None and (entry is None or not entry.spec.name.startswith("CLIENT|"))

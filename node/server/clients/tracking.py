@@ -1,18 +1,14 @@
-"""Client-side caching: who may hold which key in its own memory, and who is told that it changed.
+"""Client-side caching (CLIENT TRACKING): sends invalidations for keys that clients may have cached.
 
-A client that asks for it (CLIENT TRACKING) is remembered with every key it reads, and told once when such a
-key changes; after that it may not hold the key any more, so there is nothing left to remember. In BCAST mode
-nothing is remembered: the client names prefixes, and is told of every changed key that begins with one.
+In the default mode, a table maps each key to the clients that read it. When the key changes, they get one
+invalidation and the entry is removed. It is sent at once, unless the client's own command made the change.
+Then it follows the reply, since a push inside EXEC's array would look like an element.
 
-When a client is told. Of a key it read: at once, in the midst of the command that changes the key, unless the
-command is its own. A message in the midst of its own EXEC's array could not be told from an element, so
-what a client's own command invalidates waits until its reply is queued. By prefix: at the end of the turn,
-all keys of a prefix in one message.
+In BCAST mode, reads are not recorded. At the end of each turn, the client gets one message for each of its
+prefixes, with all changed keys that match.
 
-What is remembered is a client's id, and a client that has gone or tracks no more is not taken out of the
-table: that would cost as much as all it ever read. Its id is found useless when the key changes.
-
-While nobody tracks, the keyspace calls nobody, and there is no table.
+The table holds client IDs. Removing a departed client would cost as much as all its reads, so stale IDs stay
+and are skipped. While no client tracks, the table is empty and the keyspace has no listener.
 
 Source: Redis's "Client-side caching reference" page.
 """
@@ -31,55 +27,55 @@ from shoal.node.server.context import ServerContext
 from shoal.node.server.session import Session
 
 EVICTED_AT_ONCE = 1000
-"""By how many keys the table is made smaller in one go."""
+"""The most keys that one call of `limit_table` removes."""
 
 _READONLY, _PUBSUB = int(Flag.READONLY), int(Flag.PUBSUB)
 
 
 class _Broadcast:
-    """Those who want to hear of a prefix, and what they are to hear of at the end of the turn."""
+    """The clients of one BCAST prefix, and the keys that changed in this turn."""
 
     __slots__ = ("changed", "trackers")
 
     def __init__(self) -> None:
         self.trackers: dict[Tracker, None] = {}
         self.changed: dict[bytes, Session | None] = {}
-        """The keys, and who changed each of them last."""
+        """The last writer of each key."""
 
 
 class Tracking:
-    """Everything one server knows about its clients' caches."""
+    """The tracking table and the BCAST prefixes of one server."""
 
     def __init__(self, context: ServerContext, client_eviction: ClientEviction) -> None:
         self._context = context
         self._client_eviction = client_eviction
         self._sessions: dict[Tracker, Session] = {}
         self.trackers: dict[int, Tracker] = {}
-        """By the client's id."""
+        """Keyed by client ID."""
         self.items = 0
-        """Pairs of a key and a client that read it."""
+        """The number of (key, client) pairs in the table."""
         self.running: Session | None = None
-        """Whose command is being run, if it is run with care; a client that tracks always is."""
+        """The client whose command is running. Only the slow path sets it, which trackers always take."""
         self.has_news = False
         """Whether there is something to broadcast."""
         self._holders: Table[set[int] | frozenset[int]] = Table()
-        """By key: who read it since it last changed."""
+        """The IDs of the clients that have read each key since it last changed."""
         self._broadcasts: dict[bytes, _Broadcast] = {}
 
     @property
     def keys(self) -> int:
-        """How many keys are remembered."""
+        """The number of keys in the table."""
         return len(self._holders)
 
     @property
     def prefixes(self) -> int:
-        """How many prefixes somebody wants to hear of."""
+        """The number of BCAST prefixes."""
         return len(self._broadcasts)
 
-    # --- who tracks --------------------------------------------------------------------------------
+    # --- clients -----------------------------------------------------------------------------------
 
     def begin(self, session: Session) -> Tracker:
-        """The client's tracking, which begins now unless it has begun."""
+        """Turn tracking on for a client, unless it is on already."""
         if session.tracker is None:
             session.tracker = self.trackers[session.id] = Tracker(session.id)
             self._sessions[session.tracker] = session
@@ -87,14 +83,14 @@ class Tracking:
         return session.tracker
 
     def redirect(self, tracker: Tracker, target: Session | None) -> None:
-        """Tell another client in its place from now on."""
+        """Send the client's invalidations to `target`, or to the client itself if that is None."""
         tracker.redirect = target.id if target is not None else 0
         tracker.is_broken = False
         if target is not None:
             target.is_redirect_target = True
 
     def broadcast_to(self, tracker: Tracker, prefixes: Iterable[bytes]) -> None:
-        """Have a client hear of these prefixes beside those it hears of already."""
+        """Add BCAST prefixes for a client."""
         if tracker.prefixes is None:
             tracker.prefixes = set()
         for prefix in prefixes:
@@ -102,7 +98,7 @@ class Tracking:
             self._broadcasts.setdefault(prefix, _Broadcast()).trackers[tracker] = None
 
     def end(self, session: Session) -> None:
-        """The client tracks no more, or is gone."""
+        """Turn tracking off for a client."""
         tracker = self.trackers.pop(session.id, None)
         if tracker is None:
             return
@@ -117,10 +113,10 @@ class Tracking:
             self._context.keyspace.set_change_listener(None)
             self._forget_keys()
 
-    # --- what is read ------------------------------------------------------------------------------
+    # --- reads -------------------------------------------------------------------------------------
 
     def command_ran(self, tracker: Tracker, entry: CommandEntry, argv: Sequence[bytes]) -> None:
-        """A command of a client or of its script ran: remember the keys that it read."""
+        """Track the keys that a command of the client, or of its script, has read."""
         if not tracker.remembers or not entry.flag_bits & _READONLY:
             return
         if entry.script_at or entry.flag_bits & _PUBSUB:
@@ -128,7 +124,6 @@ class Tracking:
         self._remember(tracker, [argv[position] for position in entry.spec.key_positions(argv)])
 
     def _remember(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
-        """From now on the client may hold these keys."""
         client = tracker.client_id
         for key in keys:
             holders = self._holders.get(key)
@@ -144,14 +139,14 @@ class Tracking:
         self.limit_table()
 
     def limit_table(self) -> None:
-        """With more keys than allowed, forget some drawn at random: nobody may hold those any more."""
+        """Invalidate random keys while the table exceeds `tracking-table-max-keys`."""
         limit = self._context.config.tracking_table_max_keys
         if not limit:
             return
         for _ in range(min(len(self._holders) - limit, EVICTED_AT_ONCE)):
             self._invalidate(self._holders.random_key(self._context.rng), None)
 
-    # --- what changes ------------------------------------------------------------------------------
+    # --- writes ------------------------------------------------------------------------------------
 
     def _key_changed(self, key: bytes | None, *, by_command: bool) -> None:
         """See `Keyspace.set_change_listener`."""
@@ -167,7 +162,7 @@ class Tracking:
             self._invalidate(key, writer)
 
     def _invalidate(self, key: bytes, writer: Session | None) -> None:
-        """Tell whoever may hold a key, and forget that they may."""
+        """Notify the clients that have read a key, and remove it from the table."""
         holders = self._holders[key]
         self._holders.discard(key)
         self.items -= len(holders)
@@ -180,7 +175,7 @@ class Tracking:
                 self._send_or_hold(tracker, invalidation)
 
     def _invalidate_all(self) -> None:
-        """The data were flushed, or others have taken their place."""
+        """Notify all clients that the dataset was flushed or replaced."""
         invalidation = Invalidation(None)
         for tracker in list(self.trackers.values()):
             self._send_or_hold(tracker, invalidation)
@@ -190,7 +185,7 @@ class Tracking:
         self._holders = Table()
         self.items = 0
 
-    # --- telling -----------------------------------------------------------------------------------
+    # --- sending -----------------------------------------------------------------------------------
 
     def _send_or_hold(self, tracker: Tracker, invalidation: Invalidation) -> None:
         if self._sessions[tracker] is self.running:
@@ -199,13 +194,13 @@ class Tracking:
             self._send(tracker, invalidation)
 
     def send_pending(self, tracker: Tracker) -> None:
-        """The client's reply is queued: now it may hear what its command invalidated."""
+        """Send the invalidations that were held back during the client's own command."""
         pending, tracker.pending = tracker.pending, []
         for invalidation in pending:
             self._send(tracker, invalidation)
 
     def broadcast(self) -> None:
-        """Tell of the keys that changed in this turn, prefix by prefix."""
+        """Send this turn's BCAST invalidations, one message per prefix."""
         self.has_news = False
         for prefix in sorted(self._broadcasts):
             broadcast = self._broadcasts[prefix]
@@ -222,7 +217,7 @@ class Tracking:
                     self._send(tracker, message)
 
     def _send(self, tracker: Tracker, invalidation: Invalidation) -> None:
-        """Send a message to the client itself, or to the one it redirects to, if that can take it."""
+        """Send an invalidation to the client or its redirect target, if the receiver can accept pushes."""
         receiver = self._sessions[tracker]
         if tracker.redirect:
             target = self._context.sessions.get(tracker.redirect)

@@ -13,18 +13,18 @@ BYTES_PER_ARGUMENT = 64
 
 @dataclass(slots=True)
 class Transaction:
-    """The commands queued since MULTI."""
+    """A client's state between MULTI and EXEC."""
 
     queued: list[tuple[CommandEntry, Arguments]] = field(default_factory=list)
     queued_bytes: int = 0
     flags_of_any: int = 0
     flags_of_all: int = -1
-    """Of scripts those that they declare."""
+    """The union and the intersection of the commands' flags. A script counts with its declared flags."""
     broken: bool = False
-    """A command was refused while queueing: EXEC answers EXECABORT."""
+    """A command was refused, so EXEC replies EXECABORT."""
 
     def queue(self, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """Add a command, of these flags. After an error none is kept: it must not decide EXEC's reply."""
+        """Add a command. After an error nothing is kept, so later commands cannot affect EXEC's reply."""
         if self.broken:
             return
         self.queued.append((entry, argv))
@@ -34,7 +34,7 @@ class Transaction:
 
 
 def keys_of(transaction: Transaction | None, entry: CommandEntry, argv: Arguments) -> list[bytes]:
-    """The keys (or shard channels) a command names; for EXEC also those of everything it is about to run."""
+    """The keys or shard channels of a command. For EXEC, this includes those of the queued commands."""
     keys = [argv[position] for position in entry.spec.routed_positions(argv)]
     if entry.spec.name == "EXEC" and transaction is not None:
         return [

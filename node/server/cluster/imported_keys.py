@@ -1,17 +1,16 @@
-"""Keys that came in by MIGRATE lately, and whether they are still as they came.
+"""Remembers the keys that recently arrived by MIGRATE, and whether they have changed since.
 
-How a key gets on two nodes: the source dies, is handed over or loses the connection after the key was stored
-here and before it was deleted there. Clients go on using it there: they are sent here only for keys that the
-source lacks.
-What goes wrong without a rule: the key is sent again, and refused because it is here. By then the two have
-different values, nobody can tell which one is right, and the slot can never be closed.
-The rule: while its slot is being imported, a key that is sent again takes the place of the one that came
-before, unless that one was changed here. A change means that the source had deleted the key: then there are
-two histories, and a person has to choose.
+How a key gets on two nodes: the source crashes, fails over or loses the connection after the key was stored
+here and before it was deleted there. Clients keep using it there, because they are redirected only for keys
+that the source lacks.
+What goes wrong without a rule: the key is sent again and refused because it exists. By then the two values
+differ, nobody knows which is right, and the slot can never be closed.
+The rule: while its slot is importing, a key that is sent again replaces the earlier copy, unless that copy
+was changed here. A change means that the source had deleted the key. Then there are two histories, and an
+operator has to choose.
 
-Only the latest arrivals are remembered: what was on its way when something broke is among them. The stream
-of changes tells of each as of a RESTORE. So a replica that takes over knows them too, and so does a node that
-starts again, from its append-only file.
+Only the latest arrivals are kept, which includes any that were in flight during a failure. Each is propagated
+as a RESTORE, so a promoted replica knows them too, as does a node that restarts from its AOF.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ class _Arrival:
 
 
 class ImportedKeys:
-    """The latest arrivals in slots that are being imported, the earliest first."""
+    """The latest arrivals in importing slots, oldest first."""
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
@@ -50,7 +49,10 @@ class ImportedKeys:
             self._context.keyspace.on_restored = lambda key, value: self.note(key_slot(key), {key: value})
 
     def note(self, slot: int, values: Mapping[bytes, Value]) -> None:
-        """These keys have just been stored. A stream's consumer groups change unseen, so it is left out."""
+        """Record keys that were just stored.
+
+        Streams are skipped: watchers miss changes to consumer groups.
+        """
         if not (self._context.config.cluster_enabled and self._is_importing(slot)):
             return
         database = self._context.keyspace.databases[0]
@@ -62,14 +64,14 @@ class ImportedKeys:
         self._forget(islice(self._by_key, max(len(self._by_key) - REMEMBERED, 0)))
 
     def are_unchanged(self, slot: int, keys: Iterable[bytes]) -> bool:
-        """Whether all of these came in by MIGRATE, into a slot still open, and are as they came."""
+        """Whether the slot is still importing and all these keys are unchanged since they arrived."""
         arrivals = [self._by_key.get(key) for key in keys]
         return self._is_importing(slot) and all(
             arrival is not None and not arrival.is_changed for arrival in arrivals
         )
 
     def tick(self) -> None:
-        """Forget what came into slots that are closed."""
+        """Forget the arrivals in slots that have been closed."""
         if self._by_key:
             self._forget([key for key, one in self._by_key.items() if not self._is_importing(one.slot)])
 
@@ -79,6 +81,6 @@ class ImportedKeys:
             database.unwatch(key, self._by_key.pop(key))
 
     def _is_importing(self, slot: int) -> bool:
-        """Which slots are open is known only when the data are loaded; until then it may be any."""
+        """Open slots are known only after loading. Until then, any slot may be importing."""
         cluster = self._context.cluster
         return cluster is None or slot in cluster.view.importing

@@ -1,17 +1,15 @@
-"""MIGRATE as the server sees it: keys on their way to another node, and what happens when they arrive.
+"""The source's side of MIGRATE. The runtime does the sending.
 
-While keys are on their way the node keeps serving: they may be read, since they are still here, but not
-written, since what was sent would then no longer be what is here. A write to one of them waits until
-the move is over and is then decided anew (and, in cluster mode, most likely redirected). Every other
-client goes on undisturbed, however large the keys are.
+The node keeps serving while keys are in flight, however large they are. They can be read but not written,
+because the copy that was sent would be outdated. A write waits for the migration to end and is then checked
+again. In cluster mode it is usually redirected.
 
-A failover may come between. A node that was demoted meanwhile must not touch its data, which are the new
-primary's: a key it dropped by itself would be missing when it is promoted again. And while a manual failover
-needs the stream to stand still, a DEL would come after the offset that was announced, and be lost. The keys
-then stay, on both nodes, and the move reports an error, as when the target cannot be reached again.
+A failover can intervene. In these cases the keys stay on both nodes, and MIGRATE reports an I/O error:
 
-Nor is a key deleted if the target was failed over meanwhile: its successor may lack what the target stored
-while it was cut off, and told us of late.
+- This node was demoted. Its dataset must match the new primary's: a key that it deleted by itself would be
+  missing after its next promotion.
+- A manual failover has paused writes. A DEL would come after the announced offset and be lost.
+- The target was failed over. Its successor may lack keys that the target stored while it was cut off.
 """
 
 from __future__ import annotations
@@ -50,21 +48,21 @@ class KeysInFlight:
         self._blocked_on_keys = blocked_on_keys
 
     def begin(self, request: MigrateKeys) -> None:
-        """Hold writes to the keys, and the client, until the move is over."""
+        """Hold writes to the keys and ask the runtime to send them."""
         self._context.gates.migrating_keys |= frozenset(request.names)
         self._context.effects.append(request)
 
     def give_up(self) -> None:
-        """The data are another's from now on: what is on its way is not ours to delete when it arrives."""
+        """Release all keys when this node becomes a replica. They will not be deleted on arrival."""
         self._context.gates.migrating_keys = frozenset()
         self._blocked_on_keys.release()
 
     def is_held(self, request: MigrateKeys) -> bool:
-        """Whether the keys are still as they were when the move began: until it ends or is given up."""
+        """Whether the keys are still protected from writes."""
         return self._context.gates.migrating_keys.issuperset(request.names)
 
     def _was_replaced(self, request: MigrateKeys) -> bool:
-        """Whether the target's replica took over: it may lack what the target stored while it was cut off."""
+        """Whether one of the target's replicas has taken over."""
         if self._context.cluster is None or request.towards is None:
             return False
         return self._context.cluster.view.migrating.get(key_slot(request.names[0])) not in (
@@ -73,7 +71,7 @@ class KeysInFlight:
         )
 
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
-        """The move is over: delete the keys the target confirmed, answer, and let held writes go on."""
+        """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
         database = request.session.db
         held = self._context.gates.migrating_keys.intersection(restored)
         self._context.gates.migrating_keys -= frozenset(request.names)
@@ -84,7 +82,7 @@ class KeysInFlight:
         elif not request.copy and restored:
             gone = (
                 database.delete_all(key_slot(restored[0]), restored)
-                if self._context.cluster is not None  # where all keys of one command are in one slot
+                if self._context.cluster is not None  # all keys of a command are in one slot
                 else [key for key in restored if database.delete(key)]
             )
             for key in gone:

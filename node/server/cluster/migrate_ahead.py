@@ -1,15 +1,12 @@
-"""Emptying a slot: the keys that a MIGRATE takes along beside those it names.
+"""`cluster-migrate-ahead`: MIGRATE takes extra keys along when its client is emptying a slot.
 
-A tool that moves a slot asks for a few of its keys (CLUSTER GETKEYSINSLOT), has them migrated, and asks for
-the next few, thousands of times; nearly all of it is questions and answers. A client that lists keys of a
-slot and then moves just those, to the node the slot is open towards, is emptying the slot. What else is in
-the slot goes the same way in a moment, so a share of it goes along at once: the tool then finds fewer keys
-left, or none.
+A resharding tool lists a few keys with CLUSTER GETKEYSINSLOT, migrates them, and repeats this thousands of
+times. Round trips take most of the time. A client that migrates exactly the listed keys to the slot's target
+is evidently emptying the slot. So more of its keys are sent at once, and the tool finds fewer left.
 
-Nobody can tell the difference from a tool that was quicker. A key that is not here any more is asked for
-where it went, as any key of an open slot. Keys that cannot go along (one is at the target already, the target
-is no Shoal node) stay, and are moved when they are named. Whoever picks keys otherwise moves only these, and
-`cluster-migrate-ahead no` is for those who want it so always.
+To other clients this looks like a faster tool: they get ASK for a key that has left, as for any open slot.
+Extra keys stay behind if one of them exists on the target, or if the target is not a Shoal node. They move
+when they are named. A client that chooses its keys in any other way moves only those.
 """
 
 from __future__ import annotations
@@ -22,21 +19,21 @@ from shoal.node.server.session import Session
 
 MAX_KEYS = 256
 MAX_BYTES = 128 * 1024
-"""What one move takes along at most, so that neither node's turn gets long by it."""
+"""The limits on the extra keys of one MIGRATE, which keep turns short on both nodes."""
 REMEMBERED_SLOTS = 256
-"""For how many slots a client may have keys listed before it moves the first of them."""
+"""How many slots a client may list before it migrates the first of them."""
 _SAMPLES = 5
 
 
 def note_listed(session: Session, slot: int, keys: list[bytes]) -> None:
-    """A client was told these keys of a slot."""
+    """Remember a reply to CLUSTER GETKEYSINSLOT."""
     if session.listed is None or len(session.listed) >= REMEMBERED_SLOTS:
         session.listed = {}
     session.listed[slot] = keys
 
 
 def open_towards(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
-    """The node at this address, if the slot is on its way there."""
+    """The node at this address, if the slot is migrating to it."""
     towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
     return towards if towards is not None and (host, port) == (towards.ip, towards.tcp_port) else None
 
@@ -44,7 +41,7 @@ def open_towards(context: ServerContext, slot: int, host: str, port: int) -> Nod
 def is_emptying(
     context: ServerContext, session: Session, slot: int, keys: list[bytes], host: str, port: int
 ) -> bool:
-    """Whether moving these keys there is a step of emptying an open slot."""
+    """Whether this MIGRATE is a step in emptying an open slot."""
     if not context.config.cluster_migrate_ahead or session.listed is None:
         return False
     if open_towards(context, slot, host, port) is None:
@@ -55,9 +52,9 @@ def is_emptying(
 def keys_along(
     context: ServerContext, session: Session, slot: int, named: list[bytes]
 ) -> tuple[MovingKey, ...]:
-    """More keys of the slot, up to the share that goes along."""
+    """Choose the extra keys."""
     database = session.db
-    # Taken from where the next question would begin, so that going along leaves no holes in the table.
+    # Start where the next GETKEYSINSLOT would, so that no holes are left in the table.
     _cursor, candidates = database.tables[slot].scan(0, MAX_KEYS + len(named))
     left = set(named) | context.gates.migrating_keys
     along: list[MovingKey] = []

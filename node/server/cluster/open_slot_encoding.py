@@ -1,6 +1,6 @@
-"""How a primary tells its replicas of open slots: SETSLOT in the stream, and a field of a full copy.
+"""Encodes open slots for replicas: as SETSLOT in the replication stream, and as a field of a snapshot.
 
-Both are those of Valkey 8 and later, so that replicas of either kind follow primaries of either kind.
+Both formats are those of Valkey 8 and later, so Shoal and Valkey can replicate from each other.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.view import Node
 
 FIELD = b"cluster-slot-states"
-"""The auxiliary field of an RDB: `5>id,` for a slot that moves to a node, `6<id,` for one that comes."""
+"""The auxiliary RDB field. It has `5>id,` for a migrating slot and `6<id,` for an importing one."""
 
 _find_marks = re.compile(rb"(\d{1,5})([<>])([0-9a-z]{40}),").findall
 
 
 def command(request: SetSlot) -> tuple[bytes, ...]:
-    """A request as the command that asks for it."""
+    """Encode a request as CLUSTER SETSLOT."""
     slot = b"%d" % request.slot
     match request:
         case SetSlotMigrating(_, node):
@@ -47,7 +47,7 @@ def field(migrating: Mapping[int, Node], importing: Mapping[int, Node]) -> bytes
 
 
 def parse(value: bytes) -> OpenSlotsCopied:
-    """Read it. What is no mark is left out."""
+    """Parse the auxiliary field, skipping anything malformed."""
     marks = [(int(slot), arrow, node.decode()) for slot, arrow, node in _find_marks(value)]
     marks = [mark for mark in marks if mark[0] < SLOT_COUNT]
     return OpenSlotsCopied(

@@ -1,4 +1,4 @@
-"""Copies directives into the `ClusterSettings` of the cluster state machine."""
+"""Turns directives into the settings of the cluster state machine."""
 
 from __future__ import annotations
 

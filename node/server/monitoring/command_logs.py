@@ -1,8 +1,8 @@
-"""The commands worth a look: slow ones, long ones, and those with long replies (COMMANDLOG).
+"""The logs of slow commands, large requests and large replies (COMMANDLOG).
 
-Sizes are those of the bytes on the wire. Few commands are measured. A request can only be long if its read
-was long, or began in an earlier one. A long reply uses up its client's credit, which the dispatcher looks at
-in any case. With a lower threshold for replies no command takes the short way.
+Sizes are bytes on the wire. Few commands need to be measured. A request can be large only if its read was
+large or continued an earlier one. A large reply exceeds its client's output credit, which the dispatcher
+checks anyway. A reply threshold below that credit sends every command down the slow path.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NEVER = 1 << 62
 
 
 class CommandLogs:
-    """The three logs of one server, by what COMMANDLOG calls them."""
+    """The three command logs of one server."""
 
     def __init__(self, context: ServerContext, table: CommandTable) -> None:
         self._context = context
@@ -33,12 +33,12 @@ class CommandLogs:
             b"large-reply": self.large_replies,
         }
         self.request_bytes = self.reply_bytes = NEVER
-        """From here on a request, or a reply, is noted."""
+        """The sizes from which requests and replies are logged."""
         self.short_read_bytes = SHORT_READ_BYTES
-        """A read of at most so many bytes may be a single command that nobody has to measure."""
+        """A single command of up to this size needs no measuring."""
 
     def apply_config(self) -> None:
-        """The thresholds or lengths may have changed."""
+        """Apply the thresholds and the maximum lengths."""
         config = self._context.config
         self.request_bytes = _threshold(config.commandlog_request_larger_than)
         self.reply_bytes = _threshold(config.commandlog_reply_larger_than)
@@ -49,7 +49,7 @@ class CommandLogs:
         self.large_replies.resize(config.commandlog_large_reply_max_len)
 
     def note_requests(self, session: Session, commands: Iterable[Arguments]) -> None:
-        """Note those that are long enough, among commands that came in a long read."""
+        """Log the large requests among the commands of a large read."""
         for argv in commands:
             size = request_size(argv)
             if size >= self.request_bytes:
@@ -58,7 +58,7 @@ class CommandLogs:
                     self.large_requests.note(session, argv, size)
 
     def note_reply(self, session: Session, argv: Arguments, size: int) -> None:
-        """Note a command if its reply is long enough. That of a transaction is EXEC's."""
+        """Log a command if its reply is large. A transaction's replies count for EXEC."""
         if size >= self.reply_bytes and argv:
             self.large_replies.note(session, argv, size)
 
@@ -68,5 +68,5 @@ def _threshold(directive: int) -> int:
 
 
 def request_size(argv: Arguments) -> int:
-    """The bytes of a command as clients send it."""
+    """The size of a command in RESP."""
     return len(b"*%d\r\n" % len(argv)) + sum(len(word) + len(b"$%d\r\n\r\n" % len(word)) for word in argv)

@@ -1,11 +1,10 @@
-"""How long commands take, and who is told when one takes long: the slow log, the latency monitor.
+"""Times commands, and reports slow ones to the slow log and the latency monitor.
 
-Reading the clock costs as much as a GET does. A command that is declared FAST or O(1) takes no time worth
-knowing by itself, so a run of the same one in a pipeline is timed as a whole, and if that was slow, the
-latest of them is noted. So are runs of some clients one after the other, unless one was slow. Every other
-call is timed alone.
+Reading the clock costs as much as a GET. So the fast path times consecutive calls of the same FAST or O(1)
+command together, even across clients. If such a batch is slow, its last call is logged. Every other call is
+timed individually.
 
-The same clock tells when a client's commands have taken their share of a turn (`is_share_over`).
+The same clock readings decide when a client has used up its share of a turn.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.session import Session
 
 CALLS_TIMED_TOGETHER = 16
-"""With so many a run ends where the next client's begins: many quick ones are not to seem a slow one."""
+"""A batch of this size ends before the next client, so that many quick calls do not look like a slow one."""
 
 
 SHARE_NS = 1_000_000
-"""When a client's commands have taken so long, others have their say before the next of them."""
+"""How long a client's commands may run before other clients get their share."""
 
 
 class CommandTimer:
-    """The time since the clock was last read, and the calls that took it."""
+    """The batch of calls made since the clock was last read."""
 
     def __init__(self, context: ServerContext, command_logs: CommandLogs, latency: LatencyMonitor) -> None:
         self._context = context
@@ -42,14 +41,14 @@ class CommandTimer:
         self.shared_by: CommandEntry | None = None
         """`entry`, if more calls of it may follow before the clock is read."""
         self.latest: tuple[Session | None, Arguments] = None, []
-        """Whose call of it was the latest, and its words."""
+        """The client and the arguments of the last call."""
         self.calls = 0
-        """Calls of `entry` whose time has not been put down yet."""
+        """The number of calls of `entry` in the batch."""
         self.slow_after_ns = 10_000_000
-        """From here on a command is worth a second look: the slow log's threshold, or the monitor's."""
+        """The lower of the slow log's and the latency monitor's thresholds."""
 
     def share(self, entries: Iterable[CommandEntry], *, shared: bool) -> None:
-        """Whether runs of quick commands are timed as a whole: not when even they are to be noted."""
+        """Set whether quick commands are timed in batches. Very low thresholds need individual times."""
         for entry in entries:
             is_quick = bool(entry.spec.flags & Flag.FAST) or entry.spec.complexity == "O(1)"
             entry.shares_clock = shared and is_quick
@@ -57,18 +56,18 @@ class CommandTimer:
         self.shared_by = None
 
     def begin(self, entry: CommandEntry) -> None:
-        """The calls that follow are of another command, or are to be timed alone."""
+        """End the current batch and start one for `entry`."""
         if self.calls:
             self.flush_at(self.clock_ns())
         self.entry = entry
         self.shared_by = entry if entry.shares_clock else None
 
     def flush(self) -> None:
-        """Read the clock, and put down the time since it was last read to the calls made since."""
+        """Read the clock and charge the elapsed time to the current batch."""
         self.flush_at(self.clock_ns())
 
     def flush_at(self, now_ns: int) -> None:
-        """`flush` for who has just read the clock."""
+        """`flush` for a caller that has just read the clock."""
         elapsed, self.started_ns = now_ns - self.started_ns, now_ns
         calls, entry = self.calls, self.entry
         if not calls or entry is None:
@@ -82,12 +81,12 @@ class CommandTimer:
                 self.note_slow(session, entry, list(argv), elapsed // 1000)
 
     def is_share_over(self, began_ns: int) -> bool:
-        """After a call timed alone: whether a client that began then has had its share of the turn."""
+        """End the batch and return whether a client that started at `began_ns` has used up its share."""
         self.flush()
         return self.started_ns - began_ns > SHARE_NS
 
     def note_slow(self, session: Session, entry: CommandEntry, argv: Arguments, microseconds: int) -> None:
-        """A command took long: for the slow log, the latency monitor, or both."""
+        """Report a call to the slow log and the latency monitor, if it reaches their thresholds."""
         flags = entry.spec.flags
         threshold_us = self._context.config.slowlog_log_slower_than
         if 0 <= threshold_us <= microseconds and not flags & Flag.SKIP_SLOWLOG:
@@ -98,7 +97,7 @@ class CommandTimer:
             self._latency.note(event, session.now_ms // 1000, microseconds // 1000)
 
     def note_spike(self, event: str, began_ns: int) -> None:
-        """For the latency monitor: what ends now has taken long, perhaps."""
+        """Report an event that ends now to the latency monitor, if it reaches the threshold."""
         threshold_ms = self._context.config.latency_monitor_threshold
         spent_ms = (self.clock_ns() - began_ns) // 1_000_000
         if 0 < threshold_ms <= spent_ms:

@@ -1,8 +1,7 @@
-"""How long things take: spikes by event for the LATENCY command, and distributions by command.
+"""Latency spikes by event, and latency histograms by command.
 
-A distribution is a list of counts, one per power of two: bucket n counts what took less than 2**n
-microseconds but not less than 2**(n-1). That costs one addition per command and is exact enough to
-see what changed.
+Bucket n of a histogram counts the calls that took at least 2**(n-1) and less than 2**n microseconds. That
+costs one addition per command and is precise enough to show a change.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ class LatencyEvent:
     worst_ms: int = 0
 
     def note(self, now: int, milliseconds: int) -> None:
-        """Keep a spike; of several within one second, the worst."""
+        """Record a spike. Only the worst of each second is kept."""
         self.worst_ms = max(self.worst_ms, milliseconds)
         if self.samples and self.samples[-1][0] == now:
             milliseconds = max(milliseconds, self.samples.pop()[1])
@@ -30,17 +29,16 @@ class LatencyEvent:
 
 
 class LatencyMonitor:
-    """Spikes by event: "command", "fast-command" and whatever else reports."""
+    """The spikes of each event, such as `command` or `expire-cycle`."""
 
     def __init__(self) -> None:
         self.events: dict[str, LatencyEvent] = {}
 
     def note(self, event: str, now: int, milliseconds: int) -> None:
-        """A spike of an event happened."""
         self.events.setdefault(event, LatencyEvent()).note(now, milliseconds)
 
     def reset(self, events: Sequence[str]) -> int:
-        """Forget these events, or all if none is named; returns how many there were."""
+        """Reset these events, or all if none is given. Returns how many existed."""
         forgotten = [event for event in (events or list(self.events)) if event in self.events]
         for event in forgotten:
             del self.events[event]
@@ -59,7 +57,7 @@ def percentile_us(histogram: Sequence[int], percent: float) -> float:
 
 
 def cumulative(histogram: Sequence[int]) -> list[tuple[int, int]]:
-    """(microseconds, calls that took less), for every bucket that holds any."""
+    """Pairs of an upper bound in microseconds and the number of calls below it, for non-empty buckets."""
     rows: list[tuple[int, int]] = []
     seen = 0
     for bucket, count in enumerate(histogram):

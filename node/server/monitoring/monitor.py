@@ -1,4 +1,4 @@
-"""What may be shown of a command to others: to MONITOR, in the slow log. Passwords may not."""
+"""MONITOR: shows every command to the clients that asked for it."""
 
 from __future__ import annotations
 

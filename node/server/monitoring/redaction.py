@@ -9,7 +9,7 @@ REDACTED = b"(redacted)"
 
 
 def redacted(argv: Arguments) -> Arguments:
-    """The words of a command, secrets among them replaced."""
+    """Return the arguments with all secrets replaced."""
     name = argv[0].upper()
     if name == b"AUTH":
         hidden = list(range(1, len(argv)))

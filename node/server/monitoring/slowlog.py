@@ -1,4 +1,4 @@
-"""A log of the latest commands that took long, or were long, newest first."""
+"""A bounded log of commands, used for the slow log and the two other command logs."""
 
 from __future__ import annotations
 
@@ -15,30 +15,30 @@ MAX_SHOWN_BYTES = 128
 
 @dataclass(frozen=True, slots=True)
 class SlowEntry:
-    """One command; `unix_time` in seconds."""
+    """One logged command. `unix_time` is in seconds."""
 
     id: int
     unix_time: int
     measure: int
-    """What the log is about: microseconds of execution, or bytes."""
+    """The duration in microseconds, or the size in bytes."""
     arguments: Arguments
     address: str
     client_name: bytes
 
 
 class Slowlog:
-    """A ring of the latest such commands."""
+    """The latest entries, newest first."""
 
     def __init__(self, max_length: int = 128) -> None:
         self.entries: deque[SlowEntry] = deque(maxlen=max_length)
         self.next_id = 0
 
     def resize(self, max_length: int) -> None:
-        """Keep at most so many from now on; the newest stay."""
+        """Change the maximum length, keeping the newest entries."""
         self.entries = deque(list(self.entries)[:max_length], maxlen=max_length)
 
     def note(self, session: Session, argv: Arguments, measure: int) -> None:
-        """Keep a command, its arguments shortened to what is worth showing."""
+        """Log a command, with its arguments redacted and truncated."""
         shown = [_shorten(word) for word in redacted(argv)[:MAX_SHOWN_ARGUMENTS]]
         if len(argv) > MAX_SHOWN_ARGUMENTS:
             rest = len(argv) - MAX_SHOWN_ARGUMENTS + 1

@@ -1,4 +1,4 @@
-"""What a server counts for INFO, beside what its commands and its keyspace count themselves."""
+"""The server-wide counters of INFO. Commands and the keyspace have their own."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Rate:
         self._last_ms = 0
 
     def note(self, steady_ms: int, count: int) -> None:
-        """Take a sample of the counter. A counter that fell was reset; that interval says nothing."""
+        """Sample the counter. An interval in which it was reset is skipped."""
         elapsed_ms = steady_ms - self._last_ms
         if self._last_ms and elapsed_ms > 0 and count >= self._last:
             self._rates.append((count - self._last) * 1000 / elapsed_ms)
@@ -49,11 +49,11 @@ class Statistics:
         self.turns_rate = Rate()
         self.next_sample_ms = 0
         self.migrate_links = 0
-        """How many connections to other nodes are kept for the next MIGRATE; not for RESETSTAT."""
+        """The number of cached MIGRATE connections. CONFIG RESETSTAT keeps it."""
         self.reset()
 
     def reset(self) -> None:
-        """Start counting anew. The rates go on: they are about the last second only."""
+        """Reset the counters. The rates are kept, since they cover only the recent past."""
         self.connections_received = 0
         self.connections_rejected = 0
         self.clients_evicted = 0
@@ -61,12 +61,11 @@ class Statistics:
         self.turns = 0
         self.clients_that_sent_too_much = 0
         self.clients_that_took_too_little = 0
-        """Hung up on for `client-query-buffer-limit` and `client-output-buffer-limit`."""
         self.input_bytes = 0
         self.output_bytes = 0
         self.snapshots_begun = 0
         self.last_writer_start_us = 0
-        """How long the turn took over starting the process that writes the latest file."""
+        """How long it took to start the latest writer process."""
         self.reads = 0
         self.writes = 0
         self.error_counts: Counter[str] = Counter()
@@ -82,7 +81,7 @@ class Statistics:
         counts[code] += 1
 
     def sample(self, steady_ms: int, commands: int) -> None:
-        """Note how far the counters are; to be called a few times a second."""
+        """Update the rates. Called on every tick."""
         self.next_sample_ms = steady_ms + SAMPLE_INTERVAL_MS
         self.commands_rate.note(steady_ms, commands)
         self.input_rate.note(steady_ms, self.input_bytes)

@@ -1,4 +1,4 @@
-"""A script's way to the commands: through the one dispatcher, after the checks a script is subject to."""
+"""`redis.call` and `redis.pcall`: checks and runs the commands of scripts."""
 
 from __future__ import annotations
 
@@ -50,9 +50,9 @@ class ScriptCalls:
         """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
 
     def call(self, words: tuple[bytes, ...]) -> Reply:
-        """Run a command for the script that runs; an error is its reply.
+        """Run a command for the running script. Errors are returned, not raised.
 
-        As in `Dispatcher.execute_all`, what nothing stands in the way of takes the short way, in place.
+        As in `Dispatcher`, a command skips the checks if none of them can apply.
         """
         session, run = self.session, self.running
         if run is None:
@@ -93,7 +93,7 @@ class ScriptCalls:
         return self._acl.denial(run.caller.user, entry.spec, words) is None
 
     def _call_checked(self, run: ScriptRun, words: list[bytes]) -> Reply:
-        """The same, with every check in Redis's order."""
+        """The slow path of `call`."""
         entry, debugger = self._table.look_up(words), self.debugger
         if debugger is not None:
             debugger.command_called(words)
@@ -121,7 +121,7 @@ class ScriptCalls:
         return reply
 
     def _restrict_propagation(self, run: ScriptRun, before: int) -> None:
-        """What a command changed goes only where the script wants it: `redis.set_repl`."""
+        """Apply `redis.set_repl` to the changes recorded from index `before` on."""
         propagation = self._runner.propagation
         changes = [words for _, words in propagation.operations[before:]]
         if not run.targets:
@@ -137,7 +137,7 @@ class ScriptCalls:
         return "ERR Unknown Redis command called from script"
 
     def _check(self, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
-        """Raise why this command may not run in this script, in Redis's order."""
+        """Raise CommandError if the script may not run this command. The order of the checks is Redis's."""
         flags = entry.flag_bits
         if not entry.min_args <= len(words) <= entry.max_args:
             raise CommandError(_WRONG_ARITY)
@@ -164,8 +164,7 @@ class ScriptCalls:
             self._check_slots(run, entry, words)
 
     def _check_slots(self, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
-        """Keys that were not declared must be served here too, and in one slot unless the script may
-        cross."""
+        """Undeclared keys must be served here too, and be in the script's slot unless it may cross slots."""
         cluster = self._context.cluster
         assert cluster is not None
         keys = [words[position] for position in entry.spec.key_positions(words)]
@@ -195,7 +194,7 @@ class ScriptCalls:
 
 
 def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> bool:
-    """Cluster mode: whether a command's keys are in one slot that is ours, and where the script may be."""
+    """Whether a command's keys are in one slot that this node serves and the script may access."""
     position = entry.key_position
     if not position:
         return True

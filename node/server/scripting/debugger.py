@@ -1,8 +1,8 @@
-"""The debugger of a script: what its user wants, in the words of redis-cli's `--ldb`, and what it tells.
+"""The script debugger that `redis-cli --ldb` talks to.
 
-The script is suspended while its user thinks (see `Suspension.wait`), so the node answers everybody else that
-it is busy instead of answering nobody. Only what has to be looked at from within the script's own stack is
-asked of the interpreter (`lua/debugger.lua`); lines, breakpoints and commands are known here.
+The script is suspended while the debugger waits for its user, so other clients get BUSY instead of no reply.
+Source lines, breakpoints and commands are handled here. Requests that need the script's stack go to the
+interpreter (`lua/debugger.lua`).
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class DebuggedCalls(Protocol):
 
 
 class ScriptDebugger:
-    """One session at the debugger, from the script's first line to its end."""
+    """One debugging session. Implements the interpreter's `Debugger` protocol."""
 
     def __init__(
         self,
@@ -62,24 +62,24 @@ class ScriptDebugger:
         self.session = session
         self.lines = body.rstrip(b"\r\n").split(b"\n")
         self.line = 0
-        """The one that is about to run."""
+        """The line that is about to run."""
         self.steps = True
-        """Stop at the next line, and tell of commands on the way there."""
+        """Whether to stop at the next line and show the commands called until then."""
         self.stop_requested = False
-        """By `redis.breakpoint`."""
+        """Set by `redis.breakpoint`."""
         self.breakpoints: list[int] = []
         self.commands: deque[Arguments] = deque()
-        """What the user wants next."""
+        """Debugger commands that have not been handled yet."""
         self.has_user = True
         self.max_bytes = SHOWN_BYTES
         self.hinted = False
         self._output: list[bytes] = []
-        """What the user is to be told."""
+        """Lines that have not been sent yet."""
 
     # --- the user's side ---------------------------------------------------------------------------
 
     def input(self) -> None:
-        """The user has said something."""
+        """Parse new input from the user."""
         session = self.session
         self.commands.extend(session.parser.feed(bytes(session.read_ahead)))
         session.read_ahead.clear()
@@ -89,19 +89,18 @@ class ScriptDebugger:
             self._suspension.wake()
 
     def leave(self) -> None:
-        """The user is gone: the script runs on without stopping."""
+        """Detach the user. The script runs on without stopping."""
         self.has_user = False
         self.steps, self.stop_requested, self.breakpoints = False, False, []
         self._suspension.wake()
 
     def _flush(self) -> None:
-        """Send everything that was noted."""
         if not self.session.closing:
             self.session.send([Status(note.translate(_ONE_LINE)) for note in self._output])
         self._output = []
 
     def end(self, reply: Reply) -> None:
-        """The script is over. Its client gets the reply and the connection ends, as a sign of it."""
+        """Send the script's reply and close the connection, which marks the end of the session."""
         self._output.append(b"<endsession>")
         self._flush()
         if not self.session.closing:
@@ -148,7 +147,7 @@ class ScriptDebugger:
                 self._suspension.wait()
         if run is None or run.killed:
             return _KILLED
-        # The time its user took does not count as the script's.
+        # Time spent waiting for the user does not count towards the script's limit.
         run.started_ns, run.is_busy = self._clock_ns(), False
         return None
 
@@ -174,28 +173,25 @@ class ScriptDebugger:
         self.stop_requested = True
 
     def command_called(self, words: Arguments) -> None:
-        """The script calls a command."""
         if self.steps:
             shown = b" ".join(words[:SHOWN_ARGUMENTS])
             more = b" ... (%d more)" % (len(words) - SHOWN_ARGUMENTS) if len(words) > SHOWN_ARGUMENTS else b""
             self._output.append(b"<redis> " + shown + more)
 
     def command_refused(self, text: bytes) -> None:
-        """The command may not run, or there is none such."""
         if self.steps:
             self._output.append(b"<error> " + text.removeprefix(b"ERR "))
 
     def command_answered(self, reply: Reply) -> None:
-        """The command ran."""
         if self.steps:
             if isinstance(reply, CommandError):
                 self._output.append(b"<error> -" + reply.text)
             self.note(b"<reply> " + human(reply, self._calls.session.resp))
 
-    # --- what the user may ask for -----------------------------------------------------------------
+    # --- debugger commands -------------------------------------------------------------------------
 
     def _handle(self, word: bytes, words: Arguments) -> Request | None:
-        """Do one thing here, or return what the interpreter has to do."""
+        """Handle a debugger command, or return a request for the interpreter."""
         match word:
             case b"h" | b"help":
                 self._output += HELP
@@ -251,7 +247,7 @@ class ScriptDebugger:
                 self._set_breakpoint(number)
 
     def _set_breakpoint(self, number: int) -> None:
-        """Above zero sets one, below zero takes it away, zero takes all away."""
+        """A positive number sets a breakpoint, a negative one removes it, and zero removes all."""
         if number == 0:
             self.breakpoints = []
             self._output.append(b"All breakpoints removed.")
@@ -280,7 +276,7 @@ class ScriptDebugger:
 
 
 def _number(words: Arguments, position: int) -> int:
-    """A word as a number; zero if there is none."""
+    """An argument as an integer, or 0 if it is missing or invalid."""
     return (parse_integer(words[position]) or 0) if position < len(words) else 0
 
 

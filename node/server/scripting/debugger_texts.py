@@ -1,4 +1,4 @@
-"""What the debugger of scripts prints: its help, and a reply as a person reads it."""
+"""The debugger's help text and its formatting of replies."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HELP = (
     b"[c]ontinue           Run up to the next breakpoint.",
     b"[l]ist               Show the lines around the current one.",
     b"[l]ist [line]        Show the lines around this one; 0 is the current one.",
-    b"[l]ist [line] [ctx]  Show so many lines before and after it.",
+    b"[l]ist [line] [ctx]  Show ctx lines before and after it.",
     b"[w]hole              Show all lines.",
     b"[p]rint              Show all local variables.",
     b"[p]rint <var>        Show a local variable, or KEYS or ARGV.",
@@ -22,10 +22,10 @@ HELP = (
     b"[b]reak <line>       Add a breakpoint.",
     b"[b]reak -<line>      Remove a breakpoint.",
     b"[b]reak 0            Remove all breakpoints.",
-    b"[t]race              Show who called whom.",
-    b"[e]val <code>        Run Lua code, apart from the script.",
+    b"[t]race              Show the call stack.",
+    b"[e]val <code>        Run Lua code outside the script.",
     b"[r]edis <cmd>        Run a command.",
-    b"[m]axlen [len]       Trim values and replies to so many bytes; 0 is no limit.",
+    b"[m]axlen [len]       Trim values and replies to len bytes; 0 is no limit.",
     b"[a]bort              End the script. What it has changed stays.",
     b"",
     b"Functions for scripts:",
@@ -35,12 +35,12 @@ HELP = (
 
 
 def human(reply: Reply, resp: int) -> bytes:
-    """A reply as a person reads it, told apart by its type in the protocol."""
+    """Format a reply for a human reader, showing its RESP type."""
     return _read(encode(reply, resp), 0)[0]
 
 
 def _read(data: bytes, at: int) -> tuple[bytes, int]:
-    """One reply that begins at `at`, and where the next one does."""
+    """Format the reply that starts at `at`. Also returns where it ends."""
     end = data.index(b"\r\n", at)
     kind, rest, after = data[at : at + 1], data[at + 1 : end], end + 2
     match kind:

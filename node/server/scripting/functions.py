@@ -1,7 +1,7 @@
-"""The libraries of functions of a server, compiled, beside their sources in the keyspace.
+"""The compiled function libraries of a server.
 
-The sources are data: saved, loaded and replicated as a whole. So whoever replaces them does not have to know
-of Lua; what is compiled follows when it is next asked for.
+Their sources are part of the keyspace, and are saved, loaded and replicated with it. Code that replaces the
+sources need not know about Lua: the libraries are recompiled on their next use.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Function(Runnable):
 
 @dataclass(slots=True)
 class Library:
-    """What one FUNCTION LOAD brought."""
+    """The result of one FUNCTION LOAD."""
 
     name: bytes
     code: bytes
@@ -60,7 +60,7 @@ class Functions:
 
     @property
     def memory_bytes(self) -> int:
-        """What the Lua state holds."""
+        """The size of the Lua state."""
         return self._interpreter.memory_bytes if self._interpreter is not None else 0
 
     @property
@@ -71,7 +71,7 @@ class Functions:
         return self._libraries
 
     def find(self, name: bytes) -> Function | None:
-        """The function of that name, however it is spelled."""
+        """Find a function by name, ignoring case."""
         if self._compiled_from is not self._keyspace.functions:
             self._recompile()
         return self._by_name.get(name.lower())
@@ -79,7 +79,7 @@ class Functions:
     # --- changing them -----------------------------------------------------------------------------
 
     def load(self, code: bytes, *, replace: bool) -> bytes:
-        """Add a library; its name. On an error everything is as it was."""
+        """Add a library and return its name. An error changes nothing."""
         name, _ = split_header(code)
         libraries = self.libraries
         if name in libraries and not replace:
@@ -89,7 +89,6 @@ class Functions:
         return name
 
     def delete(self, name: bytes) -> None:
-        """Remove a library."""
         if name not in self.libraries:
             raise CommandError("ERR Library not found")
         self._store({known: library for known, library in self.libraries.items() if known != name})
@@ -126,7 +125,7 @@ class Functions:
     # --- compiling ---------------------------------------------------------------------------------
 
     def _recompile(self) -> None:
-        """The sources were replaced, by a snapshot. One of them that is no library is left out, and told."""
+        """Compile the sources that a snapshot brought. An invalid library is logged and skipped."""
         self._interpreter = None
         libraries: dict[bytes, Library] = {}
         for code in self._keyspace.functions:

@@ -1,4 +1,4 @@
-"""One run of a script: whether it may begin, and what it may still do."""
+"""One run of a script: its state, and the checks before it starts."""
 
 from __future__ import annotations
 
@@ -32,32 +32,32 @@ _COMPATIBLE, _NO_WRITES, _ALLOW_OOM, _ALLOW_STALE, _NO_CLUSTER, _ALLOW_CROSS_SLO
         ScriptFlag.ALLOW_CROSS_SLOT_KEYS,
     ),
 )
-"""As plain numbers, which are quicker to test than an enumeration."""
+"""Ints are faster to test than enum members."""
 
 
 @dataclass(frozen=True, slots=True)
 class Runnable:
-    """What can be run: a cached script, or a function of a library."""
+    """A cached script or a library function."""
 
     name: bytes
     flags: int
-    """Of `ScriptFlag`."""
+    """A combination of `ScriptFlag` bits."""
     compiled: Script
     interpreter: Interpreter
     is_function: bool
     is_brief: bool
-    """It ends by itself: there will be no need to suspend it."""
+    """Whether it is known to end quickly, so that it never needs to be suspended."""
 
 
 class ScriptRun:
     """A script or function that runs for a client."""
 
     is_plain = False
-    """Nothing about it, its caller or the server makes its commands need a second look."""
+    """Whether its commands may take the fast path."""
     wrote = False
     targets = EVERYWHERE
     is_busy = False
-    """It takes longer than `busy-reply-threshold`: others are served in between."""
+    """Whether it has exceeded `busy-reply-threshold`."""
     killed = False
     was_out_of_memory = False
 
@@ -74,7 +74,7 @@ class ScriptRun:
         self.caller = caller
         self.key_count = key_count
         self.words = words
-        """Its keys, so many, and its arguments."""
+        """KEYS followed by ARGV."""
         self.read_only = read_only
         if not caller.in_exec:
             caller.time_us = None
@@ -93,12 +93,12 @@ class ScriptRun:
 
     @property
     def busy_text(self) -> str:
-        """What everybody else is told while it is busy."""
+        """The error that other clients get while it is busy."""
         return BUSY_FUNCTION if self.script.is_function else BUSY_SCRIPT
 
 
 def effective_flags(flags: Flag, declared: int) -> Flag:
-    """A command's flags as far as the script it runs decides them."""
+    """Adjust a command's flags by those that its script declares."""
     if declared & _COMPATIBLE:
         return flags
     flags &= ~(Flag.STALE | Flag.DENYOOM | Flag.WRITE | Flag.MAY_REPLICATE)
@@ -112,7 +112,7 @@ def effective_flags(flags: Flag, declared: int) -> Flag:
 
 
 def check_may_run(context: ServerContext, run: ScriptRun) -> None:
-    """Raise what a script gets that may not begin here and now."""
+    """Raise CommandError if the script may not start in the server's current state."""
     flags = run.script.flags
     if flags & _COMPATIBLE:
         if context.gates.is_stale_replica:

@@ -40,7 +40,7 @@ class ScriptApi:
         """When the library that is being loaded started to run."""
 
     def new_interpreter(self) -> Interpreter:
-        """A Lua state of its own, whose scripts run commands here."""
+        """Create a Lua state whose scripts run commands on this server."""
         major, minor, patch = map(int, REDIS_VERSION.split("."))
         number = major << 16 | minor << 8 | patch
         deprecated = self._context.config.lua_enable_deprecated_api

@@ -1,9 +1,10 @@
-"""The scripts that a server keeps, so that each is compiled once and can be run by its digest.
+"""The cache of compiled scripts.
 
-A client that writes its arguments into its scripts instead of handing them over sends a new script each time.
-So those that came by EVAL are kept only while they are among the few used last. One that came by SCRIPT LOAD
-stays, for its client may have nothing but the digest; that it came by EVAL as well does not matter.
-Source: Redis 7.4, which keeps as many.
+A client that embeds its arguments in the source sends a new script each time. So only the most recently used
+EVAL scripts are kept. A script from SCRIPT LOAD is never evicted, even if EVAL sent it too, because its
+client may know only the digest.
+
+Source: Redis 7.4, which has the same limit.
 """
 
 from __future__ import annotations
@@ -30,20 +31,19 @@ class ScriptCache:
         self.by_digest: dict[bytes, CachedScript] = {}
         """The digests are in lower case."""
         self._by_body: dict[bytes, CachedScript] = {}
-        """The same, without the cost of a digest for each EVAL."""
+        """Saves computing a digest for each EVAL."""
         self._from_eval: OrderedDict[bytes, None] = OrderedDict()
-        """The digests of those that may go, the one used longest ago first."""
+        """The digests of the evictable scripts, least recently used first."""
 
     def of_body(self, body: bytes) -> CachedScript | None:
-        """The script with this text, if it is kept."""
         return self._by_body.get(body)
 
     def of_digest(self, digest: bytes) -> CachedScript | None:
-        """The script with this digest, in lower case or not, if it is kept."""
+        """Find a script by its digest, ignoring case."""
         return self.by_digest.get(digest) or self.by_digest.get(digest.lower())
 
     def add(self, script: CachedScript) -> bool:
-        """Keep a script for a while; whether the one used longest ago had to go for it."""
+        """Add an evictable script. Returns whether another one was evicted."""
         is_full = len(self._from_eval) >= KEPT_FROM_EVAL
         if is_full:
             oldest, _ = self._from_eval.popitem(last=False)
@@ -53,10 +53,10 @@ class ScriptCache:
         return is_full
 
     def keep(self, script: CachedScript) -> None:
-        """It came by SCRIPT LOAD, and stays."""
+        """Exempt a script from eviction."""
         self._from_eval.pop(script.name, None)
 
     def use(self, script: CachedScript) -> None:
-        """It is run."""
+        """Mark a script as recently used."""
         if script.name in self._from_eval:
             self._from_eval.move_to_end(script.name)

@@ -1,4 +1,4 @@
-"""The scripts of a server: compiled once, run for a client, ended if somebody asks."""
+"""Compiles, runs, debugs and kills scripts."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _UNKILLABLE = (
 
 
 class Scripts:
-    """Everything about scripts that one server has. It is the `Caller` of its interpreter."""
+    """The scripts and functions of one server."""
 
     def __init__(
         self, context: ServerContext, calls: ScriptCalls, suspension: Suspension, timer: CommandTimer
@@ -55,18 +55,18 @@ class Scripts:
 
     @property
     def interpreter(self) -> Interpreter:
-        """The Lua state, which a server gets with its first script."""
+        """The Lua state of scripts, created on first use."""
         if self._interpreter is None:
             self._interpreter = self._api.new_interpreter()
         return self._interpreter
 
     @property
     def memory_bytes(self) -> int:
-        """What the Lua state holds."""
+        """The size of the Lua state."""
         return self._interpreter.memory_bytes if self._interpreter is not None else 0
 
     def load(self, body: bytes) -> CachedScript:
-        """A script, compiled and kept for a while."""
+        """Compile and cache a script, unless it is cached already."""
         cached = self.cache.of_body(body)
         if cached is None:
             digest = sha1(body).hexdigest().encode()
@@ -88,12 +88,12 @@ class Scripts:
         return cached
 
     def flush(self) -> None:
-        """Forget every script, and the Lua state with them."""
+        """Drop all scripts and their Lua state."""
         self.cache = ScriptCache()
         self._interpreter = None
 
     def flags_of_call(self, entry: CommandEntry, argv: Sequence[bytes]) -> Flag:
-        """The flags of a command as far as the script it runs, the first of its arguments, decides them."""
+        """The flags of an EVAL or FCALL, adjusted by those that its script declares."""
         return effective_flags(entry.spec.flags, self._declared_flags(entry, argv[entry.script_at]))
 
     def _declared_flags(self, entry: CommandEntry, script: bytes) -> int:
@@ -106,16 +106,16 @@ class Scripts:
         try:
             return int(split_shebang(script)[0])
         except CommandError:
-            return _NO_FLAGS  # it will be refused when it is to be compiled
+            return _NO_FLAGS  # compiling will report the error
 
     # --- running -----------------------------------------------------------------------------------
 
     def run(
         self, caller: Session, script: Runnable, keys: int, words: Sequence[bytes], read_only: bool
     ) -> Reply:
-        """Run a script for a client, with words of which so many are keys, the others arguments.
+        """Run a script for a client. The first `keys` arguments are key names.
 
-        Its error is raised. NO_REPLY if it takes long.
+        Raises the script's error. Returns NO_REPLY if the script is suspended.
         """
         run = ScriptRun(script, caller, keys, words, read_only, self._timer.started_ns)
         if script.is_brief:
@@ -137,12 +137,12 @@ class Scripts:
             return runner(script.compiled, script.name, run.key_count, run.words)
         finally:
             calls.running = None
-            caller.propagated = []  # what it changed is recorded; the script itself is not propagated
+            caller.propagated = []  # its commands are propagated instead of the script
 
     # --- debugging ---------------------------------------------------------------------------------
 
     def debug(self, caller: Session, body: bytes, run: Callable[[], Reply]) -> Reply:
-        """Do `run`, which runs one script, with its client at the debugger, who answers as well."""
+        """Call `run`, which runs one script, under the debugger. The debugger sends the reply."""
         self._context.log(Level.WARNING, "Synchronous debugging session of a script started")
         return self.suspension.run(caller, self._debug, (caller, body, run))
 
@@ -164,24 +164,24 @@ class Scripts:
         return NO_REPLY
 
     def debugger_input(self, session: Session) -> None:
-        """A client whose script is being debugged has said something."""
+        """Pass a client's new input to its debugger."""
         if self.calls.debugger is not None and self.calls.debugger.session is session:
             self.calls.debugger.input()
 
     def debugger_gone(self, session: Session) -> None:
-        """A client is gone; its script, if it debugs one, is not."""
+        """Detach a disconnected client from its debugger. The script keeps running."""
         if self.calls.debugger is not None and self.calls.debugger.session is session:
             self.calls.debugger.leave()
 
-    # --- ending one --------------------------------------------------------------------------------
+    # --- killing -----------------------------------------------------------------------------------
 
     @property
     def busy(self) -> ScriptRun | None:
-        """The script that holds everybody up, if one does."""
+        """The suspended script, if there is one."""
         return self.running if self.suspension.is_suspended else None
 
     def kill(self, *, function: bool) -> None:
-        """End the busy script, as long as it has changed nothing."""
+        """Kill the busy script, unless it has written."""
         run = self.busy
         if run is None:
             raise CommandError("NOTBUSY No scripts in execution right now.")

@@ -1,15 +1,13 @@
-"""A command that runs long lets the node go on in between.
+"""Suspends a long script, so that the node can do other work in between.
 
-A script is in the midst of C code, Lua code and the dispatcher's own frames when its time is up, and none of
-these can return before it ends. So whatever may run a script runs in a greenlet: a stack of its own, which
-`pause` leaves as it is, back to where the turn began it, and to which `go_on` returns in a later turn. A
-script that ends soon by itself (`node/scripting/bounded_scripts.py`) has no need of that and runs where it
-is. No other thread is involved, and nothing runs at the same time: who goes on, and when, is decided here.
+When its time is up, a script is deep inside C, Lua and dispatcher frames, none of which can return early. So
+a command that may run a script runs in a greenlet, which has its own stack. `pause` switches back to the
+turn, and `resume` continues the script in a later one. There are no threads, and nothing runs concurrently. A
+bounded script (`node/scripting/bounded_scripts.py`) needs no greenlet.
 
-While a command is suspended the gate is closed to others (see `Dispatcher`), what it has changed so far is
-kept back from replicas, no picture of all data is begun, and when it goes on it finds the time at which it
-began. A script that our primary's stream or an append-only file holds is suspended like a client's, and the
-commands behind it wait (`ReplaySession`).
+While a command is suspended, other clients get BUSY, its changes are not propagated, no snapshot starts, and
+its clock stands still. A script from the primary or the AOF is suspended in the same way, and the commands
+after it wait.
 """
 
 from __future__ import annotations
@@ -30,18 +28,18 @@ from shoal.node.server.session import Session
 
 T = TypeVar("T")
 PAUSED = object()
-"""What comes from the worker when a body has not ended."""
+"""The worker's result when the command has paused."""
 
 
 class Raised:
-    """What comes from the worker when a body ends with an exception."""
+    """The worker's result when the command has raised an exception."""
 
     def __init__(self, error: Exception) -> None:
         self.error = error
 
 
 class Suspension:
-    """Runs the commands of one server that may be suspended; at most one is."""
+    """Runs the commands that may be suspended. At most one is suspended at a time."""
 
     def __init__(
         self,
@@ -57,15 +55,14 @@ class Suspension:
         self._tracking = tracking
         self._on_end = on_end
         self._worker: greenlet | None = None
-        """The stack on which bodies run."""
         self._is_worker_busy = False
-        """A body runs there now, or is suspended."""
+        """Whether a command is running or suspended in the worker."""
         self._session: Session | None = None
-        """Whose command is suspended."""
+        """The client whose command is suspended."""
         self._is_waiting = False
-        """It goes on only when it is told to."""
+        """Whether the command waits for `wake`."""
         self.command: Arguments = []
-        """Its words, as soon as they are told: see `spell`."""
+        """The suspended command. See `set_command`."""
         self._operations: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
         self._now_ms = 0
         self._expiry_mode = ExpiryMode.DELETE
@@ -77,13 +74,13 @@ class Suspension:
 
     @property
     def wants_turn(self) -> bool:
-        """Whether the suspended command is to go on as soon as may be."""
+        """Whether the suspended command is ready to resume."""
         return self._session is not None and not self._is_waiting
 
     def run(self, session: Session, body: Callable[[T], Reply], argument: T) -> Reply:
-        """Run a command's body; NO_REPLY if it was suspended, and the client is told when it ends."""
+        """Call `body(argument)` in the worker. Returns NO_REPLY if it is suspended, and replies later."""
         if self._is_worker_busy:
-            return body(argument)  # part of a transaction that is being run so already
+            return body(argument)  # part of a transaction that already runs in the worker
         began_ns = self._runner.timer.started_ns
         worker = self._worker
         if worker is None:
@@ -99,7 +96,7 @@ class Suspension:
         return outcome  # type: ignore[no-any-return]
 
     def _work(self, body: Callable[[Any], Reply], argument: Any) -> None:
-        """One body after the other: a stack that lasts is cheaper than one for each."""
+        """The worker's loop. Reusing a greenlet is cheaper than creating one per command."""
         switch_back = getcurrent().parent.switch
         while True:
             outcome: Reply | Raised
@@ -117,22 +114,22 @@ class Suspension:
         self._context.gates.is_script_suspended = True
 
     def set_command(self, session: Session, argv: Arguments) -> None:
-        """A client waits, for its suspended command perhaps, which it typed like this."""
+        """Record the arguments of a command that has blocked, if it is the suspended one."""
         if session is self._session:
             self.command = argv
 
     def pause(self) -> None:
-        """Called from within: let the node do other things. Returns when it is this command's turn again."""
+        """Called by the running command to yield to the node. Returns when the command is resumed."""
         if getcurrent() is self._worker:
             getcurrent().parent.switch(PAUSED)
 
     def wait(self) -> None:
-        """`pause`, for as long as nobody calls `wake`."""
+        """Pause until `wake` is called."""
         self._is_waiting = True
         self.pause()
 
     def wake(self) -> None:
-        """What the suspended command waits for is there."""
+        """Let a waiting command resume in the next turn."""
         self._is_waiting = False
 
     def resume(self) -> None:
@@ -166,7 +163,7 @@ class Suspension:
         self._on_end()
 
     def _save_state(self) -> None:
-        """Keep back what the command has changed so far, and what it sees of the time."""
+        """Set aside the command's recorded changes, its time and its expiry mode."""
         propagation = self._runner.propagation
         self._operations, propagation.operations = propagation.operations, []
         self._now_ms, self._expiry_mode = self._context.keyspace.now_ms, self._context.keyspace.expiry_mode
