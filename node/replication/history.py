@@ -56,10 +56,10 @@ class History:
         shared = replid == self.replid or (replid == self.second_replid and offset <= self.second_offset)
         return shared and self.backlog is not None and self.backlog.holds(offset)
 
-    def begin_anew(self, replid: str, least_offset: int = 0) -> None:
+    def restart(self, replid: str, min_offset: int = 0) -> None:
         """Start a history that no replica shares. Writes that were not counted invalidate old offsets."""
         self.replid = replid
-        self.offset = max(self.offset, least_offset)
+        self.offset = max(self.offset, min_offset)
         self.second_replid = NO_REPLID
         self.second_offset = NO_SECOND_OFFSET
         self.backlog = None
@@ -73,5 +73,5 @@ class History:
 
     def adopt(self, replid: str, offset: int) -> None:
         """Take over the position of a snapshot that replaced the dataset."""
-        self.begin_anew(replid)
+        self.restart(replid)
         self.offset = offset

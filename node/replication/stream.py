@@ -48,7 +48,7 @@ def render_each(operations: Operations) -> bytes:
     return encode_commands(commands)
 
 
-class Reader:
+class DatabaseSelector:
     """Tracks the database that the replication stream or the AOF has selected."""
 
     __slots__ = ("database",)

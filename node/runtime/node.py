@@ -65,7 +65,6 @@ from shoal.node.server.effects import (
     ServerEffect,
     Shutdown,
 )
-from shoal.node.server.persistence.rdb_state import can_snapshot
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
@@ -219,8 +218,8 @@ class Node:
                 self.sync_files.abort()
             case ReadSnapshot():
                 self.sync_files.read(effect)
-            case CloseSnapshot(snapshot):
-                self.sync_files.close(snapshot)
+            case CloseSnapshot(transfer_id):
+                self.sync_files.close(transfer_id)
             case Shutdown():
                 self.shutdown.begin(effect)
             case AbortShutdown(waiting):
@@ -258,7 +257,7 @@ class Node:
             self.shutdown.tick()
             self.append_only.tick()
             self.migrations.tick()
-            if self._deferred_saves and can_snapshot(self.server):
+            if self._deferred_saves and self.server.rdb.can_snapshot:
                 self._save(self._deferred_saves.popleft())
             elif self.snapshots.is_due():
                 self._save(None)
@@ -275,7 +274,7 @@ class Node:
 
         A busy script rejects SAVE and BGSAVE, but a script can start after one of them in the same turn.
         """
-        if not can_snapshot(self.server):
+        if not self.server.rdb.can_snapshot:
             if waiting is None:
                 self.server.rdb.save_scheduled = True
             else:

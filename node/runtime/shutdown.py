@@ -14,7 +14,6 @@ from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.effects import Shutdown
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.persistence.rdb_state import can_snapshot
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.rdb_saver import RdbSaver
@@ -115,7 +114,7 @@ class ShutdownSequence:
         if (
             self._signalled is not None
             and self._should_save(self._signalled)
-            and not can_snapshot(self.server)
+            and not self.server.rdb.can_snapshot
         ):
             return
         if self._signalled is not None:
@@ -199,11 +198,13 @@ class ShutdownSequence:
             return []
         offset = replication.history.offset
         return [
-            replica for replica in replication.attached if replica.is_online and replica.acked_offset < offset
+            replica
+            for replica in replication.stream.attached
+            if replica.is_online and replica.acked_offset < offset
         ]
 
     def _log_replica_lag(self) -> None:
-        online = sum(replica.is_online for replica in self.server.replication.attached)
+        online = sum(replica.is_online for replica in self.server.replication.stream.attached)
         if not online or not self.server.is_primary:
             return
         behind, steady_ms = self._replicas_behind(), self.server.keyspace.steady_ms

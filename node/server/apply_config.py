@@ -79,7 +79,7 @@ def register_server_hooks(server: ServerParts) -> None:
     """Run each hook now, and again after every CONFIG SET that changes one of its directives."""
     context, config = server.context, server.context.config
     hooks: list[tuple[Sequence[str], Hook]] = [
-        (["repl-backlog-size"], server.replication.resize_backlog),
+        (["repl-backlog-size"], server.replication.stream.resize_backlog),
         (["requirepass"], lambda: server.acl.set_default_password(config.requirepass)),
         (_COMMAND_LOGS, lambda: _apply_command_logs(server)),
         (_ENCODINGS, lambda: _apply_encodings(context)),

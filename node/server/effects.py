@@ -10,8 +10,6 @@ from shoal.cluster.view import Node
 from shoal.node.persistence.restore_keys_payload import MovingKey
 
 if TYPE_CHECKING:
-    from shoal.node.server.replication.disk_transfer import SavedSnapshot
-    from shoal.node.server.replication.replica import Replica
     from shoal.node.server.session import Session
 
 
@@ -89,8 +87,8 @@ class GiveUpSnapshot:
 class ReadSnapshot:
     """Read a part of a snapshot's file for a replica, without anybody waiting for the disk."""
 
-    snapshot: SavedSnapshot
-    replica: Replica
+    transfer_id: int
+    session_id: int
     offset: int
     size: int
 
@@ -99,7 +97,7 @@ class ReadSnapshot:
 class CloseSnapshot:
     """No more of this snapshot's file is wanted."""
 
-    snapshot: SavedSnapshot
+    transfer_id: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +135,7 @@ class RoleChanged:
 
 @dataclass(frozen=True, slots=True)
 class OpenPrimaryLink:
-    """Connect to the primary after a while. What becomes of it goes to whoever is `followed_over` it."""
+    """Connect to the primary after a while. What becomes of it goes to whoever is `link_by_id` it."""
 
     link: int
     host: str

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from shoal.node.server.clients.client_memory import output_bytes
 from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replication.replication import Replication
+from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.scripting.scripts import Scripts
 
 EMPTY_SERVER_BYTES = 64 << 10
@@ -41,7 +41,7 @@ class MemoryUsage:
     """The memory of one server, in bytes."""
 
     def __init__(
-        self, context: ServerContext, replication: Replication, aof: AofState, scripts: Scripts
+        self, context: ServerContext, replication: ReplicationStream, aof: AofState, scripts: Scripts
     ) -> None:
         self._context = context
         self._replication = replication

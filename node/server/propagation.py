@@ -11,38 +11,25 @@ anything reads the replication offset.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol
 
 from shoal.node.commands.call import AS_TYPED
-from shoal.node.replication.history import History
 from shoal.node.replication.stream import Operations, render, render_each
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.session import Session
 
 FINDS_UNNAMED_KEYS = frozenset({"SCAN", "RANDOMKEY"})
 """Commands that can expire keys which are not among their arguments."""
 
 
-class ReplicationStream(Protocol):
-    """The end of the replication stream that writes are appended to."""
-
-    history: History
-
-    @property
-    def has_stream(self) -> bool: ...
-
-    def append(self, operations: Operations, rendered: bytes) -> None: ...
-
-
 class Propagation:
     """Collects changes and appends them to the replication stream and the AOF."""
 
-    def __init__(self, aof: AofState) -> None:
+    def __init__(self, aof: AofState, stream: ReplicationStream) -> None:
         self._aof = aof
-        self.stream: ReplicationStream
-        """Set by the server. Replication is created later, because it runs commands that end up here."""
+        self.stream = stream
         self.operations: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
         """The changes of the running command, as (database, arguments)."""
         self.only_for_replicas: list[Sequence[bytes]] = []
@@ -56,14 +43,14 @@ class Propagation:
     @property
     def is_wanted(self) -> bool:
         """Whether changes have a destination."""
-        return self._aof.is_recording or self.stream.has_stream
+        return self._aof.is_recording or self.stream.is_recording
 
     # --- recording ---------------------------------------------------------------------------------
 
     def record(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
         """Record the command that just ran, or what it asked to propagate instead."""
         propagated, session.propagated = session.propagated, None
-        if not self._aof.is_recording and (session.is_primary_link or not self.stream.has_stream):
+        if not self._aof.is_recording and (session.is_primary_link or not self.stream.is_recording):
             return
         if propagated is None:
             self.operations.append((session.db.index, argv))
@@ -74,7 +61,7 @@ class Propagation:
 
     def _record_message(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
         """Record a command such as PUBLISH, which replicas need and the AOF does not."""
-        if self.stream.has_stream:
+        if self.stream.is_recording:
             self.operations.append((session.db.index, argv))
             self.only_for_replicas.append(argv)
 
@@ -125,7 +112,7 @@ class Propagation:
 
     def send_to_replicas(self, commands: Sequence[Sequence[bytes]]) -> None:
         """Send commands that are not writes to the replicas only."""
-        if self.stream.has_stream:
+        if self.stream.is_recording:
             self.flush()
             operations = [(0, words) for words in commands]
             self.stream.append(operations, render_each(operations))
@@ -152,14 +139,14 @@ class Propagation:
         self, for_aof: Operations, for_replicas: Operations, rendering: Callable[[Operations], bytes]
     ) -> None:
         """Encode only once if both destinations get the same. A replica's own writes go only to its AOF."""
-        aof, replication, rendered = self._aof, self.stream, None
+        aof, stream, rendered = self._aof, self.stream, None
         if aof.is_recording and for_aof:
             rendered = rendering(for_aof)
             aof.append(for_aof, rendered)
-        if replication.has_stream and for_replicas:
+        if stream.is_recording and for_replicas:
             if rendered is None or for_replicas is not for_aof:
                 rendered = rendering(for_replicas)
-            replication.append(for_replicas, rendered)
+            stream.append(for_replicas, rendered)
 
 
 def _without(operations: Operations, excluded: list[Sequence[bytes]]) -> Operations:

@@ -46,11 +46,11 @@ from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.persistence.rdb_state import Loading, RdbState
+from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
-from shoal.node.server.replication import roles
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.scripts import Scripts
@@ -101,9 +101,9 @@ class Server:
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
 
     def _create_write_path(self, context: ServerContext) -> None:
-        self.rdb = RdbState()
-        self.aof = AofState(self)
-        self.propagation = propagation = Propagation(self.aof)
+        self.rdb = RdbState(context)
+        self.aof = AofState(context, self.blocked)
+        self.propagation = propagation = Propagation(self.aof, ReplicationStream(context))
         self.keyspace.on_expired = propagation.record_deletion
         self.keyspace.on_fields_expired = propagation.record_field_deletion
         self.keyspace.on_flushed = self._replace_snapshot
@@ -120,14 +120,22 @@ class Server:
         table, runner = self.table, self.runner
         self.suspension = Suspension(context, table, runner, self.tracking, self.suspension_ended)
         self.replay = Replay(table, runner, self.suspension, partial(ReplaySession, self))
-        self.replication = Replication(self)
-        self.propagation.stream = self.replication
-        self.gates.count_good_replicas = self.replication.count_good_replicas
+        self.replication = Replication(
+            context,
+            self.propagation.stream,
+            self.rdb,
+            self.aof,
+            self.blocked,
+            self.replay,
+            on_demotion=self.keys_in_flight.give_up,
+            on_open_slots=self._open_slots_copied,
+        )
+        self.gates.count_good_replicas = self.replication.stream.count_good_replicas
 
         calls = ScriptCalls(context, ScriptSession(self), table, runner, self.acl, self.tracking)
         self.scripts = Scripts(context, calls, self.suspension, self.timer)
 
-        self.memory = MemoryUsage(context, self.replication, self.aof, self.scripts)
+        self.memory = MemoryUsage(context, self.replication.stream, self.aof, self.scripts)
         self.eviction = Eviction(context, self.memory, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.dispatcher = Dispatcher(context, table, checks, runner, self.client_limits, self.suspension)
@@ -142,8 +150,12 @@ class Server:
         )
         self.receive, self.receive_all = self.input.receive, self.input.receive_all
 
+    def _open_slots_copied(self, field: bytes) -> None:
+        if self.cluster is not None:
+            self.cluster.open_slots_copied(field)
+
     def _refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
-        self.replication.refuse_reply(session, entry, reply)
+        self.replication.psync_server.refuse_reply(session, entry, reply)
 
     # --- turns -------------------------------------------------------------------------------------
 
@@ -205,7 +217,7 @@ class Server:
     def _replace_snapshot(self) -> None:
         """Everything was deleted: no snapshot under way is of use any more."""
         self.effects.append(ReplaceSnapshot())
-        self.replication.full_syncs.give_up()
+        self.replication.full_sync.abort_diskless()
 
     def take_effects(self) -> list[ServerEffect]:
         """What is to be done next, in order: what must be on disk first comes first."""
@@ -241,7 +253,7 @@ class Server:
         session.unwatch()
         self.pubsub.forget(session)
         self.tracking.end(session)
-        self.replication.forget(session)
+        self.replication.psync_server.forget(session)
         self.monitors.remove(session)
         self.client_limits.forget(session)
         self.client_eviction.forget(session)
@@ -269,18 +281,11 @@ class Server:
 
     def begin_loading(self, total_bytes: int = 0) -> None:
         """All data are about to come from files: until `end_loading` few commands may run."""
-        self.gates.loading = True
-        self.rdb.loading = Loading(self.keyspace.now_ms // 1000, total_bytes)
-
-    def note_loaded(self, size: int) -> None:
-        """So many bytes more of the files are loaded."""
-        if self.rdb.loading is not None:
-            self.rdb.loading.loaded_bytes += size
+        self.rdb.begin_loading(total_bytes)
 
     def end_loading(self) -> None:
         """The data are there, or will not be."""
-        self.gates.loading = False
-        self.rdb.loading = None
+        self.rdb.end_loading()
         self.suspension_ended()
 
     def suspension_ended(self) -> None:
@@ -293,7 +298,7 @@ class Server:
         self.statistics.reset()
         self.acl.reset_statistics()
         self.aof.reset()
-        self.replication.reset_statistics()
+        self.replication.psync_server.reset_statistics()
         self.keyspace.reset_statistics()
         self.dispatcher.reset_statistics()
 
@@ -306,11 +311,11 @@ class Server:
 
     def become_primary(self) -> None:
         """Stop following another node."""
-        roles.become_primary(self)
+        self.replication.become_primary()
 
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from another node."""
-        roles.follow_primary(self, host, port)
+        self.replication.follow_primary(host, port)
 
     def replication_progress(self) -> ReplicationProgress:
         """How far the data stream of this node is, for the cluster machine."""

@@ -10,10 +10,12 @@ from shoal.node.persistence.aof_reader import AofReader
 from shoal.node.persistence.errors import AofError, RdbError
 from shoal.node.persistence.rdb_format import SIGNATURES
 from shoal.node.persistence.rdb_loader import RdbLoader
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.slices import Slices, bytes_to_load
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.persistence.aof_replay import AofReplay
+from shoal.node.server.persistence.replay_cursor import ReplayCursor
 from shoal.node.server.server import Server
 
 _TO_REPAIR = "make a backup of your AOF file, then use shoal check-aof --fix <filename.manifest>"
@@ -30,6 +32,9 @@ class AofLoader:
         self._server = server
         self._directory = directory
         self._log = log
+        self._command_offset = 0
+        self._failed, self._first_failure = 0, ""
+        """The commands of the current file that returned an error."""
 
     def run(self) -> Slices[None]:
         """Load everything the manifest names. LoadingFailed if that is not what was written."""
@@ -77,19 +82,20 @@ class AofLoader:
 
     def _load(self, file: ManifestEntry, *, is_last: bool) -> Slices[None]:
         started = time.monotonic()
-        replay = AofReplay(self._server)
-        whole, size = yield from self._replay(file.name, replay)
+        self._failed, self._first_failure = 0, ""
+        cursor = ReplayCursor(self._server.context, self._server.replay, self._count_errors)
+        whole, size = yield from self._replay(file.name, cursor)
         if not whole:
-            self._cut(file.name, replay.whole_until, size, is_last=is_last)
-        if replay.failed:
+            self._cut(file.name, cursor.committed, size, is_last=is_last)
+        if self._failed:
             self._log.warning(
-                f"{replay.failed} commands of {file.name} failed, the first {replay.first_failure}"
+                f"{self._failed} commands of {file.name} failed, the first {self._first_failure}"
             )
         kind = "base" if file is self._directory.manifest.base else "incr"
         seconds = time.monotonic() - started
         self._log.notice(f"DB loaded from {kind} file {file.name}: {seconds:.3f} seconds")
 
-    def _replay(self, name: str, replay: AofReplay) -> Slices[tuple[bool, int]]:
+    def _replay(self, name: str, cursor: ReplayCursor) -> Slices[tuple[bool, int]]:
         """Run a file's commands; returns whether it ends where one ends, and its size."""
         path = self._directory.path(name)
         config, keyspace = self._server.config, self._server.keyspace
@@ -101,18 +107,18 @@ class AofLoader:
                         self._log.notice("Reading RDB base file on AOF loading...")
                         rdb = RdbLoader(keyspace, keep_expired=True, verify_checksum=config.rdbchecksum)
                     size += len(chunk)
-                    self._server.note_loaded(len(chunk))
+                    self._server.rdb.count_loaded(len(chunk))
                     if rdb is not None:
                         yield rdb.feed(chunk)
                         if not rdb.reader.finished:
                             continue
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
-                        replay.begin_at(reader.offset)
+                        cursor.shift(reader.offset)
                     commands = reader.feed(chunk)
                     for argv, end in commands:
-                        replay.run(argv, end)
-                        while replay.is_suspended:
+                        self._run(cursor, argv, end)
+                        while self._server.gates.is_script_suspended:
                             yield 0
                     yield len(commands)
         except AofError as error:
@@ -123,9 +129,22 @@ class AofLoader:
             raise LoadingFailed(f"Can't open the append log file {path} for reading: {error}") from None
         if rdb is not None:
             raise LoadingFailed(f"Error reading the RDB base file {path}: it is cut short after {size} bytes")
-        if replay.in_transaction:
+        if cursor.in_transaction:
             self._log.warning(f"Revert incomplete MULTI/EXEC transaction in AOF file {name}")
-        return not (reader.unfinished_bytes or replay.in_transaction), size
+        return not (reader.unfinished_bytes or cursor.in_transaction), size
+
+    def _run(self, cursor: ReplayCursor, argv: Arguments, end: int) -> None:
+        self._command_offset = cursor.position
+        if not self._server.replay.knows(argv):
+            name = argv[0][:64].decode("utf-8", "replace")
+            raise AofError(f"Unknown command '{name}' reading the append only file", cursor.position)
+        if errors := cursor.run(argv, end):
+            self._count_errors(errors)
+
+    def _count_errors(self, errors: list[CommandError]) -> None:
+        for error in errors:
+            self._failed += 1
+            self._first_failure = self._first_failure or f"at offset {self._command_offset}: {error}"
 
     def _cut(self, name: str, whole_until: int, size: int, *, is_last: bool) -> None:
         """The file ends in the middle of something: drop that, if it can only be what a crash cut off.

@@ -27,6 +27,7 @@ from shoal.node.runtime.disk.file_writer import Writer
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.server.persistence.aof_state import AofMode, timestamp
+from shoal.node.server.replication.auxiliary_fields import basic_fields
 from shoal.node.server.server import Server
 
 
@@ -98,7 +99,7 @@ class AofRewrite:
         if not config.aof_use_rdb_preamble:
             annotation = timestamp(keyspace.now_ms // 1000) if config.aof_timestamp_enabled else b""
             return SnapshotEncoder(keyspace, AofWriter(annotation))
-        auxiliary = {**self._server.replication.file_facts(), b"aof-base": b"1"}
+        auxiliary = {**basic_fields(keyspace), b"aof-base": b"1"}
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
         )

@@ -14,8 +14,7 @@ if TYPE_CHECKING:
     from shoal.node.runtime.disk.snapshot_file import SnapshotFile
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.effects import ReadSnapshot
-    from shoal.node.server.replication.disk_sync import SyncsByDisk
-    from shoal.node.server.replication.disk_transfer import SavedSnapshot
+    from shoal.node.server.replication.disk_transfer import DiskTransfer
     from shoal.node.server.server import Server
 
 StartTurn = Callable[[Callable[[], Awaitable[None]]], None]
@@ -25,7 +24,8 @@ StartTurn = Callable[[Callable[[], Awaitable[None]]], None]
 class _OpenFile:
     """A snapshot's file: whole, and the same one, whatever takes its name meanwhile."""
 
-    def __init__(self, path: Path, file: BinaryIO) -> None:
+    def __init__(self, transfer: DiskTransfer, path: Path, file: BinaryIO) -> None:
+        self.transfer = transfer
         self.path = path
         self.file = file
         self.readers = 0
@@ -40,80 +40,78 @@ class _OpenFile:
 class DiskSyncIo:
     """Carries out what `SyncsByDisk` asks for, and tells it what became of it."""
 
-    def __init__(
-        self, server: Server, log: Log, snapshots: RdbSaver, disk: Disk, start_turn: StartTurn
-    ) -> None:
-        self._server = server
+    def __init__(self, server: Server, log: Log, saver: RdbSaver, disk: Disk, start_turn: StartTurn) -> None:
+        self._config = server.config
+        self._sender = server.replication.full_sync
         self._log = log
-        self._snapshots = snapshots
+        self._saver = saver
         self._disk = disk
         self._start_turn = start_turn
         self._saving: SnapshotFile | None = None
-        self._files: dict[SavedSnapshot, _OpenFile] = {}
-
-    @property
-    def _syncs(self) -> SyncsByDisk:
-        return self._server.replication.full_syncs.by_disk
+        self._files: dict[int, _OpenFile] = {}
+        """By transfer ID."""
 
     def save(self) -> None:
         """Begin the snapshot that replicas wait for, unless something came between that it must wait for."""
-        if not self._syncs.wants_save:
+        if not self._sender.wants_save:
             return
-        snapshot = self._syncs.begin()
-        self._saving = save = self._snapshots.begin(None)
+        transfer = self._sender.begin_save()
+        self._saving = save = self._saver.begin(None)
         if save is None:
-            self._syncs.failed(snapshot, "BGSAVE cannot begin")
+            self._sender.save_failed(transfer, "BGSAVE cannot begin")
         else:
-            self._start_turn(lambda: self._write(save, snapshot))
+            self._start_turn(lambda: self._write(save, transfer))
 
-    async def _write(self, save: SnapshotFile, snapshot: SavedSnapshot) -> None:
-        if not await self._snapshots.run(save, None):
-            self._syncs.failed(snapshot, "BGSAVE ended with an error")
-        elif not snapshot.replicas:
-            self._syncs.saved_for_nobody()
+    async def _write(self, save: SnapshotFile, transfer: DiskTransfer) -> None:
+        if not await self._saver.run(save, None):
+            self._sender.save_failed(transfer, "BGSAVE ended with an error")
+        elif not transfer.replicas:
+            self._sender.save_finished(transfer, size=0)
         else:
-            self._send(self._snapshots.target, snapshot)
+            self._send(self._saver.target, transfer)
 
-    def _send(self, path: Path, snapshot: SavedSnapshot) -> None:
+    def _send(self, path: Path, transfer: DiskTransfer) -> None:
         try:
             size = self._disk.size(path)
             file = self._disk.open_to_read(path)
         except OSError as error:
-            self._syncs.failed(snapshot, f"Can't open/stat DB after BGSAVE: {error.strerror}")
+            self._sender.save_failed(transfer, f"Can't open/stat DB after BGSAVE: {error.strerror}")
         else:
-            self._files[snapshot] = _OpenFile(path, file)
-            self._syncs.saved(snapshot, size)
+            self._files[transfer.id] = _OpenFile(transfer, path, file)
+            self._sender.save_finished(transfer, size)
 
     def abort(self) -> None:
         """Nobody wants the snapshot any more that is being written for replicas."""
-        if self._snapshots.is_writing(self._saving):
-            self._snapshots.abort()
+        if self._saver.is_writing(self._saving):
+            self._saver.abort()
 
-    def read(self, asked: ReadSnapshot) -> None:
+    def read(self, request: ReadSnapshot) -> None:
         """Begin to read a part."""
-        self._start_turn(lambda: self._read(asked))
+        self._start_turn(lambda: self._read(request))
 
-    async def _read(self, asked: ReadSnapshot) -> None:
-        opened = self._files.get(asked.snapshot)
+    async def _read(self, request: ReadSnapshot) -> None:
+        opened = self._files.get(request.transfer_id)
         if opened is None:
             return
         part = b""
         opened.readers += 1
         try:
-            part = await trio.to_thread.run_sync(self._disk.read_at, opened.file, asked.size, asked.offset)
+            part = await trio.to_thread.run_sync(
+                self._disk.read_at, opened.file, request.size, request.offset
+            )
         except OSError as error:
             self._log.warning(f"Error reading {opened.path}: {error}")
         finally:
             opened.readers -= 1
             opened.close_if_unused()
-        self._syncs.read(asked.snapshot, asked.replica, part)
+        self._sender.read_finished(opened.transfer, request.session_id, part)
 
-    def close(self, snapshot: SavedSnapshot) -> None:
+    def close(self, transfer_id: int) -> None:
         """All replicas have it, or are gone. `rdb-del-sync-files` has a node that keeps no data delete it."""
-        opened = self._files.pop(snapshot)
+        opened = self._files.pop(transfer_id)
         opened.is_wanted = False
         opened.close_if_unused()
-        config = self._server.config
+        config = self._config
         if config.rdb_del_sync_files and not (config.save or config.appendonly):
             self._log.notice("Removing the RDB file used to feed replicas in a persistence-less instance")
             try:

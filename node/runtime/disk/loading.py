@@ -60,12 +60,12 @@ def _load_last_snapshot(server: Server, log: Log, *, is_replica: bool) -> Slices
         log.warning("Terminating server after rdb file reading failure.")
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
     server.replication.resume(loader.auxiliary, is_replica=is_replica)
-    if server.replication.has_stream:
+    if server.replication.stream.is_recording:
         for index, key in loader.expired:
             dropped = [(index, (b"DEL", key))]
-            server.replication.append(dropped, render(dropped))
+            server.replication.stream.append(dropped, render(dropped))
     expired = len(loader.expired)
-    server.rdb.note_loaded(loader.loaded, expired)
+    server.rdb.keys_loaded, server.rdb.keys_expired = loader.loaded, expired
     counts = f"keys loaded: {loader.loaded}, keys expired: {expired}"
     if loader.empty_keys:
         for key in loader.empty_keys:
@@ -92,7 +92,7 @@ def load_rdb(server: Server, path: Path, *, keep_expired: bool) -> Slices[RdbLoa
             server.begin_loading(os.fstat(file.fileno()).st_size)
             while chunk := file.read(bytes_to_load(config)):
                 keys = loader.feed(chunk)
-                server.note_loaded(len(chunk))
+                server.rdb.count_loaded(len(chunk))
                 yield keys
     finally:
         server.end_loading()

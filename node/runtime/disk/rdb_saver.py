@@ -17,7 +17,7 @@ from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.clock import steady_ms, unix_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.portability import data_hint
-from shoal.node.server.persistence.rdb_state import can_snapshot
+from shoal.node.server.replication.auxiliary_fields import snapshot_fields
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
@@ -66,7 +66,7 @@ class RdbSaver:
         self.target, self._changes_at_start = self.path, server.keyspace.changes
         try:
             self._running = SnapshotFile(
-                self._encoder(server.replication.snapshot_facts()),
+                self._encoder(snapshot_fields(server.context, server.replication.stream)),
                 self._disk,
                 lambda writer_pid: self._temporary(os.getpid() if is_last else writer_pid),
                 incremental_fsync=server.config.rdb_save_incremental_fsync,
@@ -140,7 +140,7 @@ class RdbSaver:
         self.abort()
         server = self.server
         server.rdb.in_progress_since = steady_ms() // 1000
-        changes, facts = server.keyspace.changes, server.replication.snapshot_facts()
+        changes, facts = server.keyspace.changes, snapshot_fields(server.context, server.replication.stream)
         if first := self.sync_first():
             with suppress(OSError):
                 first()
@@ -190,7 +190,7 @@ class RdbSaver:
         state, server = self.server.rdb, self.server
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None
-        if not is_free or not can_snapshot(server):
+        if not is_free or not server.rdb.can_snapshot:
             return False
         if now < self._failed_at + RETRY_AFTER_SECONDS:
             return False

@@ -112,7 +112,7 @@ class PrimaryConnection:
     def _turn(self, link: int, step: Callable[[PrimaryLink], None]) -> None:
         """Run `step` as one turn, unless the link has been replaced."""
         update_clocks(self.server.keyspace)
-        primary_link = self.server.replication.followed_over(link)
+        primary_link = self.server.replication.link_by_id(link)
         if primary_link is not None:
             step(primary_link)
             self._finish_turn()

@@ -40,7 +40,7 @@ def wait_for_replicas(session: Session, replicas: int, timeout_ms: int) -> Reply
     server, offset, position = session.server, session.client.write_offset, session.server.aof.position
 
     def count() -> int:
-        return 0 if server.aof.lacks(position) else server.replication.count_acknowledged(offset)
+        return 0 if server.aof.lacks(position) else server.replication.stream.count_acknowledged(offset)
 
     return _wait(session, timeout_ms, count, lambda: count() >= replicas)
 
@@ -54,7 +54,9 @@ def wait_for_disks(session: Session, here: int, replicas: int, timeout_ms: int) 
 
     def count() -> tuple[int, int]:
         is_here = server.aof.is_whole and server.aof.synced >= position
-        return int(is_here), 0 if server.aof.lacks(position) else server.replication.count_durable(offset)
+        return int(is_here), 0 if server.aof.lacks(position) else server.replication.stream.count_durable(
+            offset
+        )
 
     def is_enough() -> bool:
         found = count()
@@ -86,7 +88,7 @@ def _wait(
             needs_local_aof=needs_local_aof,
         ),
     )
-    server.replication.ask_for_acks()
+    server.replication.stream.ask_for_acks()
     return None
 
 

@@ -240,14 +240,12 @@ class ClusterMode:
         what the bus brings about in that time our replicas hear as well.
         """
         replication = self.server.replication
-        if replication.must_stand_still or not all(one.knows_open_slots for one in replication.attached):
+        if replication.stream.is_frozen or not all(
+            one.knows_open_slots for one in replication.stream.attached
+        ):
             return
         self.server.propagation.send_to_replicas([open_slot_encoding.command(one) for one in requests])
 
     def open_slots_copied(self, field: bytes) -> None:
         """A full synchronisation ended; this is what it said of the primary's open slots."""
         self.step(open_slot_encoding.parse(field))
-
-    def open_slots_field(self) -> bytes:
-        """What a copy of our data says of our open slots; empty if there are none."""
-        return open_slot_encoding.field(self.view.migrating, self.view.importing)

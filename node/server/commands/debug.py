@@ -240,9 +240,9 @@ def _skip_checksums(session: ServerSession, switch: bytes) -> Reply:
 def _replicate(session: ServerSession, *args: bytes) -> Reply:
     """Send a command to the replicas without running or validating it."""
     replication = session.server.replication
-    if replication.has_stream:
+    if replication.stream.is_recording:
         operations = [(session.db.index, args)]
-        replication.append(operations, render(operations))
+        replication.stream.append(operations, render(operations))
     return OK
 
 

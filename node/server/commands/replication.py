@@ -111,7 +111,7 @@ def failover(session: ServerSession, *options: bytes) -> Reply:
         raise CommandError("ERR FAILOVER already in progress.")
     if not server.is_primary:
         raise CommandError("ERR FAILOVER is not valid when server is a replica.")
-    if not server.replication.attached:
+    if not server.replication.stream.attached:
         raise CommandError("ERR FAILOVER requires connected replicas.")
     if force and (target is None or timeout_ms is None):
         raise CommandError("ERR FAILOVER with force option requires both a timeout and target HOST and IP.")
@@ -167,7 +167,7 @@ def role(session: ServerSession) -> Reply:
         ]
     replicas: list[Reply] = [
         [replica.host.encode(), b"%d" % replica.port, b"%d" % replica.acked_offset]
-        for replica in replication.attached
+        for replica in replication.stream.attached
         if replica.is_online
     ]
     return [b"master", offset, replicas]
@@ -250,9 +250,9 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
         replication.take_over(name)
     number = parse_integer(offset)
     if number is None:
-        replication.note_wrong_offset(session)
+        replication.psync_server.log_wrong_offset(session)
         raise CommandError(_NOT_AN_INTEGER)
-    replication.synchronize(session, name, number)
+    replication.psync_server.psync(session, name, number)
     return NO_REPLY
 
 
@@ -267,7 +267,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
 )
 def sync(session: ServerSession) -> Reply:
     if not session.is_replica_link:
-        session.server.replication.synchronize_blindly(session)
+        session.server.replication.psync_server.sync(session)
     return NO_REPLY
 
 
@@ -291,7 +291,7 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
             if session.is_primary_link and replication.primary_link is not None:
                 replication.primary_link.acknowledge()
             return NO_REPLY
-        replica = replication.introduce(session)
+        replica = replication.psync_server.replica_of(session)
         if name == b"ack":
             offset = parse_integer(value)
             if args[2:3] and args[2].lower() == b"fack":

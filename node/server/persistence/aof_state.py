@@ -15,17 +15,22 @@ A crash between any two of these loses nothing that anybody was told.
 from __future__ import annotations
 
 from enum import Enum
-from typing import TYPE_CHECKING
 
-from shoal.node.replication.stream import NO_DATABASE, Operations, Reader
+from shoal.node.replication.stream import (
+    NO_DATABASE,
+    DatabaseSelector,
+    Operations,
+)
 from shoal.node.resp.replies import Status
+from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_replicas import end_waits, fail_waits_for_local_aof
-from shoal.node.server.effects import AppendToAof, FsyncAof, ServerEffect
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import (
+    AppendToAof,
+    FsyncAof,
+    ServerEffect,
+)
 from shoal.node.server.flag_input import FlagInput
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
-
 
 REWRITE_STARTED = Status(b"Background append only file rewriting started")
 REWRITE_SCHEDULED = Status(b"Background append only file rewriting scheduled")
@@ -49,9 +54,10 @@ class AofState:
     sync_error = FlagInput[str | None]()
     """Why the last fsync failed, if it did."""
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
-        self._reader = Reader()
+    def __init__(self, context: ServerContext, blocked: BlockedClients) -> None:
+        self._context = context
+        self._blocked = blocked
+        self._selector = DatabaseSelector()
         self._annotated_second = 0
         self.state = AofMode.OFF
         self._is_recording = False
@@ -77,7 +83,7 @@ class AofState:
         """How long every write is held up: DEBUG AOF-FLUSH-SLEEP."""
 
     def _update_flags(self) -> None:
-        gates = self._server.gates
+        gates = self._context.gates
         gates.is_aof_recording, gates.aof_error = self.is_recording, self.error
 
     def reset(self) -> None:
@@ -91,9 +97,9 @@ class AofState:
         """Append what commands change from now on, or do not. The next command names its database."""
         self.state = state
         self.is_recording = recording
-        self._reader.database = NO_DATABASE
+        self._selector.database = NO_DATABASE
         if state is AofMode.OFF:
-            fail_waits_for_local_aof(self._server.blocked)
+            fail_waits_for_local_aof(self._blocked)
 
     def suspend(self) -> None:
         """All data were replaced: what the file holds is a past that is over, and nothing may follow it.
@@ -109,7 +115,7 @@ class AofState:
         """So much is durable; who waited for it is told."""
         if self.is_whole and (appended, offset) != (self.synced, self.synced_offset):
             self.synced, self.synced_offset = appended, offset
-            end_waits(self._server.blocked)
+            end_waits(self._blocked)
 
     @property
     def is_whole(self) -> bool:
@@ -127,15 +133,15 @@ class AofState:
 
     def append(self, operations: Operations, rendered: bytes) -> None:
         """What one command changed here, or a command of our primary."""
-        if self._server.config.aof_timestamp_enabled:
+        if self._context.config.aof_timestamp_enabled:
             self._annotate()
-        if len(operations) > 1 or operations[0][0] != self._reader.database:
-            rendered = self._reader.take(operations, rendered)
+        if len(operations) > 1 or operations[0][0] != self._selector.database:
+            rendered = self._selector.take(operations, rendered)
         self.pending.append(rendered)
 
     def _annotate(self) -> None:
         """Note the time once a second, so that the file can be cut at a moment."""
-        second = self._server.keyspace.now_ms // 1000
+        second = self._context.keyspace.now_ms // 1000
         if second > self._annotated_second:
             self._annotated_second = second
             self.pending.append(timestamp(second))
@@ -154,7 +160,7 @@ class AofState:
     @property
     def syncs_always(self) -> bool:
         """Whether nothing may leave before it is durable."""
-        return self._server.config.appendfsync == "always"
+        return self._context.config.appendfsync == "always"
 
     def effects(self) -> list[ServerEffect]:
         """What has gathered, as the first effects of a turn."""

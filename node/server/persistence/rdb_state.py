@@ -3,19 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from shoal.node.dataset.keyspace import Keyspace
-    from shoal.node.server.server import Server
-
-
-def can_snapshot(server: Server) -> bool:
-    """Whether all data are as somebody could want them back: not half loaded, nor half of what a script does.
-
-    In a replica's snapshot the half would be followed, in the stream, by the whole.
-    """
-    return not server.loading and not server.gates.is_script_suspended
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.server.context import ServerContext
 
 
 @dataclass(slots=True)
@@ -31,6 +21,7 @@ class Loading:
 class RdbState:
     """For LASTSAVE, INFO and the save points."""
 
+    _context: ServerContext
     last_save_time: int = 0
     """Unix seconds; without a snapshot, the start."""
     saved_at: int = 0
@@ -52,13 +43,30 @@ class RdbState:
     changes_saved: int = 0
     """`Keyspace.changes` at the moment of the last good snapshot."""
 
-    def note_saved(self, keyspace: Keyspace) -> None:
-        """All data are on disk now, or as at the start there are none to save yet."""
-        self.last_save_time, self.saved_at = keyspace.now_ms // 1000, keyspace.steady_ms // 1000
+    @property
+    def can_snapshot(self) -> bool:
+        """Whether the dataset is consistent: not half loaded, and not in the middle of a script.
 
-    def note_loaded(self, keys: int, expired: int) -> None:
-        """The node started from a snapshot with so many keys, and more whose time had come."""
-        self.keys_loaded, self.keys_expired = keys, expired
+        A replica would get the script's first writes twice: in the snapshot and in the replication stream.
+        """
+        gates = self._context.gates
+        return not gates.loading and not gates.is_script_suspended
+
+    def begin_loading(self, total_bytes: int = 0) -> None:
+        self._context.gates.loading = True
+        self.loading = Loading(self._context.keyspace.now_ms // 1000, total_bytes)
+
+    def count_loaded(self, size: int) -> None:
+        if self.loading is not None:
+            self.loading.loaded_bytes += size
+
+    def end_loading(self) -> None:
+        self._context.gates.loading = False
+        self.loading = None
+
+    def note_saved(self, keyspace: Keyspace) -> None:
+        """Set the time of the last save to now."""
+        self.last_save_time, self.saved_at = keyspace.now_ms // 1000, keyspace.steady_ms // 1000
 
     def is_due(self, rules: tuple[tuple[int, int], ...], changes: int, now: int) -> bool:
         """Whether a save point (so many changes, so many seconds old) is reached."""

@@ -1,141 +1,150 @@
-"""One snapshot for all replicas that asked for one in time.
+"""A diskless full sync: the snapshot is encoded in slices and sent straight to the replicas.
 
-Making a snapshot costs the same whether one replica gets it or five. So a replica that needs one waits for
-others (`repl-diskless-sync-delay`); then the keyspace is walked once, and every part goes to all of them. Who
-comes before the first part has gone out still joins.
+A snapshot costs the same for one replica as for five. So replicas wait for each other
+(`repl-diskless-sync-delay`) and share one. More can join until the first part is sent.
 
-The parts come as fast as the slowest of them takes them, since what it lacks would have to be kept. That
-ends: a replica whose socket takes nothing for `repl-timeout` is hung up on, and the others go on.
+The slowest replica sets the pace, because its unsent data would have to stay in memory. A replica that reads
+nothing for `repl-timeout` is disconnected, and the others continue.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass
 
-from shoal.node.replication.history import History
-from shoal.node.server.replication.diskless_snapshot import FullSync
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.auxiliary_fields import snapshot_fields
 from shoal.node.server.replication.replica import Replica
+from shoal.node.server.replication.replication_stream import ReplicationStream
 
-LEAST_BYTES_PER_TURN, MOST_BYTES_PER_TURN = 3 * 1024, 32 * 1024
+MIN_BYTES_PER_TURN, MAX_BYTES_PER_TURN = 3 * 1024, 32 * 1024
 IDLE_BYTES_PER_TURN = 16 * 1024
-"""How much of a snapshot one turn makes, see `share_of_turn`. Of small keys, 16 KiB are half a millisecond's
-work."""
+"""See `turn_budget`. Encoding 16 KiB of small keys takes half a millisecond."""
 
 QUIET_MS = 5
-"""Who has not been heard of for so long is not about to send more."""
+"""After this time without input, the server counts as idle."""
 
-BYTES_SENT_AT_ONCE = 64 * 1024
-"""Many turns' worth: a replica that is woken by each turn for a little has no less to do than the primary."""
+MIN_PART_BYTES = 64 * 1024
+"""The output of many turns is sent together. Tiny parts would keep a replica as busy as its primary."""
+MAX_PART_BYTES = 128 * 1024
+"""A part ends with the slice that reaches this size."""
+
+_ONE_KEY = 1
 
 
-def share_of_turn(received: int, quiet_ms: int) -> int:
-    """How many bytes of a snapshot to make in a turn, when clients sent so many in the one before.
+def turn_budget(received: int, quiet_ms: int) -> int:
+    """Return how many bytes to encode in a turn, given the clients' input in the previous one.
 
-    They have been quiet for so long. Where they were busy just now, a turn that finds nothing of theirs has
-    come a moment too early: it is no longer than others, for they would wait until it ends.
+    Clients wait for whatever a turn does, so many small slices are better than a few large ones. But a busy
+    server has fewer, longer turns. With a fixed size, its snapshot would take very long, while every key that
+    changes early costs time and memory. So the budget grows with the input.
 
-    Clients wait for whatever a turn does. So each does a little of the snapshot, rather than one in a while
-    much: whoever came just then would be those who notice. The more a turn does for clients the
-    longer it is, and the fewer there are. A fixed size would make the snapshot of a busy server last for
-    ever, while every key that is changed before its turn costs time and memory.
+    An empty turn right after a busy one does not count as idle: the next command is about to arrive.
     """
     if quiet_ms > QUIET_MS:
         return IDLE_BYTES_PER_TURN
-    return min(max(LEAST_BYTES_PER_TURN, received), MOST_BYTES_PER_TURN)
+    return min(max(MIN_BYTES_PER_TURN, received), MAX_BYTES_PER_TURN)
 
 
 @dataclass(frozen=True, slots=True)
-class Form:
-    """What a snapshot holds; replicas that want the same may share one."""
+class SnapshotOptions:
+    """Replicas can share a snapshot only if they need the same options."""
 
     with_data: bool
     with_functions: bool
     for_valkey: bool
 
 
-class Pace:
-    """How many keys of a snapshot are due, while `rdb-key-save-delay` slows it down.
+class DisklessTransfer:
+    """A snapshot taken now, and its replicas. Its size is unknown, so a random mark ends it."""
 
-    A key that is about to be overwritten is told at once, due or not. It is paid for all the same: a snapshot
-    lasts as long as it has keys.
-    """
-
-    def __init__(self, steady_ms: int, told: int) -> None:
-        self._paid_until_us = steady_ms * 1000
-        self._told = told
-        self._due = 0
-
-    def keys_due(self, steady_ms: int, delay_us: int, told: int) -> int:
-        """With so many keys told by now; negative if those were more than time has come for."""
-        due = (steady_ms * 1000 - self._paid_until_us) // delay_us
-        self._paid_until_us += due * delay_us
-        self._due += due - (told - self._told)
-        self._told = told
-        return self._due
-
-
-class SharedSnapshot:
-    """A snapshot on its way."""
-
-    def __init__(self, form: Form, sync: FullSync, history: History) -> None:
-        """It was taken at this point of the history."""
-        self.form = form
+    def __init__(self, context: ServerContext, stream: ReplicationStream, options: SnapshotOptions) -> None:
+        self.options = options
+        self.replid, self.offset = stream.history.replid, stream.history.offset
         self.replicas: list[Replica] = []
         self.can_be_joined = True
-        """Whether nothing has been sent yet, so that one more may have it too."""
-        self._sync = sync
-        self._answer = b"+FULLRESYNC %b %d\r\n" % (history.replid.encode(), history.offset)
-        self._next_offset = history.offset + 1
-        self._pace: Pace | None = None
-
-    def add(self, replica: Replica) -> None:
-        """Give it to this replica as well."""
-        self.replicas.append(replica)
-        if replica.speaks_psync:
-            replica.session.send_bytes(self._answer)
-        replica.begin_snapshot(self, self._next_offset)
-
-    @property
-    def is_over(self) -> bool:
-        """Whether nobody is to get any more of it."""
-        return not self.replicas
+        end_mark = context.rng.randbytes(20).hex().encode()
+        self._encoder = SnapshotEncoder.rdb(
+            context.keyspace,
+            snapshot_fields(context, stream),
+            checksum=False,
+            for_valkey=options.for_valkey,
+            slots=None if options.with_data else (),
+            with_functions=options.with_functions,
+            end_mark=end_mark,
+        )
+        self._unsent = deque([b"$EOF:%b\r\n" % end_mark])
+        self._unsent_bytes = len(self._unsent[0])
+        self._paced_until_us: int | None = None
+        self._keys_allowed = 0
+        """With `rdb-key-save-delay`, the number of keys that may be written by `_paced_until_us`."""
 
     @property
-    def can_go_on(self) -> bool:
-        """Whether all of its replicas have room for more."""
+    def can_advance(self) -> bool:
         return all(replica.has_room for replica in self.replicas)
 
-    def go_on(self, steady_ms: int, budget: int, key_delay_us: int) -> bool:
-        """Make and send the next part, if there is room; True once it is complete."""
-        if not self.can_go_on:
-            self._sync.gather()
+    def advance(self, steady_ms: int, budget: int, key_delay_us: int) -> bool:
+        """Encode and send the next part if all replicas have room. Returns True after the last part."""
+        if not self.can_advance:
+            self._encode(0)
             return False
-        part = self._next_part(steady_ms, budget, key_delay_us)
+        if key_delay_us > 0 and not self._encoder.done:
+            part = self._next_paced_part(steady_ms, key_delay_us)
+        else:
+            self._paced_until_us = None
+            part = self._next_part(budget, 1 if self.can_be_joined else MIN_PART_BYTES)
         for replica in self.replicas:
             if part:
                 self.can_be_joined = False
-                replica.take_snapshot_part(part)
+                replica.send_snapshot_part(part)
             else:
                 replica.keep_alive(steady_ms)
-        return self._sync.finished
+        return self._encoder.done and not self._unsent
 
-    def _next_part(self, steady_ms: int, budget: int, key_delay_us: int) -> bytes:
-        if key_delay_us <= 0 or not self._sync.is_walking:
-            self._pace = None
-            return self._sync.next_part(budget, 1 if self.can_be_joined else BYTES_SENT_AT_ONCE)
-        told = self._sync.keys_told
-        if self._pace is None:
-            self._pace = Pace(steady_ms, told)
-        return self._sync.next_keys(self._pace.keys_due(steady_ms, key_delay_us, told))
+    def abort(self) -> None:
+        self._encoder.stop()
 
-    def leave(self, replica: Replica) -> None:
-        """A replica is gone. Nobody makes a snapshot for nobody."""
-        self.replicas.remove(replica)
-        if not self.replicas:
-            self._sync.stop()
+    def _encode(self, budget: int) -> None:
+        """Encode about `budget` bytes.
 
-    def end(self) -> None:
-        """All have been sent all of it."""
-        replicas, self.replicas = self.replicas, []
-        for replica in replicas:
-            replica.end_snapshot(ends_in_mark=True)
+        Keys that were written early count against the budget, so writes do not make a turn longer.
+        """
+        data = self._encoder.step(0)
+        data += self._encoder.step(budget - len(data))
+        if data:
+            self._unsent.append(data)
+            self._unsent_bytes += len(data)
+
+    def _next_part(self, budget: int, min_bytes: int = 1) -> bytes:
+        """Return the next bytes to send, or none while fewer than `min_bytes` are ready.
+
+        Data that piled up while the replicas were full is sent first, one part at a time.
+        """
+        self._encode(budget if self._unsent_bytes < MAX_PART_BYTES else 0)
+        if self._unsent_bytes < min_bytes and not self._encoder.done:
+            return b""
+        part, size = [], 0
+        while self._unsent and size < MAX_PART_BYTES:
+            part.append(self._unsent.popleft())
+            size += len(part[-1])
+        self._unsent_bytes -= size
+        return b"".join(part)
+
+    def _next_paced_part(self, steady_ms: int, delay_us: int) -> bytes:
+        """Return the keys that are due under `rdb-key-save-delay`.
+
+        Keys that were written early are sent at once, but use up their delay. The total time stays the same.
+        """
+        encoder = self._encoder
+        if self._paced_until_us is None:
+            self._paced_until_us, self._keys_allowed = steady_ms * 1000, encoder.keys_written
+        due = (steady_ms * 1000 - self._paced_until_us) // delay_us
+        self._paced_until_us += due * delay_us
+        self._keys_allowed += due
+        if encoder.keys_written >= self._keys_allowed:
+            return self._next_part(0) if encoder.keys_written else b""
+        parts = []
+        while not encoder.done and encoder.keys_written < self._keys_allowed:
+            parts.append(self._next_part(_ONE_KEY))
+        return b"".join(parts)

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
-from typing import TYPE_CHECKING
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
+from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
-
-if TYPE_CHECKING:
-    from shoal.node.server.replication.replica import Replica
-    from shoal.node.server.server import Server
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.replica import Replica
+from shoal.node.server.replication.replication_stream import ReplicationStream
 
 Address = tuple[str, int]
 
@@ -24,7 +24,7 @@ class FailoverState(Enum):
     IN_PROGRESS = "failover-in-progress"
 
 
-class Failover:
+class CoordinatedFailover:
     """At most one at a time.
 
     How it arises: an operator wants another node to be the primary, and no write to be lost.
@@ -39,8 +39,16 @@ class Failover:
     Source: Redis's documentation of FAILOVER.
     """
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
+    def __init__(
+        self,
+        context: ServerContext,
+        stream: ReplicationStream,
+        blocked: BlockedClients,
+        follow_primary: Callable[[str, int], None],
+        become_primary: Callable[[], None],
+    ) -> None:
+        self._context, self._stream, self._blocked = context, stream, blocked
+        self._follow_primary, self._become_primary = follow_primary, become_primary
         self.state = FailoverState.NONE
         self._target: Address | None = None
         self._deadline_ms: int | None = None
@@ -48,12 +56,11 @@ class Failover:
 
     def begin(self, target: Address | None, timeout_ms: int | None, *, force: bool) -> None:
         """Stop writes and wait for a replica, `target` or any, to have everything."""
-        server = self._server
         self.state, self._target, self._force = FailoverState.WAITING, target, force
-        self._deadline_ms = None if timeout_ms is None else server.keyspace.steady_ms + timeout_ms
-        server.pause.failover_until_ms = UNTIL_IT_ENDS
-        self._note(f"FAILOVER requested to {_shown(target)}." if target else "FAILOVER requested.")
-        self.look()
+        self._deadline_ms = None if timeout_ms is None else self._context.keyspace.steady_ms + timeout_ms
+        self._context.gates.pause.failover_until_ms = UNTIL_IT_ENDS
+        self._notice(f"FAILOVER requested to {_shown(target)}." if target else "FAILOVER requested.")
+        self.tick()
 
     def check_target(self, target: Address) -> None:
         """CommandError unless a replica at this address could take over."""
@@ -63,34 +70,33 @@ class Failover:
         if not replica.is_online:
             raise CommandError("ERR FAILOVER target replica is not online.")
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """After an acknowledgement, and a few times a second: go on if a replica has everything."""
         if self.state is not FailoverState.WAITING:
             return
-        server = self._server
-        if self._deadline_ms is not None and server.keyspace.steady_ms >= self._deadline_ms:
+        if self._deadline_ms is not None and self._context.keyspace.steady_ms >= self._deadline_ms:
             if self._force and self._target is not None:
-                self._note(f"Failover to {_shown(self._target)} time out exceeded, failing over.")
+                self._notice(f"Failover to {_shown(self._target)} time out exceeded, failing over.")
                 self._hand_over(self._target)
             else:
                 self.abort("Replica never caught up before timeout")
             return
-        replicas, offset = server.replication.attached, server.replication.history.offset
+        replicas, offset = self._stream.attached, self._stream.history.offset
         candidates = replicas if self._target is None else [self._find(self._target)]
         for replica in candidates:
             if replica is not None and replica.is_online and replica.acked_offset >= offset:
                 target = (replica.host, replica.port)
-                self._note(f"Failover target {_shown(target)} is synced, failing over.")
+                self._notice(f"Failover target {_shown(target)} is synced, failing over.")
                 self._hand_over(target)
                 return
 
     def _find(self, target: Address) -> Replica | None:
-        replicas = self._server.replication.attached
+        replicas = self._stream.attached
         return next((replica for replica in replicas if (replica.host, replica.port) == target), None)
 
     def _hand_over(self, target: Address) -> None:
         self.state, self._target = FailoverState.IN_PROGRESS, target
-        self._server.follow_primary(*target)
+        self._follow_primary(*target)
 
     def agreed(self) -> None:
         """The target is the primary now, and feeds us."""
@@ -105,18 +111,18 @@ class Failover:
     def abort(self, reason: str) -> None:
         """Be the primary after all, and let clients write again."""
         told = f" to {_shown(self._target)}" if self._target is not None else ""
-        self._note(f"Aborting failover{told}: {reason}")
+        self._notice(f"Aborting failover{told}: {reason}")
         if self.state is FailoverState.IN_PROGRESS:
-            self._server.become_primary()
+            self._become_primary()
         self._end()
 
     def _end(self) -> None:
         self.state, self._target = FailoverState.NONE, None
-        self._server.pause.failover_until_ms = 0
-        self._server.blocked.resume_paused()
+        self._context.gates.pause.failover_until_ms = 0
+        self._blocked.resume_paused()
 
-    def _note(self, text: str) -> None:
-        self._server.effects.append(Note(Level.NOTICE, text))
+    def _notice(self, text: str) -> None:
+        self._context.log(Level.NOTICE, text)
 
 
 def _shown(target: Address) -> str:

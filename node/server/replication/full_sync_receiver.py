@@ -1,117 +1,98 @@
-"""A primary's snapshot on its way in: it gathers beside what we have, then takes its place in one step."""
+"""The replica's side of a full sync: loads the primary's snapshot, then swaps it in."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from shoal.cluster.effects import Level, Note
-from shoal.node.dataset.keyspace import Keyspace
+from shoal.cluster.effects import Level
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.rdb_reader import RdbReader
 from shoal.node.server.cluster import open_slot_encoding
-from shoal.node.server.effects import RestartAof
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
-
-
-class IncomingSnapshot:
-    """A primary's data on its way in.
-
-    It gathers beside the data we have. If the primary dies halfway, this node still holds what it had, and
-    a failover to it loses the last writes instead of nearly everything.
-    """
-
-    def __init__(self, replid: str, offset: int, keyspace: Keyspace, *, verify_checksum: bool) -> None:
-        self.replid = replid
-        self.offset = offset
-        self.received = 0
-        self.keyspace = keyspace.empty_copy()
-        self.reader = RdbReader(verify_checksum=verify_checksum)
-        self.loader = RdbLoader(self.keyspace, keep_expired=True)
-
-    def take(self, data: bytes) -> None:
-        """The next bytes. Raises RdbError."""
-        self.received += len(data)
-        self.loader.apply(self.reader.feed(data))
-
-    @property
-    def stream_database(self) -> int:
-        """The database the stream's first command is meant for."""
-        text = self.loader.auxiliary.get(b"repl-stream-db", b"")
-        index = int(text) if text.isdigit() else 0
-        return index if index < len(self.keyspace.databases) else 0
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import (
+    RestartAof,
+)
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.replication.psync_server import PsyncServer
+from shoal.node.server.replication.replication_stream import ReplicationStream
 
 
 class FullSyncReceiver:
-    """Takes snapshots in, one at a time."""
+    """Receives one snapshot, taken at `offset` of `replid`. Call `feed`, then `install` or `close`.
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
-        self.incoming: IncomingSnapshot | None = None
-        """The one on its way."""
-        self.keeps_others_out = False
-        """Whether clients are told LOADING because of it."""
+    The snapshot loads into a separate keyspace. If the primary dies halfway, this node still has its old
+    dataset, so a failover to it loses the last writes instead of nearly everything.
+    """
 
-    def begin(self, replid: str, offset: int) -> None:
-        """One that was taken at this offset of this history begins."""
-        server = self._server
-        self.incoming = IncomingSnapshot(
-            replid, offset, server.keyspace, verify_checksum=server.config.rdbchecksum
-        )
+    def __init__(
+        self,
+        replid: str,
+        offset: int,
+        *,
+        context: ServerContext,
+        stream: ReplicationStream,
+        psync_server: PsyncServer,
+        rdb: RdbState,
+        aof: AofState,
+        on_open_slots: Callable[[bytes], None],
+    ) -> None:
+        self._replid, self._offset = replid, offset
+        self._context, self._stream, self._psync_server = context, stream, psync_server
+        self._rdb, self._aof, self._on_open_slots = rdb, aof, on_open_slots
+        self._keyspace = context.keyspace.empty_copy()
+        self.loader = RdbLoader(self._keyspace, keep_expired=True, verify_checksum=context.config.rdbchecksum)
+        self.received = 0
+        self.blocks_clients = False
+        """Whether clients get LOADING because of this snapshot."""
 
-    def take(self, data: bytes) -> None:
-        """The next bytes of it. Raises RdbError."""
-        assert self.incoming is not None
-        if not self.incoming.received:
-            self._note("MASTER <-> REPLICA sync: Loading DB in memory")
-            self._close_gates(self.incoming)
-        self._server.note_loaded(len(data))
-        self.incoming.take(data)
+    def feed(self, data: bytes) -> None:
+        """Load the next bytes. Raises RdbError."""
+        if not self.received:
+            self._context.log(Level.NOTICE, "MASTER <-> REPLICA sync: Loading DB in memory")
+            self._close_gates()
+        self._rdb.count_loaded(len(data))
+        self.received += len(data)
+        self.loader.feed(data)
 
-    def _close_gates(self, incoming: IncomingSnapshot) -> None:
-        """`repl-diskless-load swapdb` says what may run meanwhile: all but a change of role.
+    def _close_gates(self) -> None:
+        """Only `repl-diskless-load swapdb` restricts clients during the load.
 
-        It serves only data of the history that is to come. Without the directive nothing is kept out.
+        With it, the old dataset is served only if it has the same replication ID, and the role cannot change.
         """
-        server = self._server
-        if server.config.repl_diskless_load != "swapdb" or server.loading:
+        gates = self._context.gates
+        if self._context.config.repl_diskless_load != "swapdb" or gates.loading:
             return
-        if incoming.replid == server.replication.history.replid:
-            server.gates.async_loading = True
+        if self._replid == self._stream.history.replid:
+            gates.async_loading = True
         else:
-            self.keeps_others_out = True
-            server.begin_loading()
+            self.blocks_clients = True
+            self._rdb.begin_loading()
 
-    def forget(self) -> None:
-        """It will not become whole, or it is."""
-        self.incoming = None
-        self._server.gates.async_loading = False
-        if self.keeps_others_out:
-            self.keeps_others_out = False
-            self._server.end_loading()
+    def install(self) -> int:
+        """Replace the dataset and its history in one step. Raises RdbError if the snapshot is incomplete.
 
-    def end(self) -> int:
-        """The snapshot takes the place of what we had, in one step; so does its past.
-
-        Returns the database that the stream goes on in. Raises RdbError if it is not whole.
+        Returns the database in which the replication stream continues.
         """
-        incoming, server, replication = self.incoming, self._server, self._server.replication
-        assert incoming is not None
-        if not incoming.reader.finished:
+        context, auxiliary = self._context, self.loader.auxiliary
+        if not self.loader.reader.finished:
             raise RdbError("it ends too early")
-        self.forget()
-        replication.disconnect_replicas()
-        server.keyspace.adopt(incoming.keyspace)
-        if server.config.appendonly:
-            server.aof.suspend()
-            server.effects.append(RestartAof())
-        replication.history.adopt(incoming.replid, incoming.offset)
-        replication.history.keep_backlog(server.config.repl_backlog_size)
-        if server.cluster is not None:
-            server.cluster.open_slots_copied(incoming.loader.auxiliary.get(open_slot_encoding.FIELD, b""))
-        return incoming.stream_database
+        self.close()
+        self._psync_server.disconnect_replicas()
+        context.keyspace.adopt(self._keyspace)
+        if context.config.appendonly:
+            self._aof.suspend()
+            context.effects.append(RestartAof())
+        self._stream.history.adopt(self._replid, self._offset)
+        self._stream.keep_backlog()
+        self._on_open_slots(auxiliary.get(open_slot_encoding.FIELD, b""))
+        database = auxiliary.get(b"repl-stream-db", b"")
+        index = int(database) if database.isdigit() else 0
+        return index if index < len(context.keyspace.databases) else 0
 
-    def _note(self, text: str) -> None:
-        self._server.effects.append(Note(Level.NOTICE, text))
+    def close(self) -> None:
+        """Reopen the gates."""
+        self._context.gates.async_loading = False
+        if self.blocks_clients:
+            self.blocks_clients = False
+            self._rdb.end_loading()

@@ -2,30 +2,25 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.replication.replica import Replica, ReplicaState
-
-if TYPE_CHECKING:
-    from shoal.node.server.replication.primary_link import PrimaryLink
-    from shoal.node.server.replication.replication import Replication
-    from shoal.node.server.server import Server
+from shoal.node.server.replication.replication import Replication
 
 Fields = list[tuple[str, object]]
 
 
-def replication_fields(server: Server) -> Fields:
+def replication_fields(context: ServerContext, replication: Replication) -> Fields:
     """Every field, in Redis's order and words."""
-    replication = server.replication
     history, primary_link = replication.history, replication.primary_link
     fields: Fields = [("role", "master" if primary_link is None else "slave")]
     if primary_link is not None:
-        fields += _primary_fields(replication, primary_link)
-    fields.append(("connected_slaves", len(replication.attached)))
-    if server.config.min_replicas_to_write and server.config.min_replicas_max_lag:
-        fields.append(("min_slaves_good_slaves", replication.count_good_replicas()))
-    for index, replica in enumerate(replication.attached):
-        fields.append((f"slave{index}", _replica_line(replica, server.keyspace.steady_ms)))
+        fields += _primary_fields(context, primary_link, history.offset)
+    fields.append(("connected_slaves", len(replication.stream.attached)))
+    if context.config.min_replicas_to_write and context.config.min_replicas_max_lag:
+        fields.append(("min_slaves_good_slaves", replication.stream.count_good_replicas()))
+    for index, replica in enumerate(replication.stream.attached):
+        fields.append((f"slave{index}", _replica_line(replica, context.keyspace.steady_ms)))
     backlog = history.backlog
     return [
         *fields,
@@ -35,15 +30,14 @@ def replication_fields(server: Server) -> Fields:
         ("master_repl_offset", history.offset),
         ("second_repl_offset", history.second_offset),
         ("repl_backlog_active", int(backlog is not None)),
-        ("repl_backlog_size", server.config.repl_backlog_size),
+        ("repl_backlog_size", context.config.repl_backlog_size),
         ("repl_backlog_first_byte_offset", backlog.first_offset if backlog is not None else 0),
         ("repl_backlog_histlen", len(backlog) if backlog is not None else 0),
     ]
 
 
-def _primary_fields(replication: Replication, primary_link: PrimaryLink) -> Fields:
-    server, offset = replication.server, replication.history.offset
-    steady_ms = server.keyspace.steady_ms
+def _primary_fields(context: ServerContext, primary_link: PrimaryLink, offset: int) -> Fields:
+    steady_ms = context.keyspace.steady_ms
     incoming = primary_link.incoming
     fields: Fields = [
         ("master_host", primary_link.host),
@@ -60,9 +54,9 @@ def _primary_fields(replication: Replication, primary_link: PrimaryLink) -> Fiel
         fields.append(("master_link_down_since_seconds", (steady_ms - primary_link.down_since_ms) // 1000))
     return [
         *fields,
-        ("slave_priority", server.config.replica_priority),
-        ("slave_read_only", int(server.config.replica_read_only)),
-        ("replica_announced", int(server.config.replica_announced)),
+        ("slave_priority", context.config.replica_priority),
+        ("slave_read_only", int(context.config.replica_read_only)),
+        ("replica_announced", int(context.config.replica_announced)),
     ]
 
 

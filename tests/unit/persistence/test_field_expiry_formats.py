@@ -97,7 +97,7 @@ def test_a_valkey_that_knows_no_such_fields_is_refused_and_both_logs_say_why() -
     assert b"".join(replica.out) == f"-NOMASTERLINK Can't SYNC: {reason}\r\n".encode()
     notes = [effect.text for effect in primary.server.effects if isinstance(effect, Note)]
     assert [note for note in notes if note.endswith(reason)] != []
-    assert primary.server.replication.attached == []
+    assert primary.server.replication.stream.attached == []
 
 
 @pytest.mark.parametrize(

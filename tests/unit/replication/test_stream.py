@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from shoal.node.replication.backlog import BLOCK_BYTES, Backlog
 from shoal.node.replication.history import NO_REPLID, History
-from shoal.node.replication.stream import Operations, Reader, command_size, render
+from shoal.node.replication.stream import DatabaseSelector, Operations, command_size, render
 from shoal.node.resp.writer import encode_command
 
 words = st.lists(st.binary(max_size=300), min_size=1, max_size=12)
@@ -21,7 +21,7 @@ def encoded(*commands: list[bytes]) -> bytes:
     return b"".join(map(encode_command, commands))
 
 
-def told(reader: Reader, operations: Operations) -> bytes:
+def told(reader: DatabaseSelector, operations: Operations) -> bytes:
     return reader.take(operations, render(operations))
 
 
@@ -31,7 +31,7 @@ def test_the_size_of_a_command_is_that_of_its_encoding(command: list[bytes]) -> 
 
 
 def test_the_database_is_selected_only_when_it_changes() -> None:
-    reader = Reader()
+    reader = DatabaseSelector()
     stream = b"".join(
         told(reader, [(database, (b"SET", b"key", b"%d" % n))]) for n, database in enumerate((2, 2, 0))
     )
@@ -45,7 +45,7 @@ def test_the_database_is_selected_only_when_it_changes() -> None:
 
 
 def test_what_one_command_did_in_several_steps_is_one_transaction() -> None:
-    stream = told(Reader(), [(0, (b"DEL", b"a")), (1, (b"DEL", b"b"))])
+    stream = told(DatabaseSelector(), [(0, (b"DEL", b"a")), (1, (b"DEL", b"b"))])
     assert stream == encoded(
         [b"SELECT", b"0"],
         [b"MULTI"],

@@ -278,7 +278,7 @@ def test_changes_are_repeated_while_there_is_a_backlog_or_an_append_only_file(wo
     client.send(encode_command((b"PSYNC", b"?", b"-1")))
     assert history.backlog is not None and keyspace.is_propagating
     aof.record(AofMode.ON, recording=True)
-    history.begin_anew("b" * 40)
+    history.restart("b" * 40)
     assert keyspace.is_propagating
     aof.suspend()
     assert not keyspace.is_propagating

@@ -46,10 +46,10 @@ async def test_nobody_is_told_of_a_write_before_it_is_durable(tmp_path: Path, ca
         reactor = node.node.reactor = Reactor(node.server, node.node, nursery)
         client, replica = _accepted(reactor), _accepted(reactor)
         _turn(reactor, replica, b"REPLCONF capa eof\r\nPSYNC ? -1\r\n")
-        while node.server.replication.attached[0].state is not ReplicaState.AWAITING_ACK:
+        while node.server.replication.stream.attached[0].state is not ReplicaState.AWAITING_ACK:
             reactor.turn([])
         _turn(reactor, replica, b"REPLCONF ACK 0\r\n")
-        assert node.server.replication.attached[0].is_online
+        assert node.server.replication.stream.attached[0].is_online
         _drain(replica)
         _turn(reactor, client, b"SET acknowledged 1\r\n")
         assert _drain(client) == b"+OK\r\n"

@@ -10,7 +10,8 @@ from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.effects import CloseSession
-from shoal.node.server.replication.replica import CATCH_UP_BYTES_PER_TURN, MAX_UNSENT_SNAPSHOT_BYTES
+from shoal.node.server.replication.replica import MAX_UNSENT_SNAPSHOT_BYTES
+from shoal.node.server.replication.replication_stream import CATCH_UP_BYTES_PER_TURN
 from shoal.node.server.server import Server
 
 builtin_commands.load()
@@ -37,7 +38,7 @@ class Primary:
             self.says(b"REPLCONF", b"capa", b"eof")
             self.says(b"PSYNC", b"?", b"-1")
             self.turn()
-            assert not self.server.replication.full_syncs.under_way
+            assert not self.server.replication.full_sync.diskless
         self.begin = self.history.offset
         self.stream = b""
         while self.history.offset < WAITING * PART:
@@ -90,7 +91,7 @@ class Primary:
 
     @property
     def is_catching_up(self) -> bool:
-        return bool(self.server.replication.catching_up)
+        return bool(self.server.replication.stream.catching_up)
 
 
 def test_what_waited_goes_in_parts_and_nothing_that_arises_overtakes_it() -> None:
@@ -148,7 +149,7 @@ def test_one_that_takes_nothing_is_sent_little_and_what_it_lacks_counts_against_
 def test_one_that_is_hung_up_on_halfway_gets_nothing_more() -> None:
     primary = Primary()
     primary.turn()
-    primary.server.replication.disconnect_replicas()
+    primary.server.replication.psync_server.disconnect_replicas()
     primary.write(100)
     assert primary.take() == 0
     assert len(primary.received) < len(primary.stream)
@@ -159,7 +160,7 @@ def test_one_that_has_all_and_is_hung_up_on_gets_nothing_more_either() -> None:
     primary = Primary()
     while primary.is_catching_up:
         primary.turn()
-    primary.server.replication.disconnect_replicas()
+    primary.server.replication.psync_server.disconnect_replicas()
     primary.write(100)
     assert primary.take() == 0
 
@@ -190,8 +191,8 @@ def test_it_counts_as_a_copy_of_what_it_has_acknowledged_and_no_more() -> None:
     primary.turn()
     primary.acknowledge(middle)
     assert primary.is_catching_up
-    assert replication.count_acknowledged(middle) == 1
-    assert replication.count_acknowledged(middle + 1) == 0
+    assert replication.stream.count_acknowledged(middle) == 1
+    assert replication.stream.count_acknowledged(middle + 1) == 0
 
 
 def len_of_backlog(primary: Primary) -> int:

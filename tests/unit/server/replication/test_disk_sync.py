@@ -81,8 +81,8 @@ class Primary:
                         self.files.abort()
                     case ReadSnapshot():
                         self.files.read(effect)
-                    case CloseSnapshot(snapshot):
-                        self.files.close(snapshot)
+                    case CloseSnapshot(transfer_id):
+                        self.files.close(transfer_id)
                     case ReplaceSnapshot():
                         self.snapshots.replace()
                     case SaveSnapshot():

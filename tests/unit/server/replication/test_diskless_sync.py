@@ -16,14 +16,14 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.config.config import Config
 from shoal.node.server.effects import CloseSession
-from shoal.node.server.replication.diskless_snapshot import MOST_IN_A_PART
 from shoal.node.server.replication.diskless_transfer import (
-    BYTES_SENT_AT_ONCE,
     IDLE_BYTES_PER_TURN,
-    LEAST_BYTES_PER_TURN,
-    MOST_BYTES_PER_TURN,
+    MAX_BYTES_PER_TURN,
+    MAX_PART_BYTES,
+    MIN_BYTES_PER_TURN,
+    MIN_PART_BYTES,
     QUIET_MS,
-    share_of_turn,
+    turn_budget,
 )
 from shoal.node.server.server import Server
 from tests.unit.server.replication.replica_end import ReplicaEnd
@@ -189,10 +189,10 @@ def test_one_that_takes_nothing_is_hung_up_on_and_the_others_go_on() -> None:
     stuck, slow = Replica(primary), Replica(primary, port=7001)
     primary.turns(100, slow)
     assert not slow.has_all
-    assert len(primary.server.replication.attached) == 2
+    assert len(primary.server.replication.stream.attached) == 2
     while not slow.has_all:
         primary.turns(1, slow)
-    assert [replica.session for replica in primary.server.replication.attached] == [slow.session]
+    assert [replica.session for replica in primary.server.replication.stream.attached] == [slow.session]
     assert slow.snapshot.count(VALUE) == KEYS
     assert stuck.session.closing
 
@@ -250,11 +250,11 @@ def test_a_snapshot_is_no_longer_slowed_once_the_delay_is_taken_back() -> None:
 
 
 def test_the_more_clients_send_the_more_of_a_snapshot_a_turn_makes_but_never_much() -> None:
-    assert share_of_turn(0, quiet_ms=QUIET_MS + 1) == IDLE_BYTES_PER_TURN
-    for received in (0, 1, LEAST_BYTES_PER_TURN):
-        assert share_of_turn(received, quiet_ms=0) == LEAST_BYTES_PER_TURN
-    assert share_of_turn(10_000, quiet_ms=0) == 10_000
-    assert share_of_turn(1 << 30, quiet_ms=0) == MOST_BYTES_PER_TURN
+    assert turn_budget(0, quiet_ms=QUIET_MS + 1) == IDLE_BYTES_PER_TURN
+    for received in (0, 1, MIN_BYTES_PER_TURN):
+        assert turn_budget(received, quiet_ms=0) == MIN_BYTES_PER_TURN
+    assert turn_budget(10_000, quiet_ms=0) == 10_000
+    assert turn_budget(1 << 30, quiet_ms=0) == MAX_BYTES_PER_TURN
 
 
 def test_beside_clients_a_turn_makes_a_little_and_alone_it_makes_more() -> None:
@@ -293,7 +293,7 @@ def test_a_turn_tells_as_many_keys_whether_clients_change_them_or_others(*, chan
             primary.write(b"SET", b"%b:%05d" % (changed, turn * 20 + number), b"v")
         primary.turns(1, replica)
     size = len(b"small:00000") + 50 + 3
-    assert walk.keys_written - before == pytest.approx(10 * LEAST_BYTES_PER_TURN / size, rel=0.05)
+    assert walk.keys_written - before == pytest.approx(10 * MIN_BYTES_PER_TURN / size, rel=0.05)
 
 
 def test_parts_are_sent_many_turns_worth_at_once_but_the_first_right_away() -> None:
@@ -309,13 +309,13 @@ def test_parts_are_sent_many_turns_worth_at_once_but_the_first_right_away() -> N
         sizes.append(len(replica.raw) - before)
     assert sizes[0] > 0
     assert 0 in sizes
-    assert min(size for size in sizes[1:-1] if size) >= BYTES_SENT_AT_ONCE
+    assert min(size for size in sizes[1:-1] if size) >= MIN_PART_BYTES
 
 
 def test_what_changes_made_it_tell_while_a_replica_took_nothing_goes_out_in_parts() -> None:
     primary = Primary(delay=0)
     replica = Replica(primary)
-    while primary.server.replication.full_syncs.wants_turn:
+    while primary.server.replication.full_sync.wants_turn:
         primary.turns(1)
     for number in range(KEYS):
         primary.write(b"SET", b"key:%d" % number, b"new")
@@ -325,7 +325,7 @@ def test_what_changes_made_it_tell_while_a_replica_took_nothing_goes_out_in_part
     while not replica.has_all:
         before = len(replica.raw)
         primary.turns(1, replica)
-        assert len(replica.raw) - before < MOST_IN_A_PART + 2 * len(VALUE)
+        assert len(replica.raw) - before < MAX_PART_BYTES + 2 * len(VALUE)
     assert replica.snapshot.count(VALUE) == KEYS
 
 

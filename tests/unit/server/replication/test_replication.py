@@ -52,7 +52,7 @@ class Pair:
             if isinstance(effect, OpenPrimaryLink):
                 self.link = effect.link
                 self.at_primary = self.primary.connect("127.0.0.1:50001", "127.0.0.1:6379")
-                following = self.replica.replication.followed_over(effect.link)
+                following = self.replica.replication.link_by_id(effect.link)
                 assert following is not None
                 following.opened()
             elif isinstance(effect, SendToPrimary) and self.at_primary is not None:
@@ -75,7 +75,7 @@ class Pair:
         now, later = (data, b"") if size is None else (data[:size], data[size:])
         if later:
             self.to_replica.append(later)
-        following = self.replica.replication.followed_over(self.link)
+        following = self.replica.replication.link_by_id(self.link)
         if now and following is not None:
             following.received(now)
         self.carry_out()
@@ -84,7 +84,7 @@ class Pair:
         """The connection breaks; what was under way is lost. The replica opens the next one."""
         link = self.link
         self.hang_up()
-        following = self.replica.replication.followed_over(link)
+        following = self.replica.replication.link_by_id(link)
         if following is not None:
             following.closed("cut")
         self.carry_out()
@@ -306,7 +306,7 @@ def test_a_command_nobody_knows_ends_the_link_before_it(in_transaction: bool) ->
     assert contents(pair.replica) == {(0, b"a"): b"before"}
     pair.settle()
     assert pair.replica.replication.progress().primary_link_up
-    assert pair.primary.replication.requested_full_syncs == 2, "all data come anew"
+    assert pair.primary.replication.psync_server.requested_full_syncs == 2, "all data come anew"
 
 
 @pytest.mark.parametrize("words", [(b"SCAN", b"0", b"COUNT", b"1000"), (b"RANDOMKEY",)])
@@ -358,7 +358,7 @@ def test_a_snapshot_that_is_made_slowly_arrives_whole() -> None:
         pair.deliver()
     assert pair.replica.replication.progress().primary_link_up
     assert contents(pair.replica) == contents(pair.primary)
-    assert pair.primary.replication.requested_full_syncs == 1
+    assert pair.primary.replication.psync_server.requested_full_syncs == 1
 
 
 def test_what_waits_for_a_replica_is_held_once_and_serves_whoever_comes_back_meanwhile() -> None:
@@ -380,9 +380,9 @@ def test_what_waits_for_a_replica_is_held_once_and_serves_whoever_comes_back_mea
         pair.write(b"SET", b"key", b"%0100d" % number)
     assert len(backlog) > 100 * 100 > size
     pair.settle()
-    assert (replication.requested_full_syncs, replication.partial_syncs) == (2, 1)
+    assert (replication.psync_server.requested_full_syncs, replication.psync_server.partial_syncs) == (2, 1)
     assert contents(pair.replica) == contents(pair.primary)
-    replication.forget(slow)
+    replication.psync_server.forget(slow)
     assert len(backlog) == size
 
 
@@ -446,7 +446,7 @@ def test_limits_for_clients_do_not_hold_for_the_primarys_stream(
     pair.write(b"SET", b"large", bytes(3 << 20))
     pair.settle()
     assert contents(pair.replica) == contents(pair.primary) != {}
-    assert pair.primary.replication.requested_full_syncs == 1
+    assert pair.primary.replication.psync_server.requested_full_syncs == 1
 
 
 def test_empty_lines_of_a_replica_that_loads_keep_its_link_open() -> None:

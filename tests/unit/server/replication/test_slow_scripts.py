@@ -89,7 +89,7 @@ def pair_with_slow_script() -> tuple[Pair, Client]:
     """A replica in the midst of a script that its primary sent verbatim, as old versions do; its client."""
     pair = linked_pair()
     let_time_pass(pair.replica)
-    pair.primary.replication.pass_on(encode_command(EVAL) + encode_command((b"INCR", b"count")))
+    pair.primary.replication.stream.forward(encode_command(EVAL) + encode_command((b"INCR", b"count")))
     pair.carry_out()
     pair.deliver()
     client = Client(pair.replica, "127.0.0.1:9")
@@ -125,7 +125,7 @@ def test_a_link_that_breaks_within_a_script_is_made_anew_behind_what_had_come() 
     pair.settle()
     assert client("GET", "count") == "3"
     assert pair.replica.replication.history.offset == pair.primary.replication.history.offset
-    assert pair.primary.replication.partial_syncs == 1
+    assert pair.primary.replication.psync_server.partial_syncs == 1
 
 
 # --- pictures of all data --------------------------------------------------------------------------

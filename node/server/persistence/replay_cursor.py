@@ -1,0 +1,65 @@
+"""Replays an AOF or a replication stream, and tracks how much of it has fully taken effect."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replay import Replay, errors_in
+
+
+class ReplayCursor:
+    """A position in a sequence of commands, with the session that runs them.
+
+    A slow script is suspended and continues in later turns. The caller must then hold back the next command
+    until `on_script_end` is called with the script's errors.
+    """
+
+    def __init__(
+        self,
+        context: ServerContext,
+        replay: Replay,
+        on_script_end: Callable[[list[CommandError]], None],
+        *,
+        session_id: int = 0,
+        address: str = "",
+    ) -> None:
+        self._keyspace, self._gates, self._replay = context.keyspace, context.gates, replay
+        self._on_script_end = on_script_end
+        self.session = replay.new_session(session_id, address, self._script_ended)
+        self.is_suspended = False
+        self.position = 0
+        """The end of the last command that was passed to `run`."""
+        self.committed = 0
+        """Like `position`, but stays before an unfinished transaction or script."""
+
+    @property
+    def in_transaction(self) -> bool:
+        return self.session.transaction is not None
+
+    def shift(self, distance: int) -> None:
+        """Move both offsets, because input was skipped or dropped."""
+        self.position += distance
+        self.committed += distance
+
+    def run(self, argv: Arguments, end: int) -> list[CommandError]:
+        """Run or queue the command that ends at offset `end`, and return its errors.
+
+        Expired keys stay visible, because they existed when the command first ran.
+        """
+        self._keyspace.expiry_mode = ExpiryMode.IGNORE
+        reply = self._replay.apply(self.session, argv)
+        self.position = end
+        if reply is NO_REPLY and self._gates.is_script_suspended:
+            self.is_suspended = True
+        elif self.session.transaction is None:
+            self.committed = end
+        return errors_in(reply)
+
+    def _script_ended(self, reply: Reply) -> None:
+        self.is_suspended = False
+        self.committed = self.position
+        self._on_script_end(errors_in(reply))

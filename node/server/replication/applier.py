@@ -1,0 +1,154 @@
+"""Applies the primary's replication stream on a replica, and forwards the applied bytes unchanged."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Protocol
+
+from shoal.cluster.effects import Level
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.replication.stream import (
+    command_size,
+)
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.context import ServerContext
+from shoal.node.server.persistence.replay_cursor import ReplayCursor
+from shoal.node.server.replay import Replay
+from shoal.node.server.replication.replication_stream import ReplicationStream
+
+_ARRAY = ord("*")
+
+
+class LinkControl(Protocol):
+    """The part of `PrimaryLink` that the applier uses."""
+
+    host: str
+    port: int
+
+    def drop(self, reason: str) -> None: ...
+
+    def force_full_sync(self, reason: str) -> None: ...
+
+    def script_ended(self) -> None: ...
+
+
+class ReplicationApplier:
+    """Parses and runs the commands of one primary."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        replay: Replay,
+        stream: ReplicationStream,
+        link: LinkControl,
+        database_index: int,
+    ) -> None:
+        self._context, self._replay, self._stream, self._link = context, replay, stream, link
+        self.reset(database_index)
+
+    def reset(self, database_index: int) -> None:
+        """Start with a new session, dropping any incomplete command or transaction."""
+        context = self._context
+        self._raw = bytearray()
+        """The bytes that have not been forwarded. The cursor's offsets refer to this buffer."""
+        self._waiting: deque[Arguments] = deque()
+        self.cursor = ReplayCursor(
+            context,
+            self._replay,
+            self._script_ended,
+            session_id=context.new_session_id(),
+            address=f"{self._link.host}:{self._link.port}",
+        )
+        self.cursor.session.db = context.keyspace.databases[database_index]
+
+    def apply(self, data: bytes) -> None:
+        """Run the commands that `data` completes, then forward exactly their bytes.
+
+        A transaction counts only after its EXEC. Otherwise a node that is promoted in the middle of one would
+        claim an offset that includes commands it never applied.
+        """
+        self._raw += data
+        self._waiting.extend(self.cursor.session.parser.feed(data))
+        self._run_waiting()
+
+    def _run_waiting(self) -> None:
+        cursor, waiting, failure = self.cursor, self._waiting, None
+        while waiting and not cursor.is_suspended:
+            argv, committed = waiting.popleft(), cursor.committed
+            end = cursor.position + command_size(argv)
+            if self._raw[cursor.position] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":
+                failure = "the primary's stream is not made of plain commands"
+                break
+            if not self._replay.knows(argv):
+                self._refuse_unknown(f"'{_name(argv)}', a command")
+                return
+            if errors := cursor.run(argv, end):
+                self._log_errors(errors, argv)
+                if any(str(error) == SYNTAX_ERROR for error in errors):
+                    cursor.committed = committed  # the offset must not include this command
+                    self._refuse_unknown(f"'{_name(argv)}' with an option")
+                    return
+            if self.cursor is not cursor:
+                return  # the command changed this node's role
+        self._end_batch()
+        parser = cursor.session.parser
+        if parser.error is not None and not waiting and not cursor.is_suspended:
+            failure = f"the primary's stream breaks the protocol: {parser.error}"
+        if failure is not None:
+            self._link.drop(failure)
+
+    def _end_batch(self) -> None:
+        """Hide expired keys from clients again, and forward what was applied."""
+        self._context.keyspace.expiry_mode = ExpiryMode.HIDE
+        if size := self.cursor.committed:
+            applied = bytes(self._raw[:size])
+            del self._raw[:size]
+            self.cursor.shift(-size)
+            self._stream.forward(applied)
+
+    def _refuse_unknown(self, what: str) -> None:
+        """Stop before a command or option that this version does not support.
+
+        How it arises: the primary runs another version, and a client uses a feature that only it has.
+        What goes wrong without the rule: the replica skips the write, but claims an offset that includes it.
+        It could win an election with a dataset that was never complete.
+        The rule: replication stops here and the replica requests a full sync. Until that ends, the link shows
+        as down, and the data ages until the replica may not stand for election.
+        Why it ends: the snapshot contains the command's result, and loads unless that has an unknown type.
+        If such commands recur, the replica backs off between full syncs.
+        """
+        self._end_batch()
+        self._link.force_full_sync(
+            f"== CRITICAL == The primary's stream holds {what} this version does not "
+            "know. Replication stops before it, rather than go on without what it did, and begins anew."
+        )
+
+    def _log_errors(self, errors: list[CommandError], argv: Sequence[bytes]) -> None:
+        for error in errors:
+            self._context.log(
+                Level.WARNING,
+                f"== CRITICAL == This replica cannot apply '{_name(argv)}' from its primary: {error}. "
+                "Its data may differ from now on.",
+            )
+
+    def _script_ended(self, errors: list[CommandError]) -> None:
+        self._log_errors(errors, self._replay.suspension.command)
+        self._run_waiting()
+        self._link.script_ended()
+
+    def finish_script(self) -> None:
+        """Run a suspended script to its end, blocking the node.
+
+        The script cannot be undone, and half of it is a state that the primary never had. A role change
+        cannot wait either, so clients do.
+        """
+        self._waiting.clear()
+        while self.cursor.is_suspended:
+            self._replay.suspension.resume()
+
+
+def _name(argv: Sequence[bytes]) -> str:
+    return argv[0][:64].lower().decode("utf-8", "replace")

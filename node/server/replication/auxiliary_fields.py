@@ -1,0 +1,48 @@
+"""The auxiliary fields of an RDB header, which record a snapshot's position in the replication stream.
+
+Source: the fields repl-id, repl-offset and repl-stream-db of Redis's RDB files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.replication.history import REPLID_SIZE
+from shoal.node.server.cluster import open_slot_encoding
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.versions import REDIS_VERSION
+
+
+def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
+    """Return the fields of every RDB header."""
+    return {
+        b"redis-ver": REDIS_VERSION.encode(),
+        b"redis-bits": b"64",
+        b"ctime": b"%d" % (keyspace.now_ms // 1000),
+    }
+
+
+def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[bytes, bytes]:
+    """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
+    fields, history = basic_fields(context.keyspace), stream.history
+    if history.backlog is not None:
+        fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)
+        fields[b"repl-id"] = history.replid.encode()
+        fields[b"repl-offset"] = b"%d" % history.offset
+        if context.cluster is not None:
+            view = context.cluster.view
+            if open_slots := open_slot_encoding.field(view.migrating, view.importing):
+                fields[open_slot_encoding.FIELD] = open_slots
+    return fields
+
+
+def parse_position(fields: Mapping[bytes, bytes]) -> tuple[str, int, int] | None:
+    """Return the replication ID, offset and selected database, or None if they are missing or invalid."""
+    replid, offset = fields.get(b"repl-id", b""), fields.get(b"repl-offset", b"")
+    database = fields.get(b"repl-stream-db", b"0")
+    has_numbers = offset.isdigit() and len(offset) < 20 and database.isdigit() and len(database) < 10
+    if not (has_numbers and len(replid) == REPLID_SIZE and replid.isalnum()):
+        return None
+    return replid.decode(), int(offset), int(database)

@@ -1,0 +1,281 @@
+"""The primary's side of a full sync: queues replicas, starts their snapshots and drives the transfers.
+
+Writes after a snapshot wait in the backlog until the replica has received it.
+
+The log lines are those of redis-server, because tools look for them. They mention a child and a pipe, but
+nothing forks here: the node does that work in its turns.
+"""
+
+from __future__ import annotations
+
+from itertools import count
+
+from shoal.cluster.effects import Level
+from shoal.node.persistence.rdb_writer import has_expiring_fields
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import (
+    CloseSession,
+    CloseSnapshot,
+    GiveUpSnapshot,
+    SaveForReplicas,
+)
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.replication.disk_transfer import DiskTransfer
+from shoal.node.server.replication.diskless_transfer import DisklessTransfer, SnapshotOptions, turn_budget
+from shoal.node.server.replication.replica import Replica, ReplicaState
+from shoal.node.server.replication.replication_stream import ReplicationStream
+
+
+class FullSyncSender:
+    """All full syncs of one node. Each replica is in a queue, a `DisklessTransfer` or a `DiskTransfer`."""
+
+    def __init__(
+        self, context: ServerContext, stream: ReplicationStream, rdb: RdbState, aof: AofState
+    ) -> None:
+        self._context, self._stream, self._rdb, self._aof = context, stream, rdb, aof
+        self._transfer_of: dict[Replica, DisklessTransfer | DiskTransfer] = {}
+
+        self.diskless: list[DisklessTransfer] = []
+        self._diskless_queues: dict[SnapshotOptions, list[Replica]] = {}
+        self._queued_since_ms: dict[SnapshotOptions, int] = {}
+        self._input_bytes = self._last_input_ms = 0
+
+        self.from_disk: list[DiskTransfer] = []
+        """The transfers whose file is complete."""
+        self._saving: DiskTransfer | None = None
+        self._disk_queue: list[Replica] = []
+        self._transfer_ids = count(1)
+
+    def request(self, replica: Replica, steady_ms: int) -> None:
+        """Add a replica to a transfer that it can share, or queue it for the next."""
+        replica.await_snapshot(steady_ms)
+        if self._uses_disk(replica):
+            self._request_from_disk(replica)
+        else:
+            self._request_diskless(replica, steady_ms)
+
+    def _uses_disk(self, replica: Replica) -> bool:
+        """A filtered snapshot is always diskless: in the RDB file, it would pass for the whole dataset."""
+        prefers_disk = not self._context.config.repl_diskless_sync or not replica.knows_end_mark
+        return prefers_disk and replica.wants_everything and self._can_read_file(replica)
+
+    def _can_read_file(self, replica: Replica) -> bool:
+        keyspace = self._context.keyspace
+        is_compatible = replica.reads_redis_8 or self._needs_valkey_form(replica) == keyspace.saves_for_valkey
+        return is_compatible or not has_expiring_fields(keyspace)
+
+    def _needs_valkey_form(self, replica: Replica) -> bool:
+        """A backup tool such as `redis-cli --rdb` gets the format of this node's own files."""
+        if replica.wants_snapshot_only:
+            return self._context.keyspace.saves_for_valkey
+        return replica.needs_valkey_form
+
+    def tick(self, steady_ms: int) -> None:
+        """Start the snapshots that are due, and send keep-alives to waiting replicas."""
+        if self.wants_save:
+            self._context.effects.append(SaveForReplicas())
+        for replica in (*self._disk_queue, *(self._saving.replicas if self._saving is not None else ())):
+            replica.keep_alive(steady_ms)
+        for options, queue in list(self._diskless_queues.items()):
+            if self._is_due(options, steady_ms):
+                self._begin_diskless(options)
+            else:
+                for replica in queue:
+                    replica.keep_alive(steady_ms)
+
+    @property
+    def wants_turn(self) -> bool:
+        """Whether `advance` could make progress right now."""
+        is_paced = self._context.config.rdb_key_save_delay > 0
+        if not is_paced and any(transfer.can_advance for transfer in self.diskless):
+            return True
+        return any(transfer.can_advance for transfer in self.from_disk)
+
+    def advance(self, steady_ms: int) -> None:
+        """Do one turn's share of every transfer."""
+        if self.diskless:
+            self._advance_diskless(steady_ms)
+        for transfer in self.from_disk:
+            self._context.effects.extend(transfer.next_reads())
+
+    # --- diskless ----------------------------------------------------------------------------------
+
+    def _request_diskless(self, replica: Replica, steady_ms: int) -> None:
+        options = SnapshotOptions(
+            replica.wants_data, replica.wants_functions, self._needs_valkey_form(replica)
+        )
+        for transfer in self.diskless:
+            if transfer.can_be_joined and transfer.options == options:
+                self._notice("Waiting for end of BGSAVE for SYNC")
+                self._join(transfer, replica)
+                return
+        if options not in self._diskless_queues:
+            self._diskless_queues[options], self._queued_since_ms[options] = [], steady_ms
+        self._diskless_queues[options].append(replica)
+        if self._is_due(options, steady_ms):
+            self._begin_diskless(options)
+        else:
+            self._notice("Delay next BGSAVE for diskless SYNC")
+
+    def _is_due(self, options: SnapshotOptions, steady_ms: int) -> bool:
+        config = self._context.config
+        return self._rdb.can_snapshot and (
+            not config.repl_diskless_sync
+            or steady_ms - self._queued_since_ms[options] >= config.repl_diskless_sync_delay * 1000
+            or 0 < config.repl_diskless_sync_max_replicas <= len(self._diskless_queues[options])
+        )
+
+    def _begin_diskless(self, options: SnapshotOptions) -> None:
+        context = self._context
+        self._stream.force_select()
+        self._notice("Starting BGSAVE for SYNC with target: replicas sockets")
+        transfer = DisklessTransfer(context, self._stream, options)
+        self.diskless.append(transfer)
+        for replica in self._diskless_queues.pop(options):
+            self._join(transfer, replica)
+        context.statistics.snapshots_begun += 1
+        self._notice(f"Background RDB transfer started by pid {context.host.facts().process_id}")
+
+    def _advance_diskless(self, steady_ms: int) -> None:
+        input_bytes = self._context.statistics.input_bytes
+        received, self._input_bytes = input_bytes - self._input_bytes, input_bytes
+        if received:
+            self._last_input_ms = steady_ms
+        budget = turn_budget(received, steady_ms - self._last_input_ms)
+        for transfer in list(self.diskless):
+            if transfer.advance(steady_ms, budget, self._context.config.rdb_key_save_delay):
+                self.diskless.remove(transfer)
+                left = len(transfer.replicas)
+                self._notice(f"Diskless rdb transfer, done reading from pipe, {left} replicas still up.")
+                for replica in transfer.replicas:
+                    self._finish(replica, ends_in_mark=True)
+
+    def abort_diskless(self) -> None:
+        """After FLUSHALL, the running transfers are useless. Their replicas will reconnect."""
+        for transfer in list(self.diskless):
+            for replica in list(transfer.replicas):
+                self.disconnect(replica)
+
+    # --- from disk: the runtime's `DiskSyncIo` calls the public methods ------------------------------
+
+    def _request_from_disk(self, replica: Replica) -> None:
+        if self._saving is not None and self._saving.accepts(replica):
+            self._notice("Waiting for end of BGSAVE for SYNC")
+            self._join(self._saving, replica)
+            return
+        self._disk_queue.append(replica)
+        if self.wants_save:
+            self._context.effects.append(SaveForReplicas())
+        elif self._rdb.in_progress_since is not None:
+            self._notice("Can't attach the replica to the current BGSAVE. Waiting for next BGSAVE for SYNC")
+        else:
+            self._notice(
+                "No BGSAVE in progress, but another BG operation is active. BGSAVE for replication delayed"
+            )
+
+    @property
+    def wants_save(self) -> bool:
+        """Whether replicas are waiting for a BGSAVE that could start now."""
+        is_idle = self._rdb.in_progress_since is None and self._aof.rewriting_since is None
+        return bool(self._disk_queue) and is_idle and self._rdb.can_snapshot
+
+    def begin_save(self) -> DiskTransfer:
+        """Move the queue into a transfer. The caller must take the snapshot before the next write."""
+        self._notice("Starting BGSAVE for SYNC with target: disk")
+        self._stream.force_select()
+        transfer = self._saving = DiskTransfer(next(self._transfer_ids), self._stream.history)
+        queue, self._disk_queue = self._disk_queue, []
+        for replica in queue:
+            self._join(transfer, replica)
+        return transfer
+
+    def save_failed(self, transfer: DiskTransfer, reason: str) -> None:
+        if transfer is self._saving:
+            self._saving = None
+        for replica in list(transfer.replicas):
+            self._fail(replica, reason)
+
+    def save_finished(self, transfer: DiskTransfer, size: int) -> None:
+        """Start sending the file, unless all its replicas have left."""
+        self._saving = None
+        if transfer.replicas:
+            self.from_disk.append(transfer)
+            transfer.begin_sending(size)
+
+    def read_finished(self, transfer: DiskTransfer, session_id: int, part: bytes) -> None:
+        """Handle the result of a `ReadSnapshot`. An empty `part` means that the read failed."""
+        replica = next((replica for replica in transfer.replicas if replica.session.id == session_id), None)
+        if replica is None:
+            return
+        if not part:
+            self._fail(replica, "The file cannot be read to its end")
+        elif transfer.send(replica, part):
+            self._finish(replica, ends_in_mark=False)
+            self._leave(transfer, replica)
+            self._notice(f"Synchronization with replica {replica.name} succeeded")
+        else:
+            self._context.effects.extend(transfer.next_reads())
+
+    def _fail(self, replica: Replica, reason: str) -> None:
+        self._context.log(Level.WARNING, f"SYNC failed. {reason}: {replica.name}")
+        self.disconnect(replica)
+
+    # --- joining and leaving -----------------------------------------------------------------------
+
+    def is_in_transfer(self, replica: Replica) -> bool:
+        return replica in self._transfer_of
+
+    def _join(self, transfer: DisklessTransfer | DiskTransfer, replica: Replica) -> None:
+        transfer.replicas.append(replica)
+        self._transfer_of[replica] = transfer
+        if replica.speaks_psync:
+            replica.session.send_bytes(b"+FULLRESYNC %b %d\r\n" % (transfer.replid.encode(), transfer.offset))
+        self._stream.retain(replica, None if replica.wants_snapshot_only else transfer.offset + 1)
+
+    def _finish(self, replica: Replica, *, ends_in_mark: bool) -> None:
+        del self._transfer_of[replica]
+        if replica.wants_snapshot_only:
+            replica.session.close_after_reply()
+        elif ends_in_mark:
+            replica.state = ReplicaState.AWAITING_ACK
+        elif replica.next_offset is not None:
+            self._stream.put_online(replica, replica.next_offset)
+
+    def disconnect(self, replica: Replica) -> None:
+        """Close a replica's connection, at any stage. It will reconnect and send PSYNC again."""
+        self.stop(replica)
+        self._context.effects.append(CloseSession(replica.session))
+
+    def stop(self, replica: Replica) -> None:
+        """Send a replica neither its snapshot nor the replication stream from now on."""
+        if (transfer := self._transfer_of.pop(replica, None)) is not None:
+            self._leave(transfer, replica)
+        elif replica in self._disk_queue:
+            self._disk_queue.remove(replica)
+        for options, queue in list(self._diskless_queues.items()):
+            if replica in queue:
+                queue.remove(replica)
+                if not queue:
+                    del self._diskless_queues[options]
+        self._stream.stop(replica)
+
+    def _leave(self, transfer: DisklessTransfer | DiskTransfer, replica: Replica) -> None:
+        """A transfer ends with its last replica. Its BGSAVE continues only if there are save points."""
+        transfer.replicas.remove(replica)
+        if transfer.replicas:
+            return
+        if isinstance(transfer, DisklessTransfer):
+            transfer.abort()
+            self.diskless.remove(transfer)
+            self._notice("Diskless rdb transfer, last replica dropped, killing fork child.")
+        elif transfer in self.from_disk:
+            self.from_disk.remove(transfer)
+            self._context.effects.append(CloseSnapshot(transfer.id))
+        elif transfer is self._saving and not self._context.config.save:
+            self._saving = None
+            self._notice("The last replica that waited for the snapshot is gone: it is given up")
+            self._context.effects.append(GiveUpSnapshot())
+
+    def _notice(self, text: str) -> None:
+        self._context.log(Level.NOTICE, text)

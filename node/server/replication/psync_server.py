@@ -1,0 +1,177 @@
+"""The primary's side of PSYNC: admits replicas, chooses partial resync or full sync, and drops dead ones."""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.node.persistence.rdb_writer import has_expiring_fields
+from shoal.node.replication.stream import (
+    PING,
+)
+from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.full_sync_sender import FullSyncSender
+from shoal.node.server.replication.replica import Replica, ReplicaState
+from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.session import Session
+
+
+class PsyncServer:
+    """Manages replicas from their first REPLCONF until they disconnect."""
+
+    def __init__(self, context: ServerContext, stream: ReplicationStream, full_sync: FullSyncSender) -> None:
+        self._context, self._stream, self._full_sync = context, stream, full_sync
+        self._by_session_id: dict[int, Replica] = {}
+        self._last_ping_ms = context.keyspace.steady_ms
+        self.alone_since_ms = context.keyspace.steady_ms
+        """The start of `repl-backlog-ttl`: when the last replica left, or this node became a primary."""
+        self.reset_statistics()
+
+    def reset_statistics(self) -> None:
+        self.requested_full_syncs = 0
+        self.partial_syncs = 0
+        self.refused_partial_syncs = 0
+
+    def replica_of(self, session: Session) -> Replica:
+        """Return a client's replica state, creating it on first use."""
+        replica = self._by_session_id.get(session.id)
+        if replica is None:
+            replica = self._by_session_id[session.id] = Replica(session, self._context.keyspace.steady_ms)
+        return replica
+
+    # --- PSYNC and SYNC ----------------------------------------------------------------------------
+
+    def psync(self, session: Session, replid: str, offset: int) -> None:
+        """Start a partial resync at `offset` if possible, otherwise a full sync."""
+        replica, history = self.replica_of(session), self._stream.history
+        self._check_can_serve(replica)
+        if history.continues(replid, offset):
+            reply = b"+CONTINUE %b" % history.replid.encode() if replica.knows_second_id else b"+CONTINUE"
+            self._attach(replica)
+            session.send_bytes(reply + b"\r\n")
+            self._stream.put_online(replica, offset)
+            self.partial_syncs += 1
+            self._context.log(Level.NOTICE, f"Partial resynchronization request from {replica.name} accepted")
+            return
+        if replid != "?":
+            self.refused_partial_syncs += 1
+        self._begin_full_sync(replica)
+
+    def sync(self, session: Session) -> None:
+        """Start a full sync for a client that does not speak PSYNC."""
+        replica = self.replica_of(session)
+        self._check_can_serve(replica)
+        replica.speaks_psync = False
+        self._begin_full_sync(replica)
+
+    def _check_can_serve(self, replica: Replica) -> None:
+        """The first check keeps a primary that restarted empty from wiping the last copies of its data."""
+        cluster = self._context.cluster
+        if cluster is not None and cluster.view.awaiting_failover:
+            raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
+        if self._context.gates.is_primary_link_down:
+            raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
+        if not replica.wants_everything and not replica.knows_end_mark:
+            raise CommandError("ERR Filtered replica requires EOF capability")
+
+    def _check_can_read(self, replica: Replica) -> None:
+        """Refuse to send a snapshot that the replica cannot load.
+
+        After NOMASTERLINK, it retries in a second. After any other error, it would retry at once.
+        """
+        if replica.reads_expiring_fields or not replica.wants_data:
+            return
+        if has_expiring_fields(self._context.keyspace):
+            version = ".".join(map(str, replica.valkey_version))
+            reason = f"fields of hashes expire here, which Valkey {version} does not know (9.0 does)"
+            self._context.log(Level.WARNING, f"Replica {replica.name} gets no copy: {reason}")
+            raise CommandError(f"NOMASTERLINK Can't SYNC: {reason}")
+
+    def _begin_full_sync(self, replica: Replica) -> None:
+        self._check_can_read(replica)
+        stream = self._stream
+        if stream.history.backlog is None:
+            if stream.is_origin:
+                stream.restart_history()
+            stream.keep_backlog()
+        self.requested_full_syncs += 1
+        self._context.log(Level.NOTICE, f"Full resync requested by replica {replica.name}")
+        self._attach(replica)
+        self._full_sync.request(replica, self._context.keyspace.steady_ms)
+
+    def _attach(self, replica: Replica) -> None:
+        keyspace = self._context.keyspace
+        replica.session.is_replica_link = True
+        replica.last_seen_ms = keyspace.steady_ms
+        if not replica.reads_redis_8:
+            keyspace.restores_as_commands = True
+        self._stream.attached.append(replica)
+
+    # --- attached replicas -------------------------------------------------------------------------
+
+    def acknowledge(self, replica: Replica, offset: int) -> None:
+        """Record an acknowledgement. The first one after a diskless full sync puts the replica online."""
+        replica.acked_offset = max(replica.acked_offset, offset)
+        replica.last_seen_ms = self._context.keyspace.steady_ms
+        if replica.state is ReplicaState.AWAITING_ACK and replica.next_offset is not None:
+            self._stream.put_online(replica, replica.next_offset)
+            self._context.log(Level.NOTICE, f"Synchronization with replica {replica.name} succeeded")
+
+    def tick(self, steady_ms: int) -> None:
+        """Supervise and ping the replicas. Without replicas, free the backlog after `repl-backlog-ttl`."""
+        config, stream = self._context.config, self._stream
+        if not stream.attached:
+            if stream.is_recording and 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms:
+                stream.restart_history()  # writes go uncounted from now on, which invalidates the offset
+            return
+        self.alone_since_ms = steady_ms
+        self._full_sync.tick(steady_ms)
+        for replica in list(stream.attached):
+            self._enforce_limits(replica, steady_ms)
+        is_ping_due = steady_ms - self._last_ping_ms >= config.repl_ping_replica_period * 1000
+        if is_ping_due and stream.is_origin and not stream.is_frozen:
+            self._last_ping_ms = steady_ms
+            stream.forward(PING)
+
+    def _enforce_limits(self, replica: Replica, steady_ms: int) -> None:
+        context, config = self._context, self._context.config
+        limit = config.client_output_buffer_limit["replica"]
+        replica.update_last_seen(steady_ms, is_in_transfer=self._full_sync.is_in_transfer(replica))
+        if replica.speaks_psync and steady_ms - replica.last_seen_ms > config.repl_timeout * 1000:
+            during = "(streaming sync)" if replica.is_online else "(full sync)"
+            context.log(Level.WARNING, f"Disconnecting timedout replica {during}: {replica.name}")
+            self._full_sync.disconnect(replica)
+        elif replica.exceeds(limit, config.repl_backlog_size, self._stream.history.offset, steady_ms):
+            context.log(Level.WARNING, f"Replica {replica.name} takes its data too slowly; closing it")
+            context.statistics.clients_that_took_too_little += 1
+            self._full_sync.disconnect(replica)
+
+    def disconnect_replicas(self) -> None:
+        """Make every replica reconnect, so that it learns the new replication ID."""
+        for replica in self._stream.attached:
+            self._full_sync.disconnect(replica)
+
+    def forget(self, session: Session) -> None:
+        """Drop the replica state of a disconnected client, if it has any."""
+        replica = self._by_session_id.pop(session.id, None)
+        if replica is not None and replica in self._stream.attached:
+            self._full_sync.stop(replica)
+            self._stream.attached.remove(replica)
+            self.alone_since_ms = self._context.keyspace.steady_ms
+            self._context.log(Level.NOTICE, f"Connection with replica {replica.name} lost.")
+
+    def log_wrong_offset(self, session: Session) -> None:
+        name = self.replica_of(session).name
+        self._context.log(Level.WARNING, f"Replica {name} asks for synchronization but with a wrong offset")
+
+    def refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
+        """Log that a replica sent a command with a reply, which would corrupt the replication stream."""
+        log = self._context.log
+        if isinstance(reply, CommandError):
+            text = reply.text.decode("utf-8", "replace")
+            log(Level.WARNING, f"== CRITICAL == This master is sending an error to its replica: '{text}'")
+        name = entry.spec.full_name if entry is not None else "unknown"
+        log(
+            Level.NOTICE,
+            f"Replica generated a reply to command '{name}', disconnecting it: {session.address}",
+        )

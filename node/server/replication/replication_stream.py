@@ -1,0 +1,183 @@
+"""The outgoing replication stream: feeds the backlog and the attached replicas.
+
+On a primary, `append` receives each write in the turn in which it happens. A replica calls `forward` with its
+primary's bytes, unchanged, so an offset means the same bytes on every node of a chain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.replication.history import History
+from shoal.node.replication.stream import (
+    GETACK,
+    NO_DATABASE,
+    DatabaseSelector,
+    Operations,
+)
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.replica import Replica, ReplicaState
+
+CATCH_UP_BYTES_PER_TURN = 128 * 1024
+"""How much of the backlog one turn sends to a replica, in addition to the size of new writes."""
+
+
+class ReplicationStream:
+    """The history of this node, and each replica's position in it."""
+
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
+        self.history = History(self._new_replid(), self._backlog_changed)
+        self.attached: list[Replica] = []
+        """The replicas whose PSYNC or SYNC was accepted."""
+        self.catching_up: list[Replica] = []
+        """The online replicas that still read from the backlog."""
+        self.primary_database: Callable[[], int] | None = None
+        """On a replica, returns the database that its primary has selected. None on a primary."""
+        self._selector = DatabaseSelector()
+        self._acks_requested_at = -1
+
+    # --- writing -----------------------------------------------------------------------------------
+
+    @property
+    def is_origin(self) -> bool:
+        """Whether the replication stream starts at this node."""
+        return self.primary_database is None
+
+    @property
+    def is_recording(self) -> bool:
+        """Whether this node's writes are appended, because a replica is attached or may return."""
+        return self.history.backlog is not None and self.primary_database is None
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether the offset must not advance: a failover compares it, or the final snapshot stores it."""
+        pause = self._context.gates.pause
+        return bool(pause.failover_until_ms or pause.shutdown_until_ms)
+
+    @property
+    def database(self) -> int:
+        """The selected database, or NO_DATABASE."""
+        return self._selector.database if self.primary_database is None else self.primary_database()
+
+    def append(self, operations: Operations, rendered: bytes) -> None:
+        """Append writes of this node. Requires `is_recording`."""
+        if len(operations) > 1 or operations[0][0] != self._selector.database:
+            rendered = self._selector.take(operations, rendered)
+        self.forward(rendered)
+
+    def forward(self, data: bytes) -> None:
+        """Append raw bytes. Replicas that are behind will read them from the backlog."""
+        self.history.feed(data)
+        for replica in self.attached:
+            if replica.is_caught_up:
+                replica.session.send_bytes(data)
+
+    def force_select(self) -> None:
+        """Make the next write start with SELECT, so that a new replica can begin there."""
+        if self.is_origin:
+            self._selector.database = NO_DATABASE
+
+    # --- the history -------------------------------------------------------------------------------
+
+    def restart_history(self) -> None:
+        """Take a new ID and free the backlog.
+
+        In a cluster, offsets start at 1. Offset 0 marks a replica without data there, and the replicas of a
+        new shard would look like that until the first write.
+        """
+        self.history.restart(self._new_replid(), int(self._context.config.cluster_enabled))
+
+    def branch_history(self) -> None:
+        """Continue under a new ID. The old one stays valid up to the current offset."""
+        self.history.shift(self._new_replid())
+
+    def keep_backlog(self) -> None:
+        self.history.keep_backlog(self._context.config.repl_backlog_size)
+
+    def _new_replid(self) -> str:
+        return self._context.rng.randbytes(20).hex()
+
+    def _backlog_changed(self) -> None:
+        self._context.gates.has_backlog = self.history.backlog is not None
+
+    def resize_backlog(self) -> None:
+        if self.history.backlog is not None:
+            self.history.backlog.resize(self._context.config.repl_backlog_size)
+
+    # --- replicas that are behind ------------------------------------------------------------------
+
+    def retain(self, replica: Replica, offset: int | None) -> None:
+        """Keep the backlog from `offset` on for a replica. None releases it."""
+        replica.next_offset = offset
+        if self.history.backlog is not None:
+            needed = [other.next_offset for other in self.attached if other.next_offset is not None]
+            self.history.backlog.keep_from(min(needed, default=None))
+
+    def put_online(self, replica: Replica, next_offset: int) -> None:
+        """Start streaming to a replica that has everything before `next_offset`."""
+        replica.state = ReplicaState.ONLINE
+        replica.last_catch_up_offset = self.history.offset
+        self.retain(replica, next_offset)
+        self.catching_up.append(replica)
+        self.catch_up(replica)
+
+    def catch_up(self, replica: Replica) -> None:
+        """Send one turn's part of the backlog. Once nothing is left, new writes are sent directly.
+
+        How it arises: during a full sync or a disconnection, writes collect in the backlog. They may be as
+        large as the dataset.
+        What goes wrong without a rule: sending everything at once stalls all clients for the copy. Fixed
+        parts may never finish, because a busy server can write more per turn. And new writes must not
+        overtake old ones.
+        The rule: the replica reads only from the backlog until it reaches the end. Each turn sends a fixed
+        size plus the amount written since the last turn, unless the replica's output buffer is full.
+        Why it ends: each part shrinks the gap by the fixed size. If the replica reads too slowly, the gap
+        counts against its output buffer limit.
+        """
+        history = self.history
+        written, replica.last_catch_up_offset = history.offset - replica.last_catch_up_offset, history.offset
+        if replica.next_offset is None or history.backlog is None or not replica.has_room:
+            return
+        part = history.backlog.read_from(replica.next_offset, CATCH_UP_BYTES_PER_TURN + written)
+        if part:
+            replica.session.send_bytes(part)
+        next_offset = replica.next_offset + len(part)
+        if next_offset <= history.offset:
+            self.retain(replica, next_offset)
+        else:
+            self._end_catch_up(replica)
+            replica.is_caught_up = True
+
+    def stop(self, replica: Replica) -> None:
+        """Send nothing more to a replica."""
+        replica.is_caught_up = False
+        self._end_catch_up(replica)
+
+    def _end_catch_up(self, replica: Replica) -> None:
+        if replica in self.catching_up:
+            self.catching_up.remove(replica)
+        self.retain(replica, None)
+
+    # --- acknowledgements --------------------------------------------------------------------------
+
+    def ask_for_acks(self) -> None:
+        """Make replicas acknowledge now instead of within a second. Asks only once per offset."""
+        if self.attached and not self.is_frozen and self._acks_requested_at != self.history.offset:
+            self.forward(GETACK)
+            self._acks_requested_at = self.history.offset
+
+    def count_acknowledged(self, offset: int) -> int:
+        """Count the replicas that have applied everything up to `offset`."""
+        return sum(replica.is_online and replica.acked_offset >= offset for replica in self.attached)
+
+    def count_durable(self, offset: int) -> int:
+        """Count the replicas whose AOF is fsynced up to `offset`."""
+        return sum(replica.is_online and replica.synced_offset >= offset for replica in self.attached)
+
+    def count_good_replicas(self) -> int:
+        """Count the replicas that satisfy `min-replicas-max-lag`."""
+        steady_ms, max_lag = self._context.keyspace.steady_ms, self._context.config.min_replicas_max_lag
+        return sum(
+            replica.is_online and replica.lag_seconds(steady_ms) <= max_lag for replica in self.attached
+        )
