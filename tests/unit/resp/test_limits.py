@@ -107,7 +107,7 @@ def test_client_query_buffer_limit_takes_effect_at_once_and_closes_without_a_wor
     client("CONFIG", "SET", "client-query-buffer-limit", "1mb")
     client.send(b"*2\r\n$4\r\nECHO\r\n$3000000\r\n" + b"x" * (1 << 20))
     assert client.received() == []
-    assert client.is_hung_up
+    assert client.is_dropped
     stats = fields(world.client()("INFO", "stats"))
     assert stats["client_query_buffer_limit_disconnections"] == "1"
 
@@ -120,4 +120,4 @@ def test_the_queue_of_a_transaction_counts_as_unfinished():
     assert client("SET", "k", "x" * 600_000) == "QUEUED"
     client.send(encode_command([b"SET", b"k", b"x" * 600_000]))
     assert client.received() == []
-    assert client.is_hung_up
+    assert client.is_dropped

@@ -1,4 +1,4 @@
-"""A server without sockets and a client of it: words in, a parsed reply out."""
+"""A server without sockets, and a client that sends it commands and parses the replies."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from shoal.node.server.server import Server
 NOW_MS = 1_700_000_000_000
 
 
-class CommandTimer:
-    """A command clock in nanoseconds that a test sets: each reading moves it on by `step_us`."""
+class SteppingClock:
+    """A clock in nanoseconds that advances by `step_us` with each reading."""
 
     def __init__(self) -> None:
         self.now_ns = 0
@@ -33,7 +33,7 @@ class World:
 
     def __init__(self, **directives: object) -> None:
         builtin_commands.load()
-        self.timer = CommandTimer()
+        self.timer = SteppingClock()
         self.server = Server(Config(**directives), Random(7), self.timer, now_ms=NOW_MS, run_id="a" * 40)
         self.server.begin_turn(NOW_MS)
 
@@ -41,7 +41,7 @@ class World:
         return Client(self.server, address)
 
     def pass_time(self, milliseconds: int) -> None:
-        """Begin a turn so much later."""
+        """Advance the time and begin a turn."""
         self.server.begin_turn(self.server.keyspace.now_ms + milliseconds)
 
 
@@ -64,16 +64,16 @@ class Client:
         return replies[0]
 
     def send(self, data: bytes) -> None:
-        """Let bytes arrive, whatever they are."""
+        """Send raw bytes."""
         self.server.receive(self.session, data)
 
     @property
-    def is_hung_up(self) -> bool:
-        """Whether the connection is to be closed at once, without another word."""
+    def is_dropped(self) -> bool:
+        """Whether the server has asked to close the connection at once."""
         return CloseSession(self.session) in self.server.effects
 
     def received(self) -> list[Any]:
-        """Everything that was sent to this client since the last look."""
+        """The replies and pushes since the last call."""
         self.reader.feed(b"".join(self.session.out))
         self.session.out.clear()
         self.session.out_bytes = 0

@@ -1,4 +1,4 @@
-"""Keys whose time has come go by themselves: a share of them in each turn, until all are gone."""
+"""Expired keys are deleted in the background, one batch per turn."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Somebody sets the machine's clock: what clients see follows at once, and no timeout changes."""
+"""When the system clock is set, timestamps follow at once and timeouts are unaffected."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ def test_deadlines_times_and_ids_follow_the_time_of_day(world, moved_ms):
     assert client("GET", "k") is None
 
 
-def test_ids_of_a_stream_rise_all_the_same(world):
+def test_stream_ids_increase_when_the_clock_is_set_back(world):
     client = world.client()
     assert client("XADD", "s", "*", "a", "1") == f"{NOW_MS}-0"
     world.server.begin_turn(NOW_MS - HOUR_MS, NOW_MS + 10)
     assert client("XADD", "s", "*", "a", "1") == f"{NOW_MS}-1"
 
 
-def test_waits_and_pauses_last_as_long_as_they_were_to(world, moved_ms):
+def test_timeouts_and_pauses_keep_their_duration(world, moved_ms):
     waiting, pausing, writing = world.client(), world.client(), world.client()
     waiting.send(b"BLPOP l 1\r\n")
     assert pausing("CLIENT", "PAUSE", 1000, "WRITE") == "OK"
@@ -55,7 +55,7 @@ def test_waits_and_pauses_last_as_long_as_they_were_to(world, moved_ms):
     assert (waiting.received(), writing.received()) == ([None], ["OK"])
 
 
-def test_how_long_ago_something_was_stays_true(world, moved_ms):
+def test_ages_and_idle_times_are_unaffected(world, moved_ms):
     client = world.client()
     assert client("SET", "k", "v") == "OK"
     world.server.begin_turn(NOW_MS + moved_ms, NOW_MS + 5000)
@@ -75,7 +75,7 @@ def test_a_save_point_is_reached_when_its_seconds_have_passed(world, moved_ms):
     ]
 
 
-def test_the_bus_goes_on_and_tells_others_the_time_of_day(moved_ms):
+def test_bus_timers_are_unaffected_and_timestamps_follow_the_clock(moved_ms):
     world = World(cluster_enabled=True)
     server = world.server
     server.cluster = ClusterMode(server, ClusterSettings(), server.rng, None, NOW_MS)
@@ -90,7 +90,7 @@ def test_the_bus_goes_on_and_tells_others_the_time_of_day(moved_ms):
     assert f" 0 {NOW_MS + moved_ms - 10} " in client("CLUSTER", "NODES")
 
 
-def test_time_has_microseconds_that_go_on(world):
+def test_time_advances_within_a_turn(world):
     readings = iter(range(NOW_MS * 1000 + 1, NOW_MS * 1000 + 100))
     world.server.keyspace.unix_us = lambda: next(readings)
     client = world.client()

@@ -1,4 +1,4 @@
-"""From words to an answer: which refusal wins, and that no handler takes the others down with it."""
+"""Command lookup, the order of the gates, and handlers that fail."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def client(world):
     return world.client()
 
 
-# --- which command it is -------------------------------------------------------------------------------
+# --- command lookup ------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -44,13 +44,11 @@ def client(world):
         (("CONFIG", "GET"), "ERR wrong number of arguments for 'config|get' command"),
     ],
 )
-def test_a_command_that_is_none(client, words, error):
+def test_unknown_commands_and_wrong_arities_are_refused(client, words, error):
     assert client(*words) == error
 
 
-def test_a_name_is_understood_in_any_mixture_of_cases_and_odd_spellings_are_not_kept_without_end(
-    world, client
-):
+def test_names_are_case_insensitive_and_cached_spellings_are_bounded(world, client):
     known = len(world.server.dispatcher.entries)
     for number in range(2**13):
         letters = (c.upper() if number >> i & 1 else c for i, c in enumerate("pexpiretime.."[:11]))
@@ -71,7 +69,7 @@ def close_gates(world: World, *names: str) -> None:
                 server.gates.loading = True
 
 
-def test_an_unknown_command_and_a_wrong_arity_are_found_before_the_missing_password():
+def test_name_and_arity_are_checked_before_authentication():
     client = World(requirepass="secret").client()
     assert client("NOSUCH").startswith("ERR unknown command")
     assert client("GET").startswith("ERR wrong number of arguments")
@@ -81,7 +79,7 @@ def test_an_unknown_command_and_a_wrong_arity_are_found_before_the_missing_passw
     assert client("GET", "k") is None
 
 
-def test_commands_behind_auth_in_one_read_are_free_of_the_small_limits():
+def test_auth_lifts_the_input_limits_for_the_rest_of_its_read():
     world = World(requirepass="secret")
     client = world.client()
     long_command = encode_command([b"MSET", *[b"%d" % (number // 2) for number in range(40)]])
@@ -91,7 +89,7 @@ def test_commands_behind_auth_in_one_read_are_free_of_the_small_limits():
     assert client.received() == ["OK", "OK", "19"]
 
 
-def test_before_the_password_commands_are_answered_one_by_one_and_long_ones_end_the_connection():
+def test_an_unauthenticated_client_is_closed_for_a_long_command():
     world = World(requirepass="secret")
     client = world.client()
     client.send(encode_command([b"PING"]) * 3 + b"*11\r\n")
@@ -110,7 +108,7 @@ def test_the_password_comes_before_every_other_gate(world):
     assert world.client()("SET", "k", 1) == "NOAUTH Authentication required."
 
 
-def test_memory_comes_before_loading_and_only_for_what_may_need_more_of_it(world, client):
+def test_oom_precedes_loading_and_applies_only_to_denyoom_commands(world, client):
     client("SET", "k", 1)
     close_gates(world, "memory")
     refused = "OOM command not allowed when used memory > 'maxmemory'."
@@ -123,7 +121,7 @@ def test_memory_comes_before_loading_and_only_for_what_may_need_more_of_it(world
     assert client("ECHO", "x") == "x"
 
 
-def test_a_command_refused_at_a_gate_spoils_the_transaction(world, client):
+def test_a_refused_command_aborts_the_transaction(world, client):
     client("MULTI")
     close_gates(world, "memory")
     assert client("SET", "k", 2).startswith("OOM ")
@@ -136,7 +134,7 @@ def test_a_command_refused_at_a_gate_spoils_the_transaction(world, client):
 
 @pytest.fixture
 def toys() -> Iterator[None]:
-    """Commands as a faulty plug-in would bring them."""
+    """The commands of a faulty plug-in."""
     World()
     before, plug_ins = dict(COMMANDS), dict(PLUG_INS)
 
@@ -178,7 +176,7 @@ def warnings_of(world: World) -> list[str]:
     return [e.text for e in world.server.effects if isinstance(e, Note) and e.level is Level.WARNING]
 
 
-def test_a_handler_that_breaks_answers_an_error_logs_the_traceback_and_hurts_nobody_else(toys):
+def test_a_handler_exception_is_logged_and_affects_only_its_command(toys):
     world = World()
     client, other = world.client(), world.client()
     error = "ERR internal error in 'toyfail' command, see the log"
@@ -192,7 +190,7 @@ def test_a_handler_that_breaks_answers_an_error_logs_the_traceback_and_hurts_nob
     assert "failed_calls=1" in client("INFO", "commandstats")
 
 
-def test_a_handler_that_breaks_inside_a_transaction_is_one_failed_element(toys):
+def test_a_handler_exception_in_exec_fails_one_element(toys):
     client = World().client()
     client("MULTI")
     client("SET", "a", 1)
@@ -203,7 +201,7 @@ def test_a_handler_that_breaks_inside_a_transaction_is_one_failed_element(toys):
     assert client("MGET", "a", "b") == ["1", "2"]
 
 
-def test_a_refusal_is_no_accident(toys):
+def test_a_command_error_is_not_logged(toys):
     world = World()
     assert world.client()("TOYREFUSE") == "TOY says no"
     assert warnings_of(world) == []
@@ -211,36 +209,36 @@ def test_a_refusal_is_no_accident(toys):
 
 @pytest.mark.parametrize("name", ["TOYODD", "TOYNEST"])
 @pytest.mark.parametrize("resp", [2, 3])
-def test_an_answer_that_is_no_reply_is_an_error_and_only_one(toys, name, resp):
+def test_an_unencodable_reply_becomes_a_single_error(toys, name, resp):
     client = World().client()
     client("HELLO", resp)
     assert client(name).startswith("ERR internal error: a reply that cannot be encoded")
     assert client("PING") == "PONG"
 
 
-# --- clients that are hung up on -----------------------------------------------------------------------
+# --- HTTP requests -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("line", [b"POST / HTTP/1.1\r\n", b"Host: localhost\r\n", b"post\r\n", b"hOsT:\r\n"])
-def test_a_browser_is_hung_up_on_without_an_answer_and_nothing_behind_it_runs(world, client, line):
+def test_an_http_request_closes_the_connection_and_runs_nothing(world, client, line):
     client.send(line + b"SET forged 1\r\n")
     assert client.received() == []
-    assert client.is_hung_up
+    assert client.is_dropped
     assert "possible attack" in warnings_of(world)[0]
     client.send(b"SET forged 1\r\n")
     assert world.client()("EXISTS", "forged") == 0
 
 
-def test_host_without_a_colon_is_just_no_command(client):
+def test_host_without_a_colon_is_an_unknown_command(client):
     assert client("HOST").startswith("ERR unknown command 'HOST'")
-    assert not client.is_hung_up
+    assert not client.is_dropped
 
 
-# --- answers that pile up ------------------------------------------------------------------------------
+# --- replies that pile up ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("state", ["plain", "paused", "not plain", "watched by MONITOR"])
-def test_commands_wait_while_more_answers_wait_than_a_client_may_have(world, client, state):
+def test_commands_wait_once_a_client_exceeds_its_output_credit(world, client, state):
     client("SET", "big", "x" * (CREDIT_BYTES // 4))
     if state == "paused":
         world.client()("CLIENT", "PAUSE", 100_000, "WRITE")
@@ -258,7 +256,7 @@ def test_commands_wait_while_more_answers_wait_than_a_client_may_have(world, cli
     assert answers == 20
 
 
-def test_what_comes_in_meanwhile_is_read_ahead_and_run_in_its_turn(world, client):
+def test_input_that_arrives_meanwhile_runs_in_order(world, client):
     client("SET", "big", "x" * CREDIT_BYTES)
     client.send(encode_command([b"GET", b"big"]) * 2 + encode_command([b"GET", b"big"])[:9])
     client.send(encode_command([b"GET", b"big"])[9:] + encode_command([b"INCR", b"n"]))
@@ -271,7 +269,7 @@ def test_what_comes_in_meanwhile_is_read_ahead_and_run_in_its_turn(world, client
     assert len(replies) == 5
 
 
-def test_changes_are_repeated_while_there_is_a_backlog_or_an_append_only_file(world: World) -> None:
+def test_writes_are_propagated_while_there_is_a_backlog_or_an_aof(world: World) -> None:
     server, client = world.server, world.client()
     keyspace, history, aof = server.keyspace, server.replication.history, server.aof
     assert not keyspace.is_propagating

@@ -1,7 +1,6 @@
-"""maxmemory: what is evicted under which policy, what is refused, and who is told.
+"""`maxmemory`: eviction policies, refused writes and notifications.
 
-The memory in use is what the test's host says: the bytes of all keys, counted one by one, and of commands
-that are not complete.
+A fake host reports the memory in use as the size of all keys plus all incomplete commands.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ MINUTE_MS = 60_000
 
 
 class CountingHost(NoHost):
-    """Memory is keys and values, what clients have sent of unfinished commands, and nothing else."""
+    """Counts only keys, values and incomplete commands."""
 
     def __init__(self, server: Server) -> None:
         self.server = server
@@ -55,7 +54,7 @@ def client(world: World) -> Client:
 
 
 def limit(world: World, policy: str, extra_bytes: int, **directives: int) -> None:
-    """Allow so many bytes beyond what is used now."""
+    """Set `maxmemory` to the current usage plus `extra_bytes`."""
     options = [word for name, value in directives.items() for word in (name.replace("_", "-"), value)]
     allowed = max(world.server.memory.used_bytes() + extra_bytes, 1)
     assert world.client()("CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", allowed, *options) == "OK"
@@ -83,7 +82,7 @@ ALL_POLICIES = [
 
 
 @pytest.mark.parametrize("policy", ALL_POLICIES)
-def test_memory_stays_below_the_limit_and_only_keys_that_may_go_do(
+def test_each_policy_keeps_the_limit_and_evicts_only_eligible_keys(
     world: World, client: Client, policy: str
 ) -> None:
     kept = fill(client, 20, prefix="kept") if policy.startswith("volatile") else []
@@ -96,7 +95,7 @@ def test_memory_stays_below_the_limit_and_only_keys_that_may_go_do(
     assert world.server.keyspace.evicted > 150
 
 
-def test_the_longest_unused_go_first(world: World, client: Client) -> None:
+def test_lru_evicts_the_least_recently_used_keys(world: World, client: Client) -> None:
     keys = fill(client, 40)
     world.pass_time(1000)
     used = keys[::2]
@@ -109,7 +108,7 @@ def test_the_longest_unused_go_first(world: World, client: Client) -> None:
     assert len(left) < 30
 
 
-def test_the_seldom_used_go_first(world: World, client: Client) -> None:
+def test_lfu_evicts_the_least_frequently_used_keys(world: World, client: Client) -> None:
     client("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
     keys = fill(client, 40)
     used = keys[:20]
@@ -121,7 +120,7 @@ def test_the_seldom_used_go_first(world: World, client: Client) -> None:
     assert set(used) <= remaining(client, keys)
 
 
-def test_the_next_to_expire_go_first(world: World, client: Client) -> None:
+def test_volatile_ttl_evicts_the_keys_that_expire_first(world: World, client: Client) -> None:
     for number in range(40):
         client("SET", f"key:{number}", VALUE, "EX", 1000 + number * 10)
     client("EXPIRE", "key:0", 9999)
@@ -131,7 +130,7 @@ def test_the_next_to_expire_go_first(world: World, client: Client) -> None:
     assert left == [0, *range(40 - len(left) + 1, 40)]
 
 
-def test_evictions_are_told_to_replicas_counted_and_announced(world: World, client: Client) -> None:
+def test_evictions_are_propagated_counted_and_notified(world: World, client: Client) -> None:
     keys = fill(client, 5)
     client("CONFIG", "SET", "notify-keyspace-events", "Ee")
     listener, tracker = world.client(), world.client()
@@ -139,14 +138,14 @@ def test_evictions_are_told_to_replicas_counted_and_announced(world: World, clie
     tracker("HELLO", 3)
     tracker("CLIENT", "TRACKING", "on")
     tracker("MGET", *keys)
-    told: list[tuple[bytes, ...]] = []
-    log = world.server.aof
-    log.append = lambda operations, rendered: told.extend(tuple(words) for _, words in operations)  # type: ignore[method-assign]
-    log.record(AofMode.ON, recording=True)
+    propagated: list[tuple[bytes, ...]] = []
+    aof = world.server.aof
+    aof.append = lambda operations, rendered: propagated.extend(tuple(words) for _, words in operations)  # type: ignore[method-assign]
+    aof.record(AofMode.ON, recording=True)
     limit(world, "allkeys-random", -1_000_000)
     world.pass_time(1)
     assert client("DBSIZE") == 0
-    assert sorted(told) == [(b"DEL", key.encode()) for key in keys]
+    assert sorted(propagated) == [(b"DEL", key.encode()) for key in keys]
     assert sorted(message[2] for message in listener.received()) == keys
     assert sorted(message[1][0] for message in tracker.received()) == keys
     assert fields(client("INFO", "stats"))["evicted_keys"] == "5"
@@ -154,9 +153,7 @@ def test_evictions_are_told_to_replicas_counted_and_announced(world: World, clie
     assert fields(client("INFO", "stats"))["evicted_keys"] == "0"
 
 
-def test_what_a_clients_own_command_has_evicted_it_hears_before_the_answer(
-    world: World, client: Client
-) -> None:
+def test_an_eviction_is_invalidated_before_the_reply_that_caused_it(world: World, client: Client) -> None:
     client("HELLO", 3)
     client("CLIENT", "TRACKING", "on")
     client("SET", "old", VALUE)
@@ -169,9 +166,7 @@ def test_what_a_clients_own_command_has_evicted_it_hears_before_the_answer(
 
 
 @pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
-def test_where_no_key_may_go_commands_that_need_memory_are_refused(
-    world: World, client: Client, policy: str
-) -> None:
+def test_writes_are_refused_when_nothing_can_be_evicted(world: World, client: Client, policy: str) -> None:
     fill(client, 10)
     limit(world, policy, -1)
     world.pass_time(1)
@@ -187,9 +182,7 @@ def test_where_no_key_may_go_commands_that_need_memory_are_refused(
     assert world.server.gates.open_for[WRITES]
 
 
-def test_a_command_that_grows_beyond_its_words_is_measured_before_the_next(
-    world: World, client: Client
-) -> None:
+def test_memory_is_measured_after_a_write_of_unknown_size(world: World, client: Client) -> None:
     fill(client, 40)
     limit(world, "allkeys-lru", 5_000, maxmemory_samples=40)
     world.pass_time(10)
@@ -199,9 +192,7 @@ def test_a_command_that_grows_beyond_its_words_is_measured_before_the_next(
     assert world.server.memory.used_bytes() <= world.server.config.maxmemory
 
 
-def test_far_from_the_limit_writes_take_the_short_way_and_little_is_measured(
-    world: World, client: Client
-) -> None:
+def test_far_from_the_limit_writes_take_the_fast_path(world: World, client: Client) -> None:
     limit(world, "allkeys-lru", 1 << 30)
     world.pass_time(1)
     assert world.server.gates.open_for[WRITES]
@@ -214,10 +205,8 @@ def test_far_from_the_limit_writes_take_the_short_way_and_little_is_measured(
     assert host.measured - before <= 2
 
 
-def test_what_has_come_of_unfinished_commands_makes_keys_go_with_the_next_turn(
-    world: World, client: Client
-) -> None:
-    """However near the limit was already, and before it is time to measure anew."""
+def test_incomplete_commands_cause_eviction_in_the_next_turn(world: World, client: Client) -> None:
+    """This holds even near the limit and before the next measurement is due."""
     keys = fill(client, 40)
     limit(world, "allkeys-lru", 100_000)
     client("DBSIZE")
@@ -233,8 +222,8 @@ def test_what_has_come_of_unfinished_commands_makes_keys_go_with_the_next_turn(
     assert len(remaining(client, keys)) < 30
 
 
-def test_what_a_first_key_needs_beside_itself_is_counted_near_the_limit(world: World, client: Client) -> None:
-    """Each key that is alone in its part of the database has tables made for it."""
+def test_new_slot_tables_are_charged_near_the_limit(world: World, client: Client) -> None:
+    """The first key in a group of slots allocates the group's tables."""
     client("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     client("SET", "{a}", "v")
     host = world.server.host
@@ -251,7 +240,7 @@ def test_what_a_first_key_needs_beside_itself_is_counted_near_the_limit(world: W
     assert measured == [1, 2]  # once because the limit was set
 
 
-def test_a_replica_evicts_nothing_of_its_own_accord(world: World, client: Client) -> None:
+def test_a_replica_does_not_evict_by_default(world: World, client: Client) -> None:
     fill(client, 10)
     world.server.follow_primary("127.0.0.1", 1)
     limit(world, "allkeys-lru", -5_000)
@@ -273,7 +262,7 @@ def test_nothing_is_evicted_while_clients_are_paused(world: World, client: Clien
     assert len(world.server.keyspace) < 10
 
 
-def test_much_to_evict_takes_several_turns(world: World, client: Client) -> None:
+def test_a_large_eviction_takes_several_turns(world: World, client: Client) -> None:
     fill(client, 100)
     world.timer.step_us = 600
     limit(world, "allkeys-random", -80_000)
@@ -310,7 +299,7 @@ def test_a_key_is_restored_with_its_frequency(client: Client) -> None:
     assert client("OBJECT", "FREQ", "none") is None
 
 
-def test_a_client_that_wants_to_leave_no_trace_raises_no_count(client: Client) -> None:
+def test_no_touch_leaves_the_access_counter_unchanged(client: Client) -> None:
     client("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu", "lfu-log-factor", 0)
     client("SET", "k", 1)
     client("CLIENT", "NO-TOUCH", "on")
@@ -321,7 +310,7 @@ def test_a_client_that_wants_to_leave_no_trace_raises_no_count(client: Client) -
     assert client("OBJECT", "FREQ", "k") == NEW + 1
 
 
-def test_a_flush_keeps_counting(client: Client) -> None:
+def test_lfu_counting_survives_a_flush(client: Client) -> None:
     client("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu", "lfu-log-factor", 0)
     client("FLUSHALL")
     client("SET", "k", 1)
@@ -332,7 +321,7 @@ def test_a_flush_keeps_counting(client: Client) -> None:
 @pytest.mark.parametrize(
     ("factor", "hits", "low", "high"), [(0, 100, 105, 105), (10, 1000, 14, 22), (1, 1000, 38, 60)]
 )
-def test_counts_rise_ever_more_slowly(factor: int, hits: int, low: int, high: int) -> None:
+def test_access_counters_grow_logarithmically(factor: int, hits: int, low: int, high: int) -> None:
     """The table of Redis's page: with the factor 10 a thousand hits lead to 18."""
     table = LfuTable(LfuSettings(Random(7), log_factor=factor))
     for _ in range(hits + 1):
@@ -340,7 +329,7 @@ def test_counts_rise_ever_more_slowly(factor: int, hits: int, low: int, high: in
     assert low <= table.count(b"k", NOW_MS) <= high
 
 
-def test_counts_end_at_255_and_fall_with_the_minutes() -> None:
+def test_access_counters_saturate_at_255_and_decay() -> None:
     rules = LfuSettings(Random(7), log_factor=0, decay_minutes=2)
     table = LfuTable(rules)
     for _ in range(300):
@@ -353,7 +342,7 @@ def test_counts_end_at_255_and_fall_with_the_minutes() -> None:
 
 
 class LargeHost(NoHost):
-    """So much is in use, and it takes a walk to know it."""
+    """Reports a large heap and counts the measurements."""
 
     def __init__(self) -> None:
         self.heap, self.measured = 200 << 20, 0
@@ -363,44 +352,42 @@ class LargeHost(NoHost):
         return self.heap
 
 
-def told(client: Client, host: LargeHost) -> bool:
-    """Whether INFO tells what is in use now."""
+def is_current(client: Client, host: LargeHost) -> bool:
+    """Whether INFO reports the current usage."""
     used = int(fields(client("INFO", "memory"))["used_memory"])
     return used == host.heap + EMPTY_SERVER_BYTES
 
 
-def test_who_asks_again_and_again_has_a_large_heap_measured_seldom(world: World, client: Client) -> None:
+def test_repeated_info_rarely_measures_a_large_heap(world: World, client: Client) -> None:
     host = world.server.host = LargeHost()
     for _ in range(100):
-        assert told(client, host)
+        assert is_current(client, host)
         world.pass_time(10)
     assert host.measured == 1
     host.heap += 1
     world.pass_time(1000)
-    assert told(client, host)
+    assert is_current(client, host)
 
 
 @pytest.mark.parametrize("change", ["much comes in", "keys go", "it is small"])
-def test_what_is_told_of_memory_is_never_far_from_the_truth(
-    world: World, client: Client, change: str
-) -> None:
+def test_info_measures_again_after_a_large_change(world: World, client: Client, change: str) -> None:
     host = world.server.host = LargeHost()
     fill(client, 100)
     if change == "it is small":
         host.heap = 10 << 20
-    assert told(client, host)
+    assert is_current(client, host)
     host.heap += 4 << 20
-    assert told(client, host) is (change == "it is small")
+    assert is_current(client, host) is (change == "it is small")
     if change == "much comes in":
         client("SET", "large", "v" * (5 << 20))
     elif change == "keys go":
         client("DEL", *(f"key:{number}" for number in range(5)))
-    assert told(client, host)
+    assert is_current(client, host)
 
 
-def test_eviction_goes_by_what_is_in_use_now(world: World, client: Client) -> None:
+def test_eviction_does_not_use_a_cached_measurement(world: World, client: Client) -> None:
     host = world.server.host = LargeHost()
-    assert told(client, host)
+    assert is_current(client, host)
     assert client("CONFIG", "SET", "maxmemory", host.heap + (2 << 20)) == "OK"
     host.heap += 4 << 20
     assert client("SET", "k", "v") == REFUSED

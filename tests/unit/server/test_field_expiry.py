@@ -1,4 +1,4 @@
-"""Fields that expire, beside the comparison with Redis 8: in time, in the stream, on disk, on replicas."""
+"""Hash field expiry in a server: background deletion, propagation, snapshots and replicas."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ def client(world: World) -> Client:
 
 
 @pytest.fixture
-def told(world: World) -> list[tuple[bytes, ...]]:
-    """What replicas and the append-only file are told."""
+def propagated(world: World) -> list[tuple[bytes, ...]]:
+    """Collects the propagated commands."""
     stream: list[tuple[bytes, ...]] = []
-    log = world.server.aof
-    log.append = lambda operations, rendered: stream.extend(tuple(words) for _, words in operations)  # type: ignore[method-assign]
-    log.record(AofMode.ON, recording=True)
+    aof = world.server.aof
+    aof.append = lambda operations, rendered: stream.extend(tuple(words) for _, words in operations)  # type: ignore[method-assign]
+    aof.record(AofMode.ON, recording=True)
     return stream
 
 
-def told_of(told: list[tuple[bytes, ...]]) -> list[str]:
-    found = [b" ".join(words).decode() for words in told]
-    told.clear()
+def take_lines(propagated: list[tuple[bytes, ...]]) -> list[str]:
+    found = [b" ".join(words).decode() for words in propagated]
+    propagated.clear()
     return found
 
 
@@ -52,29 +52,29 @@ def events(world: World, client: Client) -> Client:
     return listener
 
 
-def heard(events: Client) -> list[str]:
+def take_events(events: Client) -> list[str]:
     return [f"{channel.partition('__:')[2]} {key}" for *_, channel, key in events.received()]
 
 
-def test_fields_go_by_themselves_and_the_hash_with_the_last(
+def test_expired_fields_are_deleted_and_the_hash_with_the_last_one(
     world: World, client: Client, events: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client("HSET", "h", "a", 1, "b", 2, "c", 3)
     client("HPEXPIRE", "h", 50, "FIELDS", 1, "a")
     client("HPEXPIRE", "h", 90, "FIELDS", 2, "b", "c")
-    heard(events)
+    take_events(events)
     database = world.server.keyspace.databases[0]
     world.pass_time(60)
     assert list(database.stored(b"h")) == [b"b", b"c"]  # type: ignore[arg-type]
-    assert heard(events) == ["hexpired h"]
+    assert take_events(events) == ["hexpired h"]
     world.pass_time(60)
     assert database.stored(b"h") is None
-    assert heard(events) == ["hexpired h", "del h"]
+    assert take_events(events) == ["hexpired h", "del h"]
     assert not database.expiring_hashes.count
     assert fields(client("INFO", "stats"))["expired_subkeys"] == "3"
 
 
-def test_what_replicas_are_told_is_what_redis_tells_them(world: World, told: list[tuple[bytes, ...]]) -> None:
+def test_field_commands_are_propagated_as_in_redis(world: World, propagated: list[tuple[bytes, ...]]) -> None:
     world.server.aof.record(AofMode.ON, recording=True)
     client = world.client()
     for line, expected in {
@@ -101,7 +101,7 @@ def test_what_replicas_are_told_is_what_redis_tells_them(world: World, told: lis
         "HGETDEL h FIELDS 1 d": ["HDEL h d"],
     }.items():
         client(*line.split())
-        assert told_of(told) == expected, line
+        assert take_lines(propagated) == expected, line
 
 
 def test_the_events_are_those_of_redis(world: World, client: Client, events: Client) -> None:
@@ -123,11 +123,11 @@ def test_the_events_are_those_of_redis(world: World, client: Client, events: Cli
         "HGETDEL h FIELDS 1 d": ["hdel h", "del h"],
     }.items():
         client(*line.split())
-        assert heard(events) == expected, line
+        assert take_events(events) == expected, line
 
 
-def test_a_look_at_a_hash_removes_what_is_over_and_is_not_itself_told_on(
-    world: World, client: Client, told: list[tuple[bytes, ...]]
+def test_a_read_deletes_expired_fields_and_propagates_only_hdel(
+    world: World, client: Client, propagated: list[tuple[bytes, ...]]
 ) -> None:
     world.server.aof.record(AofMode.ON, recording=True)
     client("DEBUG", "SET-ACTIVE-EXPIRE", 0)
@@ -135,17 +135,17 @@ def test_a_look_at_a_hash_removes_what_is_over_and_is_not_itself_told_on(
     client("HPEXPIRE", "h", 5, "FIELDS", 2, "a", "b")
     client("HSET", "i", "a", 1, "b", 2)
     client("HPEXPIRE", "i", 5, "FIELDS", 1, "a")
-    told.clear()
+    propagated.clear()
     world.pass_time(10)
     assert client("HGETALL", "h") == []
     assert client("EXISTS", "h") == 0
     assert client("HLEN", "i") == 1
-    assert told_of(told) == ["HDEL h a b", "HDEL i a"]
+    assert take_lines(propagated) == ["HDEL h a b", "HDEL i a"]
     assert client("HSET", "i", "a", 3) == 1
     assert client("HTTL", "i", "FIELDS", 1, "a") == [-1]
 
 
-def test_a_replica_hides_what_is_over_and_keeps_it(world: World, client: Client) -> None:
+def test_a_replica_hides_expired_fields_and_keeps_them(world: World, client: Client) -> None:
     client("HSET", "h", "a", 1, "b", 2)
     client("HPEXPIRE", "h", 5, "FIELDS", 1, "a")
     world.server.keyspace.expiry_mode = ExpiryMode.HIDE
@@ -157,7 +157,7 @@ def test_a_replica_hides_what_is_over_and_keeps_it(world: World, client: Client)
     assert client("HGET", "h", "a") == "1"
 
 
-def test_a_watched_hash_changes_when_a_field_goes(world: World, client: Client) -> None:
+def test_an_expired_field_fails_a_watch_on_its_hash(world: World, client: Client) -> None:
     client("HSET", "h", "a", 1, "b", 2)
     client("HPEXPIRE", "h", 5, "FIELDS", 1, "a")
     client("WATCH", "h")
@@ -170,8 +170,8 @@ def test_a_watched_hash_changes_when_a_field_goes(world: World, client: Client) 
 def saved_and_loaded(keyspace: Keyspace) -> Keyspace:
     writer = RdbWriter()
     writer.header({})
-    walk = SnapshotIterator(keyspace, writer)
-    while not walk.step(1000):
+    iterator = SnapshotIterator(keyspace, writer)
+    while not iterator.step(1000):
         pass
     writer.end()
     fresh = Keyspace(len(keyspace.databases))
@@ -181,9 +181,7 @@ def saved_and_loaded(keyspace: Keyspace) -> Keyspace:
 
 
 @pytest.mark.parametrize("size", [3, 5000])
-def test_a_snapshot_keeps_times_to_live_and_goes_on_with_them(
-    world: World, client: Client, size: int
-) -> None:
+def test_a_snapshot_keeps_field_expiries(world: World, client: Client, size: int) -> None:
     """The larger one is written in pieces."""
     client("HSET", "h", *[word for number in range(size) for word in (f"f{number}", number)])
     client("HPEXPIREAT", "h", LATER, "FIELDS", 2, "f0", "f2")
@@ -196,7 +194,7 @@ def test_a_snapshot_keeps_times_to_live_and_goes_on_with_them(
     assert loaded.expiring_hashes.next() == (LATER, b"h")
 
 
-def test_a_snapshot_says_the_lowest_version_that_can_hold_it(client: Client, world: World) -> None:
+def test_a_snapshot_uses_the_lowest_possible_rdb_version(client: Client, world: World) -> None:
     def version() -> bytes:
         save = SnapshotEncoder.rdb(world.server.keyspace, {})
         data = save.step(1000)
@@ -211,7 +209,7 @@ def test_a_snapshot_says_the_lowest_version_that_can_hold_it(client: Client, wor
     assert version() == b"REDIS0010"
 
 
-def test_a_rewritten_log_keeps_times_to_live(client: Client, world: World) -> None:
+def test_a_rewritten_aof_keeps_field_expiries(client: Client, world: World) -> None:
     client("HSET", "h", "a", 1, "b", 2)
     client("HPEXPIREAT", "h", LATER, "FIELDS", 1, "b")
     value = world.server.keyspace.databases[0].stored(b"h")
@@ -222,7 +220,7 @@ def test_a_rewritten_log_keeps_times_to_live(client: Client, world: World) -> No
     ]
 
 
-def test_what_was_deleted_or_replaced_expires_nothing_later(world: World, client: Client) -> None:
+def test_field_expiries_end_when_the_hash_is_deleted_or_replaced(world: World, client: Client) -> None:
     client("HSET", "h", "a", 1)
     client("HPEXPIRE", "h", 50, "FIELDS", 1, "a")
     client("DEL", "h")

@@ -1,4 +1,4 @@
-"""Long pipelines: the same replies however they arrive, and a share of each turn that is small in time."""
+"""Long pipelines get the same replies however they arrive, and only a short share of each turn."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ PARTS = st.lists(
 
 
 def replies(world: World, reads: Iterator[bytes], turns: Iterator[int]) -> bytes:
-    """What a client gets that sends this, and is given so many turns after each read."""
+    """The replies to `reads`, with the given number of turns after each read."""
     client, answer = world.client(), b""
     for data in reads:
         client.send(data)
@@ -66,7 +66,7 @@ def taken(client: Client) -> bytes:
 )
 @example(parts=[(b"INCR n\r\n", 300), (encode_command([b"INCR", b"n"]), 2100)], sizes=[65536], turns=[])
 @settings(max_examples=60)
-def test_however_a_stream_is_cut_into_reads_its_replies_are_the_same(
+def test_replies_do_not_depend_on_how_input_is_split_into_reads(
     parts: list[tuple[bytes, int]], sizes: list[int], turns: list[int]
 ) -> None:
     stream = b"".join(part * count for part, count in parts)
@@ -82,7 +82,7 @@ def test_however_a_stream_is_cut_into_reads_its_replies_are_the_same(
 
 
 @pytest.mark.parametrize("words", [("LRANGE", "l", "0", "-1"), ("SMEMBERS", "s"), ("EVAL", "return 1", "0")])
-def test_commands_that_take_long_give_way_after_a_moment(words: tuple[str, ...]) -> None:
+def test_slow_commands_yield_to_other_clients(words: tuple[str, ...]) -> None:
     world = World()
     client, other = world.client(), world.client()
     world.timer.step_us = SHARE_NS // 1000 // 4
@@ -97,7 +97,7 @@ def test_commands_that_take_long_give_way_after_a_moment(words: tuple[str, ...])
     assert answered >= 95
 
 
-def test_commands_queued_in_a_transaction_give_way_as_well() -> None:
+def test_queueing_in_a_transaction_yields_to_other_clients() -> None:
     world = World()
     client = world.client()
     client("MULTI")
@@ -106,7 +106,7 @@ def test_commands_queued_in_a_transaction_give_way_as_well() -> None:
     assert 1 <= len(client.received()) <= 5
 
 
-def test_a_client_has_one_share_of_a_turn_however_often_it_is_given_room() -> None:
+def test_a_client_scheduled_repeatedly_gets_one_share_per_turn() -> None:
     world = World()
     client = world.client()
     client.send(encode_command([b"INCR", b"n"]) * 5000)
@@ -117,7 +117,7 @@ def test_a_client_has_one_share_of_a_turn_however_often_it_is_given_room() -> No
     assert len(client.received()) == COMMANDS_PER_CLIENT_PER_TURN
 
 
-def test_many_long_answers_are_made_as_they_are_sent() -> None:
+def test_large_replies_are_produced_as_the_client_reads_them() -> None:
     world = World()
     client = world.client()
     client("SET", "k", "x" * (CREDIT_BYTES // 10))
@@ -131,7 +131,7 @@ def test_many_long_answers_are_made_as_they_are_sent() -> None:
     assert answered == 100
 
 
-def test_a_client_that_takes_nothing_yet_still_runs_many_commands_a_turn() -> None:
+def test_a_client_that_does_not_read_still_runs_many_commands_per_turn() -> None:
     world = World()
     client = world.client()
     client("SET", "k", "x" * 1000)

@@ -1,4 +1,4 @@
-"""What the writes of a turn changed is told in one go, and is what each would have told alone."""
+"""Batching the writes of a turn does not change what is propagated."""
 
 from __future__ import annotations
 
@@ -40,69 +40,69 @@ LINES = [
     "SWAPDB 0 1",
     "NOSUCH",
 ]
-"""Those that gather, those that do not, and those before which all that has gathered is told."""
+"""Commands that join the batch, bypass it or flush it."""
 
 Step = tuple[int, str]
 
 
-def words_of(line: str) -> bytes:
+def encode_line(line: str) -> bytes:
     return encode_command([word.encode() for word in line.split(" ")])
 
 
-def told(turns: Sequence[Sequence[Step]], *, one_by_one: bool) -> tuple[bytes, bytes, list[bytes]]:
-    """What replicas and the append-only file get, and what each of three clients is answered."""
+def propagated(turns: Sequence[Sequence[Step]], *, one_by_one: bool) -> tuple[bytes, bytes, list[bytes]]:
+    """The replication stream, the AOF, and the replies to each of three clients."""
     world = World()
     server = world.server
     server.replication.history.keep_backlog(1 << 20)
     server.aof.record(AofMode.ON, recording=True)
     sessions = [world.client(f"127.0.0.1:{50000 + number}").session for number in range(3)]
-    log = b""
+    aof = b""
     for turn in turns:
         world.pass_time(3)
         lines = sorted(turn, key=lambda step: step[0])
-        alone = [(sessions[number], words_of(line)) for number, line in lines]
+        alone = [(sessions[number], encode_line(line)) for number, line in lines]
         together = [
-            (sessions[number], b"".join(words_of(line) for _, line in steps))
+            (sessions[number], b"".join(encode_line(line) for _, line in steps))
             for number, steps in groupby(lines, key=lambda step: step[0])
         ]
         for batch in [[each] for each in alone] if one_by_one else [together]:
             server.receive_all(batch)
-        log += server.aof.take()
+        aof += server.aof.take()
     history = server.replication.history
     assert history.backlog is not None
     stream = history.backlog.read_from(1, history.offset)
     assert len(stream) == history.offset
-    return stream, log, [b"".join(session.out) for session in sessions]
+    return stream, aof, [b"".join(session.out) for session in sessions]
 
 
 @settings(max_examples=300, deadline=None)
 @given(st.lists(st.lists(st.tuples(st.integers(0, 2), st.sampled_from(LINES)), max_size=12), max_size=4))
-def test_a_turn_tells_what_its_commands_would_tell_one_by_one(turns: list[list[Step]]) -> None:
-    assert told(turns, one_by_one=False) == told(turns, one_by_one=True)
+def test_a_batch_propagates_the_same_as_its_commands_one_by_one(turns: list[list[Step]]) -> None:
+    assert propagated(turns, one_by_one=False) == propagated(turns, one_by_one=True)
 
 
-def test_who_waits_for_a_key_is_served_right_behind_the_write_that_made_it_ready() -> None:
+def test_a_served_pop_is_propagated_right_after_its_push() -> None:
     world = World()
     history = world.server.replication.history
     history.keep_backlog(1 << 20)
-    world.server.receive(world.client().session, words_of("BLPOP l 0"))
+    world.server.receive(world.client().session, encode_line("BLPOP l 0"))
     lines = "SET a v", "RPUSH l x", "SET b v"
-    world.server.receive(world.client().session, b"".join(map(words_of, lines)))
+    world.server.receive(world.client().session, b"".join(map(encode_line, lines)))
     assert history.backlog is not None
     expected = "SELECT 0", "SET a v", "RPUSH l x", "LPOP l", "SET b v"
-    assert history.backlog.read_from(1, history.offset) == b"".join(map(words_of, expected))
+    assert history.backlog.read_from(1, history.offset) == b"".join(map(encode_line, expected))
 
 
 @pytest.mark.parametrize(
     "asks", ["INFO replication", "ROLE", "WAIT 1 0", "EVAL return(redis.call('INFO','replication')) 1 a"]
 )
-def test_who_asks_how_far_the_stream_is_hears_of_what_was_written_before(asks: str) -> None:
+def test_the_reported_offset_includes_all_earlier_writes(asks: str) -> None:
     world = World()
     client = world.client()
     history = world.server.replication.history
     history.keep_backlog(1 << 20)
-    world.server.receive(client.session, words_of("SET a v") + words_of("SET b v") + words_of(asks))
-    size = sum(len(words_of(line)) for line in ("SELECT 0", "SET a v", "SET b v"))
+    world.server.receive(client.session, encode_line("SET a v") + encode_line("SET b v") + encode_line(asks))
+    size = sum(len(encode_line(line)) for line in ("SELECT 0", "SET a v", "SET b v"))
     assert history.offset == client.session.write_offset == size
     answer = b"".join(client.session.out)
     assert asks.startswith("WAIT") or b"%d" % size in answer.replace(b"\r\n", b" ")

@@ -1,4 +1,4 @@
-"""What a connection may ask for itself: silence, patience, and nothing that hurts the others."""
+"""Client modes (REPLY, PAUSE, NO-TOUCH), and the order of a client's commands."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def pipeline(*commands: tuple[str, ...]) -> bytes:
 # --- CLIENT REPLY --------------------------------------------------------------------------------------
 
 
-def test_reply_off_is_silence_until_reply_on(client):
+def test_reply_off_suppresses_replies_until_reply_on(client):
     client.send(pipeline(("CLIENT", "REPLY", "OFF"), ("SET", "k", "1"), ("NOSUCH",), ("GET",), ("PING",)))
     assert client.received() == []
     assert client("CLIENT", "REPLY", "ON") == "OK"
     assert client("GET", "k") == "1"
 
 
-def test_reply_skip_swallows_the_answer_of_exactly_the_next_command(client):
+def test_reply_skip_suppresses_exactly_one_reply(client):
     client.send(pipeline(("CLIENT", "REPLY", "SKIP"), ("SET", "k", "1"), ("GET", "k"), ("PING",)))
     assert client.received() == ["1", "PONG"]
 
@@ -45,7 +45,7 @@ def test_reply_skip_while_off_changes_nothing(client):
     assert client.received() == []
 
 
-def test_reply_off_holds_for_the_errors_of_refused_commands_and_for_exec(client):
+def test_reply_off_also_applies_to_a_transaction(client):
     client.send(pipeline(("CLIENT", "REPLY", "OFF"), ("MULTI",), ("SET", "k", "1"), ("EXEC",)))
     client.send(pipeline(("CLIENT", "REPLY", "ON"), ("GET", "k")))
     assert client.received() == ["OK", "1"]
@@ -55,7 +55,7 @@ def test_an_unknown_mode_is_refused(client):
     assert client("CLIENT", "REPLY", "MAYBE") == "ERR syntax error"
 
 
-def test_reset_makes_a_silent_client_speak_again(client):
+def test_reset_turns_replies_back_on(client):
     client.send(pipeline(("CLIENT", "REPLY", "OFF"), ("RESET",)))
     client.received()
     assert client("PING") == "PONG"
@@ -124,7 +124,7 @@ def test_a_held_client_that_leaves_never_runs_its_command(world, client):
     assert client("GET", "k") is None
 
 
-def test_of_two_pauses_the_later_end_and_the_stricter_kind_hold(world, client):
+def test_overlapping_pauses_use_the_later_end_and_the_stricter_mode(world, client):
     reader = world.client()
     client("CLIENT", "PAUSE", 1000, "ALL")
     world.server.pause.extend(
@@ -137,7 +137,7 @@ def test_of_two_pauses_the_later_end_and_the_stricter_kind_hold(world, client):
     assert reader.received() == [None]
 
 
-def test_a_pause_that_ends_lets_go_whom_the_other_does_not_hold(world, client):
+def test_the_end_of_one_pause_leaves_the_other_in_force(world, client):
     reader, writer = world.client(), world.client()
     world.server.pause.failover_until_ms = world.server.keyspace.now_ms + 5000
     client("CLIENT", "PAUSE", 100, "ALL")
@@ -158,7 +158,7 @@ def test_a_pause_that_ends_lets_go_whom_the_other_does_not_hold(world, client):
         (("1", "SOME"), "ERR CLIENT PAUSE mode must be WRITE or ALL"),
     ],
 )
-def test_a_pause_that_makes_no_sense_is_refused(client, words, error):
+def test_an_invalid_pause_is_refused(client, words, error):
     assert client("CLIENT", "PAUSE", *words) == error
     assert client("SET", "k", 1) == "OK"
 
@@ -175,7 +175,7 @@ def test_no_touch_is_shown_and_ends_with_off_or_reset(client):
     assert client("CLIENT", "NO-TOUCH", "MAYBE") == "ERR syntax error"
 
 
-def test_reads_of_a_client_that_does_not_touch_leave_keys_as_idle_as_they_were(world, client):
+def test_no_touch_reads_keep_the_idle_time(world, client):
     client("MSET", "a", 1, "b", 2)
     world.pass_time(60_000)
     client("CLIENT", "NO-TOUCH", "ON")
@@ -189,7 +189,7 @@ def test_reads_of_a_client_that_does_not_touch_leave_keys_as_idle_as_they_were(w
     assert (client("OBJECT", "IDLETIME", "a"), client("OBJECT", "IDLETIME", "b")) == (0, 0)
 
 
-def test_a_long_pipeline_gives_way_after_its_share_of_a_turn(world, client):
+def test_a_long_pipeline_yields_after_its_share_of_a_turn(world, client):
     other = world.client()
     client.send(pipeline(*[("INCR", "k")] * (2 * COMMANDS_PER_CLIENT_PER_TURN + 1)))
     assert len(client.received()) == COMMANDS_PER_CLIENT_PER_TURN
@@ -202,7 +202,7 @@ def test_a_long_pipeline_gives_way_after_its_share_of_a_turn(world, client):
     assert other("GET", "k") == str(2 * COMMANDS_PER_CLIENT_PER_TURN + 1)
 
 
-def test_commands_behind_a_long_pipeline_keep_their_order(world, client):
+def test_commands_after_a_long_pipeline_keep_their_order(world, client):
     part = [("INCR", "k")] * (COMMANDS_PER_CLIENT_PER_TURN * 3 // 2)
     stream = pipeline(*part * 4)
     cuts = [0, 7, len(stream) // 3, len(stream) // 2, len(stream) - 5, len(stream)]
@@ -214,7 +214,7 @@ def test_commands_behind_a_long_pipeline_keep_their_order(world, client):
     assert client.received() == list(range(1, 4 * len(part) + 1))
 
 
-def test_a_break_of_the_protocol_behind_a_long_pipeline_is_found_in_its_turn(world, client):
+def test_a_protocol_error_is_reported_after_the_commands_before_it(world, client):
     client.send(pipeline(*[("INCR", "k")] * (COMMANDS_PER_CLIENT_PER_TURN + 1)))
     client.send(b"*1\r\n$-1\r\n")
     while world.server.wants_turn:
@@ -226,7 +226,7 @@ def test_a_break_of_the_protocol_behind_a_long_pipeline_is_found_in_its_turn(wor
     assert client.session.closing
 
 
-def test_nothing_runs_behind_quit(client):
+def test_nothing_runs_after_quit(client):
     client.send(pipeline(("SET", "k", "1"), ("QUIT",), ("SET", "k", "2")))
     assert client.received() == ["OK", "OK"]
     assert client.session.closing
@@ -234,7 +234,7 @@ def test_nothing_runs_behind_quit(client):
     assert client.server.keyspace.databases[0].peek(b"k") == b"1"
 
 
-def test_a_client_that_asks_about_itself_is_shown_as_running_that(client) -> None:
+def test_client_info_shows_the_running_command(client) -> None:
     client("PING")
     for words in (
         ("CLIENT", "INFO"),
@@ -246,7 +246,7 @@ def test_a_client_that_asks_about_itself_is_shown_as_running_that(client) -> Non
         assert int(shown["qbuf"]) == len(encode_command([word.encode() for word in words]))
 
 
-def test_what_is_complete_of_an_unfinished_command_is_no_longer_counted_as_unread(world, client) -> None:
+def test_qbuf_excludes_the_parsed_arguments_of_an_incomplete_command(world, client) -> None:
     name = "unfinished"
     client("CLIENT", "SETNAME", name)
     client.send(b"*3\r\n$3\r\nSET\r\n$1000\r\n" + b"x" * 700)

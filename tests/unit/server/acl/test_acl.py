@@ -202,7 +202,7 @@ def test_a_deleted_users_clients_are_hung_up_on_and_its_own_gets_its_answer() ->
     ann, other = user(world, "+@all"), world.client()
     other("AUTH", "ann", "")
     assert ann("ACL", "DELUSER", "ann", "nobody") == 1
-    assert other.is_hung_up and not ann.is_hung_up
+    assert other.is_dropped and not ann.is_dropped
     assert ann.session in world.server.closing
 
 
@@ -213,11 +213,11 @@ def test_listeners_are_hung_up_on_only_if_they_lose_a_channel() -> None:
     rest("PSUBSCRIBE", "a*")
     admin = world.client()
     admin("ACL", "SETUSER", "ann", "resetchannels", "&a*")
-    assert not ann.is_hung_up
+    assert not ann.is_dropped
     admin("ACL", "SETUSER", "ann", "resetchannels", "&b")
-    assert ann.is_hung_up
+    assert ann.is_dropped
     admin("ACL", "SETUSER", "rest", "resetchannels", "&a?")
-    assert rest.is_hung_up  # a pattern is matched letter by letter
+    assert rest.is_dropped  # a pattern is matched letter by letter
     assert "sub=1" not in admin("CLIENT", "LIST")
 
 
@@ -227,7 +227,7 @@ def test_clients_are_listed_and_killed_by_user() -> None:
     assert " user=ann " in ann("CLIENT", "INFO")
     assert admin("CLIENT", "KILL", "USER", "nobody") == "ERR No such user 'nobody'"
     assert admin("CLIENT", "KILL", "USER", "ann") == 1
-    assert ann.is_hung_up
+    assert ann.is_dropped
 
 
 # --- the log and the counters ----------------------------------------------------------------------------
@@ -293,7 +293,7 @@ def test_users_are_saved_and_loaded() -> None:
     admin("ACL", "SETUSER", "bob")
     assert admin("ACL", "LOAD") == "OK"
     assert admin("ACL", "USERS") == ["ann", "default"]
-    assert not ann.is_hung_up and not admin.is_hung_up
+    assert not ann.is_dropped and not admin.is_dropped
 
 
 def test_a_load_disconnects_only_deleted_users_and_subscribers_that_lose_a_channel() -> None:
@@ -305,7 +305,7 @@ def test_a_load_disconnects_only_deleted_users_and_subscribers_that_lose_a_chann
     keeps("SUBSCRIBE", "kept")
     loses("SUBSCRIBE", "lost")
     assert reader("ACL", "LOAD") == "OK"
-    assert [one.is_hung_up for one in (reader, keeps, loses, bob)] == [False, False, True, True]
+    assert [one.is_dropped for one in (reader, keeps, loses, bob)] == [False, False, True, True]
     assert [reader("GET", "a"), reader("GET", "b")] == [None, NO_KEY]
 
 

@@ -1,0 +1,1 @@
+"""Tests of blocking, Pub/Sub, tracking and client limits."""

@@ -1,4 +1,4 @@
-"""Clients that wait for keys: who is served, when, in which order, and what ends a wait otherwise."""
+"""Clients blocked on keys: when and in which order they are served, and what else unblocks them."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ def writer(world):
 
 
 def say(client: Client, *words: str | int) -> None:
-    """Send a command without looking for its answer."""
+    """Send a command without reading its reply."""
     client.send(" ".join(map(str, words)).encode() + b"\r\n")
 
 
 def waiting(world: World, *words: str | int) -> Client:
-    """A new client that waits in this command."""
+    """A new client that is blocked in this command."""
     client = world.client()
     say(client, *words)
     assert client.received() == []
@@ -35,7 +35,7 @@ def waiting(world: World, *words: str | int) -> Client:
     return client
 
 
-def test_what_is_there_is_taken_at_once_from_the_first_key_that_has_any(writer):
+def test_the_first_non_empty_key_is_popped_without_blocking(writer):
     writer("RPUSH", "b", 1, 2)
     writer("RPUSH", "c", 3)
     assert writer("BLPOP", "a", "b", "c", 0) == ["b", "1"]
@@ -54,7 +54,7 @@ def test_the_longest_waiting_is_served_first(world, writer):
     assert writer("EXISTS", "k") == 0
 
 
-def test_a_client_keeps_its_place_in_each_of_its_lines(world, writer):
+def test_a_client_keeps_its_place_in_the_queue_of_each_key(world, writer):
     both = waiting(world, "BLPOP", "a", "b", 0)
     only_b = waiting(world, "BLPOP", "b", 0)
     writer("RPUSH", "b", 1)
@@ -89,19 +89,19 @@ def test_nobody_is_served_in_the_middle_of_a_script(world, writer):
     assert client.received() == []
 
 
-def test_within_a_script_nothing_waits(writer):
+def test_a_script_never_blocks(writer):
     assert writer("EVAL", "return redis.call('blmpop', 0, 1, 'k', 'LEFT')", 0) is None
     assert writer("EVAL", "return redis.call('blpop', 'k', 0)", 0) is None
 
 
-def test_each_command_of_a_pipeline_is_followed_by_those_who_waited_for_it(world, writer):
+def test_blocked_clients_are_served_between_the_commands_of_a_pipeline(world, writer):
     client = waiting(world, "BLPOP", "k", 0)
     writer.send(b"RPUSH k 1\r\nLPOP k\r\n")
     assert writer.received() == [1, None]
     assert client.received() == [["k", "1"]]
 
 
-def test_of_several_keys_the_one_that_was_named_first_counts(world, writer):
+def test_the_first_named_of_several_ready_keys_is_popped(world, writer):
     client = waiting(world, "BLPOP", "a", "b", 0)
     writer("MULTI")
     writer("RPUSH", "b", 1)
@@ -110,7 +110,7 @@ def test_of_several_keys_the_one_that_was_named_first_counts(world, writer):
     assert client.received() == [["a", "2"]]
 
 
-def test_what_a_served_client_pushes_serves_the_next(world, writer):
+def test_a_push_by_a_served_client_serves_the_next_one(world, writer):
     last = waiting(world, "BLPOP", "c", 0)
     second = waiting(world, "BLMOVE", "b", "c", "LEFT", "RIGHT", 0)
     first = waiting(world, "BRPOPLPUSH", "a", "b", 0)
@@ -170,7 +170,7 @@ def test_a_value_of_another_type_wakes_nobody(world, writer):
     assert client.received() == [["k", "1"]]
 
 
-def test_time_ends_a_wait_and_not_a_moment_before(world, writer):
+def test_a_wait_times_out_exactly_at_its_deadline(world, writer):
     client = waiting(world, "BLPOP", "k", "0.1231")
     world.pass_time(123)
     assert client.received() == []
@@ -187,7 +187,7 @@ def test_waits_end_in_the_order_of_their_deadlines(world):
     assert world.server.outgoing == [sooner.session, later.session]
 
 
-def test_deadlines_of_waits_that_ended_are_not_kept_for_ever(world, writer):
+def test_stale_deadlines_are_removed(world, writer):
     client = world.client()
     for _ in range(3000):
         say(client, "BLPOP", "k", 1000)
@@ -196,7 +196,7 @@ def test_deadlines_of_waits_that_ended_are_not_kept_for_ever(world, writer):
     assert len(world.server.blocked.deadlines) < 1100
 
 
-def test_commands_behind_the_one_that_waits_run_after_it(world, writer):
+def test_commands_after_a_blocked_one_run_once_it_is_served(world, writer):
     client = world.client()
     client.send(b"BLPOP k 0\r\nRPUSH k 2\r\nLLEN k\r\n")
     assert client.received() == []
@@ -205,7 +205,7 @@ def test_commands_behind_the_one_that_waits_run_after_it(world, writer):
     assert client.received() == [["k", "1"], 1, 1]
 
 
-def test_within_a_transaction_nothing_waits(writer):
+def test_a_transaction_never_blocks(writer):
     writer("MULTI")
     for words in (("BLPOP", "k", 0), ("BLMOVE", "k", "l", "LEFT", "LEFT", 0), ("BLMPOP", 0, 1, "k", "LEFT")):
         writer(*words)
@@ -219,7 +219,7 @@ def test_a_client_that_left_is_not_served(world, writer):
     assert client.received() == [["k", "1"]]
 
 
-def test_nothing_is_left_of_a_line_without_anybody(world, writer):
+def test_a_key_without_blocked_clients_is_not_watched(world, writer):
     client = waiting(world, "BLPOP", "a", "b", "a", 0)
     database = world.server.keyspace.databases[0]
     assert set(database.watchers) == {b"a", b"b"}
@@ -241,7 +241,7 @@ def test_client_unblock_ends_a_wait(world, writer, how, reply):
     assert writer("LLEN", "k") == 1
 
 
-def test_info_counts_who_waits_and_who_has_a_deadline(world, writer):
+def test_info_counts_blocked_clients_and_their_timeouts(world, writer):
     waiting(world, "BLPOP", "k", 0)
     waiting(world, "BLPOP", "k", 10)
     info = fields(writer("INFO", "clients"))
@@ -251,14 +251,14 @@ def test_info_counts_who_waits_and_who_has_a_deadline(world, writer):
     assert fields(writer("INFO", "clients"))["blocked_clients"] == "0"
 
 
-def test_a_primary_that_becomes_a_replica_lets_nobody_wait(world, writer):
+def test_becoming_a_replica_unblocks_clients(world, writer):
     client = waiting(world, "BLPOP", "k", 0)
     writer("REPLICAOF", "127.0.0.1", 1)
     assert client.received() == [UNBLOCKED]
     assert client.session.closing
 
 
-def test_a_call_counts_once_and_its_time_without_the_wait(world, writer):
+def test_a_blocked_call_counts_once_and_excludes_the_waiting_time(world, writer):
     world.timer.step_us = 1
     client = waiting(world, "BLPOP", "k", 0)
     world.timer.now_ns += 10**9
@@ -270,7 +270,7 @@ def test_a_call_counts_once_and_its_time_without_the_wait(world, writer):
     assert 1 < microseconds < 100
 
 
-def test_who_waits_for_a_key_that_is_being_moved_is_served_when_that_is_over(world, writer):
+def test_a_client_blocked_on_a_migrating_key_is_served_afterwards(world, writer):
     client = waiting(world, "BLMOVE", "k", "l", "LEFT", "LEFT", 0)
     world.server.gates.migrating_keys |= {b"l"}
     writer("RPUSH", "k", 1)
@@ -282,8 +282,8 @@ def test_who_waits_for_a_key_that_is_being_moved_is_served_when_that_is_over(wor
     assert client.received() == ["1"]
 
 
-def test_what_is_propagated_is_the_effect_after_what_caused_it(world, writer):
-    """Each in its own right: a replica that gets only the first part is as its primary was in between."""
+def test_served_commands_are_propagated_after_the_write_that_woke_them(world, writer):
+    """Each is a separate unit, so every prefix of the stream is a state that the primary had."""
     history = world.server.replication.history
     history.keep_backlog(1 << 20)
     first = waiting(world, "BLPOP", "a", 0)

@@ -1,4 +1,4 @@
-"""XREAD and XREADGROUP that wait: what counts as new, who gets it, and what ends the wait otherwise."""
+"""Blocking XREAD and XREADGROUP: which entries wake which clients, and what else unblocks them."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def group(writer):
     writer("XGROUP", "CREATE", "s", "g", "$")
 
 
-def test_everybody_who_reads_alone_gets_the_entry(world, writer):
+def test_every_xread_client_gets_the_entry(world, writer):
     clients = [waiting(world, "XREAD", "BLOCK", 0, "STREAMS", "s", "0") for _ in range(3)]
     add(writer, "s", 1)
     assert [client.received() for client in clients] == [[entries("s", 1)]] * 3
 
 
-def test_the_last_id_is_that_of_the_time_of_the_call(world, writer):
+def test_dollar_means_the_last_id_at_the_time_of_the_call(world, writer):
     add(writer, "s", 1)
     client = waiting(world, "XREAD", "BLOCK", 0, "STREAMS", "s", "t", "$", "$")
     writer("MULTI")
@@ -54,7 +54,7 @@ def test_the_last_id_is_that_of_the_time_of_the_call(world, writer):
     assert client.received() == [entries("s", 4, 5)]
 
 
-def test_what_has_a_smaller_id_wakes_nobody(world, writer):
+def test_an_entry_with_a_smaller_id_wakes_nobody(world, writer):
     client = waiting(world, "XREAD", "BLOCK", 0, "STREAMS", "s", "5")
     add(writer, "s", 4)
     assert client.received() == []
@@ -62,7 +62,7 @@ def test_what_has_a_smaller_id_wakes_nobody(world, writer):
     assert client.received() == [entries("s", 6)]
 
 
-def test_a_reader_alone_waits_on_when_its_key_goes(world, writer):
+def test_xread_stays_blocked_when_its_key_is_deleted(world, writer):
     add(writer, "s", 7)
     client = waiting(world, "XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     writer("SET", "s", "text")
@@ -82,7 +82,7 @@ def test_each_entry_goes_to_one_consumer_in_the_order_they_came(world, writer, g
     assert writer("XPENDING", "s", "g") == [2, "2-0", "3-0", [["a", "1"], ["b", "1"]]]
 
 
-def test_new_is_what_the_group_has_not_read_when_the_entry_comes(world, writer, group):
+def test_a_blocked_consumer_follows_the_current_id_of_its_group(world, writer, group):
     client = waiting(world, "XREADGROUP", "GROUP", "g", "a", "BLOCK", 0, "STREAMS", "s", ">")
     writer("XGROUP", "SETID", "s", "g", "10")
     add(writer, "s", 9)
@@ -102,7 +102,7 @@ def test_new_is_what_the_group_has_not_read_when_the_entry_comes(world, writer, 
         (("XGROUP", "DESTROY", "s", "g"), GROUP_GONE),
     ],
 )
-def test_a_consumer_hears_that_its_key_or_group_is_gone(world, writer, group, command, error):
+def test_a_consumer_gets_an_error_when_its_key_or_group_is_deleted(world, writer, group, command, error):
     client = waiting(world, "XREADGROUP", "GROUP", "g", "a", "BLOCK", 0, "STREAMS", "s", ">")
     writer(*command)
     assert client.received() == [error]
@@ -115,18 +115,18 @@ def test_another_group_does_not_matter(world, writer, group):
     assert client.received() == []
 
 
-def test_what_is_pending_is_shown_at_once(world, writer, group):
+def test_reading_pending_entries_never_blocks(world, writer, group):
     assert writer("XREADGROUP", "GROUP", "g", "a", "BLOCK", 0, "STREAMS", "s", "0") == [["s", []]]
 
 
-def test_in_a_transaction_nobody_waits(writer, group):
+def test_stream_reads_in_a_transaction_never_block(writer, group):
     writer("MULTI")
     writer("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     writer("XREADGROUP", "GROUP", "g", "a", "BLOCK", 0, "STREAMS", "s", ">")
     assert writer("EXEC") == [None, None]
 
 
-def test_a_wait_ends_with_its_time(world, writer):
+def test_xread_times_out(world, writer):
     client = waiting(world, "XREAD", "BLOCK", 100, "STREAMS", "s", "$")
     world.pass_time(99)
     assert client.received() == []
@@ -156,7 +156,7 @@ def pending(writer, group):
     writer("XREADGROUP", "GROUP", "g", "crashed", "STREAMS", "s", ">")
 
 
-def test_an_entry_goes_to_the_next_waiting_consumer_each_time_it_is_idle_long_enough(world, writer, group):
+def test_an_idle_entry_is_claimed_by_the_next_blocked_consumer(world, writer, group):
     first, patient, second = claiming(world, "a", 100), claiming(world, "b", 500), claiming(world, "c", 100)
     add(writer, "s", 2)
     assert first.received() == claimed(0, 0)
@@ -172,7 +172,7 @@ def test_an_entry_goes_to_the_next_waiting_consumer_each_time_it_is_idle_long_en
 
 
 @pytest.mark.parametrize("command", ["XACK s g 2", "XDEL s 2", "XGROUP DELCONSUMER s g crashed"])
-def test_claim_waits_on_if_the_pending_entry_goes(world, writer, pending, command):
+def test_claim_stays_blocked_if_the_pending_entry_is_removed(world, writer, pending, command):
     client = claiming(world, "a", 100)
     writer(*command.split())
     world.pass_time(100)

@@ -1,4 +1,4 @@
-"""maxmemory-clients: who is hung up on when clients together take too much memory, and who never is."""
+"""`maxmemory-clients`: which clients are evicted, and which are exempt."""
 
 from __future__ import annotations
 
@@ -23,92 +23,92 @@ def limited(world: World, kibibytes: int | str, **directives: str) -> None:
 
 
 def unfinished(client: Client, kibibytes: int) -> None:
-    """Send the beginning of a command so large."""
+    """Send the first `kibibytes` of a large command."""
     client.send(b"*2\r\n$3\r\nGET\r\n$%d\r\n" % (1000 * KIB) + b"x" * (kibibytes * KIB))
 
 
-def gone(world: World, *clients: Client) -> list[bool]:
-    """Whether each is hung up on at the end of this turn."""
+def evicted(world: World, *clients: Client) -> list[bool]:
+    """Whether each client is closed at the end of this turn."""
     world.server.client_eviction.enforce()
-    return [client.is_hung_up for client in clients]
+    return [client.is_dropped for client in clients]
 
 
-def test_the_largest_go_until_the_rest_fits(world: World) -> None:
+def test_the_largest_clients_are_evicted_until_the_rest_fit(world: World) -> None:
     limited(world, 300)
     clients = [world.client() for _ in range(5)]
     for client, size in zip(clients, (20, 40, 60, 80, 30), strict=True):
         unfinished(client, size)
-    assert gone(world, *clients) == [False] * 5
+    assert evicted(world, *clients) == [False] * 5
     unfinished(clients[0], 100)
-    assert gone(world, *clients) == [True, False, False, False, False]
+    assert evicted(world, *clients) == [True, False, False, False, False]
     assert fields(world.client()("INFO", "stats"))["evicted_clients"] == "1"
 
 
-def test_a_lower_limit_takes_effect_at_once_and_none_at_all_lets_be(world: World) -> None:
+def test_a_lower_limit_applies_at_once_and_zero_disables_it(world: World) -> None:
     clients = [world.client() for _ in range(3)]
     for client, size in zip(clients, (100, 200, 300), strict=True):
         unfinished(client, size)
-    assert gone(world, *clients) == [False, False, False]
+    assert evicted(world, *clients) == [False, False, False]
     limited(world, 400)
-    assert gone(world, *clients) == [False, False, True]
+    assert evicted(world, *clients) == [False, False, True]
     limited(world, 0)
     unfinished(clients[0], 500)
     assert not world.server.client_eviction.touched
-    assert not clients[0].is_hung_up
+    assert not clients[0].is_dropped
 
 
-def test_a_part_of_maxmemory_may_be_the_limit(world: World) -> None:
+def test_the_limit_can_be_a_percentage_of_maxmemory(world: World) -> None:
     limited(world, "10%", maxmemory="1mb")
     client = world.client()
     unfinished(client, 50)
-    assert gone(world, client) == [False]
+    assert evicted(world, client) == [False]
     unfinished(client, 60)
-    assert gone(world, client) == [True]
+    assert evicted(world, client) == [True]
 
 
-def test_a_large_command_is_not_run_when_there_is_no_room_for_it(world: World) -> None:
+def test_a_command_that_exceeds_the_limit_does_not_run(world: World) -> None:
     limited(world, 100)
     client = world.client()
     client.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%b\r\n" % (200 * KIB, b"x" * (200 * KIB)))
-    assert client.is_hung_up
+    assert client.is_dropped
     assert len(world.server.keyspace) == 0
 
 
-def test_what_is_kept_for_a_client_counts(world: World) -> None:
+def test_watched_keys_and_queued_commands_count(world: World) -> None:
     client = world.client()
     limited(world, 100)
     for number in range(1000):
         client("WATCH", number)
-        if gone(world, client) == [True]:
+        if evicted(world, client) == [True]:
             break
-    assert client.is_hung_up
+    assert client.is_dropped
     queueing = world.client()
     queueing("MULTI")
     queueing("SET", "k", "x" * 60 * KIB)
-    assert gone(world, queueing) == [False]
+    assert evicted(world, queueing) == [False]
     queueing("SET", "k", "x" * 60 * KIB)
-    assert gone(world, queueing) == [True]
+    assert evicted(world, queueing) == [True]
 
 
-def test_a_listener_that_takes_nothing_is_found_whoever_speaks(world: World) -> None:
+def test_a_subscriber_that_does_not_read_is_evicted(world: World) -> None:
     listener, speaker = world.client(), world.client()
     limited(world, 100)
     listener("SUBSCRIBE", "x")
     for _ in range(10):
         speaker("PUBLISH", "x", "y" * 20 * KIB)
-        if gone(world, listener) == [True]:
+        if evicted(world, listener) == [True]:
             break
-    assert listener.is_hung_up
-    assert not speaker.is_hung_up
+    assert listener.is_dropped
+    assert not speaker.is_dropped
 
 
-def test_who_asked_for_it_stays_as_long_as_it_asks(world: World) -> None:
+def test_no_evict_exempts_a_client_while_it_is_on(world: World) -> None:
     client = world.client()
     client("CLIENT", "NO-EVICT", "on")
     limited(world, 100)
     client("MULTI")
     client("SET", "k", "x" * 200 * KIB)
-    assert gone(world, client) == [False]
+    assert evicted(world, client) == [False]
     shown = dict(pair.split("=", 1) for pair in world.client()("CLIENT", "LIST").split("\n")[0].split())
     assert int(shown["tot-mem"]) > int(shown["multi-mem"]) > 200 * KIB
     client("DISCARD")
@@ -116,30 +116,30 @@ def test_who_asked_for_it_stays_as_long_as_it_asks(world: World) -> None:
     client("MULTI")
     client("SET", "k", "x" * 60 * KIB)
     client("SET", "k", "x" * 60 * KIB)
-    assert gone(world, client) == [True]
+    assert evicted(world, client) == [True]
 
 
-def test_who_exceeds_its_own_limit_goes_before_others_are_judged(world: World) -> None:
+def test_a_client_over_its_output_limit_does_not_cause_evictions(world: World) -> None:
     world.client()("CONFIG", "SET", "client-output-buffer-limit", "normal 102400 0 0")
     limited(world, 300)
     large, behind = world.client(), world.client()
     unfinished(large, 200)
     behind.session.send(b"x" * 150 * KIB)
     world.server.client_eviction.touched.add(behind.session)
-    assert gone(world, large, behind) == [False, True]
+    assert evicted(world, large, behind) == [False, True]
 
 
-def test_who_looks_right_after_sees_nobody_above_the_limit(world: World) -> None:
+def test_client_list_shows_no_client_above_the_limit(world: World) -> None:
     limited(world, 100)
     client, observer = world.client(), world.client()
     client("CLIENT", "SETNAME", "large")
     client("SET", "k", "x" * (60 * KIB))
     client.send(b"GET k\r\nGET k\r\n")
     assert "name=large" not in observer("CLIENT", "LIST")
-    assert client.is_hung_up
+    assert client.is_dropped
 
 
-def test_who_was_answered_too_much_is_gone_before_the_next_of_the_turn_has_its_say(world: World) -> None:
+def test_a_client_is_evicted_before_the_next_one_in_the_turn_runs(world: World) -> None:
     limited(world, 300)
     greedy, witness = world.client(), world.client()
     witness("SET", "k", "x" * 100 * KIB)
@@ -148,7 +148,7 @@ def test_who_was_answered_too_much_is_gone_before_the_next_of_the_turn_has_its_s
     assert "name=greedy" not in witness.received()[0]
 
 
-def test_what_is_answered_in_later_turns_is_counted_as_well(world: World) -> None:
+def test_replies_of_later_turns_count_too(world: World) -> None:
     """A client beyond its credit runs one command a turn, whether it sends more or not."""
     limited(world, 3000)
     greedy = world.client()
@@ -156,14 +156,14 @@ def test_what_is_answered_in_later_turns_is_counted_as_well(world: World) -> Non
     greedy.send(b"GET k\r\n" * 20)
     for _ in range(20):
         world.pass_time(1)
-        if gone(world, greedy)[0]:
+        if evicted(world, greedy)[0]:
             break
-    assert greedy.is_hung_up
+    assert greedy.is_dropped
     assert greedy.session.out_bytes < 3300 * KIB
 
 
 @pytest.mark.parametrize("size", [20, 100, 470, 485, 600, 5000])
-def test_what_waits_to_be_sent_takes_as_much_as_is_told(world: World, size: int) -> None:
+def test_the_output_estimate_matches_the_allocator(world: World, size: int) -> None:
     measure = heap_meter()
     if measure is None:
         pytest.skip("this C library or this Python does not tell what it has given out")

@@ -1,9 +1,9 @@
-"""Who is let in, and who is hung up on."""
+"""Which connections are rejected, and which clients are closed."""
 
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.clients.client_limits import MOST_UNSENT_BYTES, PROTECTED, TOO_MANY_CLIENTS, refusal
+from shoal.node.server.clients.client_limits import MOST_UNSENT_BYTES, PROTECTED, TOO_MANY_CLIENTS
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.effects import CloseSession
 from shoal.node.server.session import Session
@@ -12,13 +12,13 @@ from tests.unit.server.client import World
 NO_LIMIT = BufferLimit(0, 0, 0)
 
 
-def hung_up_on(world: World) -> list[Session]:
+def take_closed(world: World) -> list[Session]:
     closed = [effect.session for effect in world.server.effects if isinstance(effect, CloseSession)]
     world.server.effects.clear()
     return closed
 
 
-def test_there_is_room_for_maxclients_and_the_refused_are_counted() -> None:
+def test_connections_beyond_maxclients_are_rejected_and_counted() -> None:
     world = World(maxclients=2)
     client = world.client()
     assert world.server.client_limits.refusal("127.0.0.1:1") is None
@@ -27,61 +27,61 @@ def test_there_is_room_for_maxclients_and_the_refused_are_counted() -> None:
     assert "rejected_connections:1\r\n" in client("INFO", "stats")
 
 
-def test_without_a_password_only_this_machine_is_let_in_unless_told_otherwise() -> None:
+def test_protected_mode_admits_only_local_clients_without_a_password() -> None:
     server = World().server
     assert server.client_limits.refusal("10.1.2.3:1") == PROTECTED
     assert [server.client_limits.refusal(local) for local in ("127.0.0.9:1", "[::1]:1", "shoal.sock:0")] == [
         None
     ] * 3
-    assert refusal(World(requirepass="secret").server, "10.1.2.3:1") is None
-    assert refusal(World(protected_mode=False).server, "10.1.2.3:1") is None
+    assert World(requirepass="secret").server.client_limits.refusal("10.1.2.3:1") is None
+    assert World(protected_mode=False).server.client_limits.refusal("10.1.2.3:1") is None
 
 
-def test_idle_clients_are_closed_but_not_those_who_watch() -> None:
+def test_idle_clients_are_closed_except_monitors() -> None:
     world = World(timeout=10)
     idle, busy, watcher = world.client(), world.client(), world.client()
     watcher("MONITOR")
     world.pass_time(6000)
     busy("PING")
     world.pass_time(6000)
-    assert hung_up_on(world) == [idle.session]
+    assert take_closed(world) == [idle.session]
 
 
-def test_a_client_that_does_not_take_its_answers_is_closed_at_the_hard_limit_or_after_a_while() -> None:
+def test_hard_and_soft_output_limits_close_a_client_that_does_not_read() -> None:
     world = World(client_output_buffer_limit={"normal": BufferLimit(1000, 100, 3), "pubsub": NO_LIMIT})
     world.pass_time(1000)
     hard, soft, brief = world.client(), world.client(), world.client()
     for client, size in ((hard, 2000), (soft, 200), (brief, 200)):
         client.session.send(b"x" * size)
-    assert hung_up_on(world) == [hard.session]
+    assert take_closed(world) == [hard.session]
     world.server.disconnect(hard.session)
     world.pass_time(1000)
     brief.session.out_bytes = 0
     world.pass_time(1000)
     brief.session.out_bytes = 200
     world.pass_time(900)
-    assert hung_up_on(world) == []
+    assert take_closed(world) == []
     world.pass_time(1000)
-    assert hung_up_on(world) == [soft.session]
+    assert take_closed(world) == [soft.session]
 
 
-def test_the_hard_limit_ends_a_pipeline_in_its_midst_but_a_transaction_at_its_end() -> None:
+def test_the_hard_limit_interrupts_a_pipeline_but_not_a_transaction() -> None:
     world = World(client_output_buffer_limit={"normal": BufferLimit(100_000, 0, 0), "pubsub": NO_LIMIT})
     client, other = world.client(), world.client()
     client("SET", "big", "x" * 30_000)
     client.send(b"GET big\r\nINCR before\r\n" * 3 + b"GET big\r\nINCR after\r\n" * 3)
-    assert client.is_hung_up
+    assert client.is_dropped
     assert other("MGET", "before", "after") == ["3", None]
     other("MULTI")
     for _ in range(4):
         other("GET", "big")
     other("INCR", "after")
     other.send(b"EXEC\r\n")
-    assert other.is_hung_up
+    assert other.is_dropped
     assert world.client()("GET", "after") == "1"
 
 
-def test_without_a_limit_a_client_that_takes_nothing_is_slowed_down_and_goes_on_once_it_does() -> None:
+def test_without_a_limit_a_client_is_throttled_until_it_reads() -> None:
     world = World()
     client = world.client()
     client("SET", "big", "x" * (1 << 20))
@@ -99,7 +99,7 @@ def test_without_a_limit_a_client_that_takes_nothing_is_slowed_down_and_goes_on_
 @pytest.mark.parametrize(
     ("directive", "limit"), [("client-output-buffer-limit", "normal 50mb 0 0"), ("maxmemory-clients", "50mb")]
 )
-def test_up_to_a_limit_answers_pile_up(directive: str, limit: str) -> None:
+def test_with_a_limit_replies_pile_up_until_it_is_reached(directive: str, limit: str) -> None:
     world = World()
     client = world.client()
     assert world.client()("CONFIG", "SET", directive, limit) == "OK"
@@ -112,11 +112,11 @@ def test_up_to_a_limit_answers_pile_up(directive: str, limit: str) -> None:
         client.send(b"GET big\r\n")
         world.server.client_eviction.touched.add(client.session)
         world.server.client_eviction.enforce()
-    assert client.is_hung_up
+    assert client.is_dropped
 
 
 @pytest.mark.parametrize("command", ["SRANDMEMBER set", "HRANDFIELD hash", "ZRANDMEMBER sorted"])
-def test_an_answer_above_the_limit_is_not_even_made(command: str) -> None:
+def test_a_reply_above_the_hard_limit_is_not_built(command: str) -> None:
     world = World(client_output_buffer_limit={"normal": BufferLimit(100_000, 0, 0), "pubsub": NO_LIMIT})
     client = world.client()
     client("SADD", "set", "a")
@@ -124,17 +124,17 @@ def test_an_answer_above_the_limit_is_not_even_made(command: str) -> None:
     client("ZADD", "sorted", 1, "a")
     assert len(client(*command.split(), -1000)) == 1000
     client.send(command.encode() + b" -999999999\r\n")
-    assert client.is_hung_up
+    assert client.is_dropped
 
 
-def test_a_longest_argument_set_now_holds_for_clients_already_connected() -> None:
+def test_a_new_proto_max_bulk_len_applies_to_connected_clients() -> None:
     client = World().client()
     client("CONFIG", "SET", "proto-max-bulk-len", "1mb")
     client.server.receive(client.session, b"*2\r\n$3\r\nGET\r\n$1048577\r\n")
     assert client.received() == ["ERR Protocol error: invalid bulk length"]
 
 
-def test_a_client_that_another_hangs_up_on_in_the_same_turn_runs_nothing_more() -> None:
+def test_a_client_killed_earlier_in_the_turn_runs_nothing() -> None:
     world = World()
     killer, victim = world.client(), world.client("127.0.0.1:7")
     killing = encode_command([b"CLIENT", b"KILL", b"ADDR", b"127.0.0.1:7"])
@@ -145,7 +145,7 @@ def test_a_client_that_another_hangs_up_on_in_the_same_turn_runs_nothing_more() 
     assert killer("GET", "key") is None
 
 
-def test_what_a_client_sends_while_it_waits_is_told_of_to_whoever_reads() -> None:
+def test_input_of_a_blocked_client_is_reported_to_the_runtime() -> None:
     world = World()
     client = world.client()
     client.send(b"BLPOP list 0\r\n")

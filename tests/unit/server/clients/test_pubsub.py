@@ -1,4 +1,4 @@
-"""Pub/Sub between sessions: who hears what, what a subscription costs and ends with, what others get."""
+"""Pub/Sub on one server: subscriptions, delivery, output limits and propagation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def world() -> World:
 
 
 def subscribed(world: World, *channels: str, word: str = "SUBSCRIBE", resp: int = 2) -> Client:
-    """A client that listens, its confirmations taken."""
+    """A subscriber that has read its confirmations."""
     client = world.client()
     if resp == 3:
         client("HELLO", 3)
@@ -27,7 +27,7 @@ def subscribed(world: World, *channels: str, word: str = "SUBSCRIBE", resp: int 
 # --- states of a client --------------------------------------------------------------------------------
 
 
-def test_a_subscriber_is_shown_as_one_and_is_no_more_when_it_listens_to_nothing(world: World) -> None:
+def test_a_client_counts_as_a_subscriber_until_its_last_unsubscribe(world: World) -> None:
     client, observer = world.client(), world.client()
     client("SUBSCRIBE", "a")
     client("PSUBSCRIBE", "b*")
@@ -62,7 +62,7 @@ def test_reset_and_disconnection_end_every_subscription(world: World, ending: st
 def test_client_kill_finds_subscribers_by_their_type(world: World) -> None:
     client, other = subscribed(world, "a"), world.client()
     assert other("CLIENT", "KILL", "TYPE", "pubsub") == 1
-    assert client.is_hung_up and not other.is_hung_up
+    assert client.is_dropped and not other.is_dropped
 
 
 def test_the_protocol_cannot_be_changed_under_a_resp2_subscription(world: World) -> None:
@@ -82,18 +82,18 @@ def test_a_refusal_by_another_gate_comes_first_as_in_redis() -> None:
     assert client("GET", "k").startswith("ERR Can't execute 'get'")
 
 
-def test_an_idle_subscriber_is_not_hung_up_on() -> None:
+def test_an_idle_subscriber_is_not_closed() -> None:
     world = World(timeout=5)
     listener, idle = subscribed(world, "a"), world.client()
     for _ in range(4):
         world.pass_time(2000)
-    assert idle.is_hung_up and not listener.is_hung_up
+    assert idle.is_dropped and not listener.is_dropped
 
 
 # --- delivery ------------------------------------------------------------------------------------------
 
 
-def test_one_encoding_serves_all_who_speak_the_same_protocol(world: World) -> None:
+def test_a_message_is_encoded_once_per_protocol(world: World) -> None:
     listeners = [subscribed(world, "a", resp=resp) for resp in (2, 2, 3, 3)]
     assert world.client()("PUBLISH", "a", "m" * 100) == 4
     first, second, third, fourth = [listener.session.out[-1] for listener in listeners]
@@ -101,7 +101,7 @@ def test_one_encoding_serves_all_who_speak_the_same_protocol(world: World) -> No
     assert first[:1] + third[:1] == b"*>" and first[1:] == third[1:]
 
 
-def test_a_message_costs_nothing_for_those_who_do_not_listen(world: World) -> None:
+def test_a_message_touches_only_its_subscribers(world: World) -> None:
     idle = [world.client() for _ in range(100)]
     listener = subscribed(world, "a")
     world.server.outgoing.clear()
@@ -144,7 +144,7 @@ def limited(hard: int, soft: int, seconds: int) -> World:
     return World(client_output_buffer_limit=limits)
 
 
-def test_a_subscriber_beyond_the_hard_limit_is_hung_up_on_at_once_and_once() -> None:
+def test_a_subscriber_over_the_hard_limit_is_closed_exactly_once() -> None:
     world = limited(1000, 0, 0)
     slow, quick, publisher = subscribed(world, "a"), subscribed(world, "a"), world.client()
     for _ in range(30):
@@ -153,10 +153,10 @@ def test_a_subscriber_beyond_the_hard_limit_is_hung_up_on_at_once_and_once() -> 
     closing = [effect for effect in world.server.effects if getattr(effect, "session", None) is slow.session]
     assert len(closing) == 1
     assert slow.session.out_bytes < 1200
-    assert not quick.is_hung_up
+    assert not quick.is_dropped
 
 
-def test_a_subscriber_above_the_soft_limit_has_so_many_seconds_to_get_below() -> None:
+def test_a_subscriber_over_the_soft_limit_has_a_grace_period() -> None:
     world = limited(0, 100, 3)
     slow, brief, publisher = subscribed(world, "a"), subscribed(world, "a"), world.client()
     publisher("PUBLISH", "a", "m" * 100)
@@ -164,27 +164,27 @@ def test_a_subscriber_above_the_soft_limit_has_so_many_seconds_to_get_below() ->
     brief.received()
     world.pass_time(1000)
     publisher("PUBLISH", "a", "m" * 100)
-    assert slow.is_hung_up and not brief.is_hung_up
+    assert slow.is_dropped and not brief.is_dropped
     world.pass_time(2000)
-    assert not brief.is_hung_up
+    assert not brief.is_dropped
     world.pass_time(1000)
-    assert brief.is_hung_up
+    assert brief.is_dropped
 
 
-def test_limits_set_now_hold_for_the_next_message() -> None:
+def test_a_new_limit_applies_to_the_next_message() -> None:
     world = limited(0, 0, 0)
     slow, publisher = subscribed(world, "a"), world.client()
     publisher("PUBLISH", "a", "m" * 100)
     publisher("CONFIG", "SET", "client-output-buffer-limit", "pubsub 150 0 0")
     publisher("PUBLISH", "a", "m" * 100)
-    assert slow.is_hung_up
+    assert slow.is_dropped
     assert fields(publisher("INFO", "stats"))["client_output_buffer_limit_disconnections"] == "1"
 
 
 # --- what replicas and the append-only file get --------------------------------------------------------
 
 
-def test_a_message_goes_to_replicas_as_typed_and_with_no_listener_too(world: World) -> None:
+def test_a_message_is_propagated_verbatim_even_without_subscribers(world: World) -> None:
     client = world.client()
     replica = world.client()
     replica.send(b"*3\r\n$5\r\nPSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n")

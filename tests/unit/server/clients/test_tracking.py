@@ -1,4 +1,4 @@
-"""Client-side caching beside the comparison with Redis: the table and its limit, INFO, CLIENT LIST."""
+"""Client-side caching: the tracking table, its limit, INFO and CLIENT LIST."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def letters(client: Client) -> str:
     return f"{described['flags']} {described['redir']}"
 
 
-def test_a_key_that_was_told_of_is_forgotten(world: World) -> None:
+def test_an_invalidated_key_leaves_the_table(world: World) -> None:
     reader, other, writer = resp3(world), resp3(world), world.client()
     for client in (reader, other):
         client("CLIENT", "TRACKING", "on")
@@ -46,7 +46,7 @@ def test_a_key_that_was_told_of_is_forgotten(world: World) -> None:
     assert reader.received() == other.received() == [["invalidate", ["k"]]]
 
 
-def test_once_nobody_tracks_nothing_is_left_and_no_change_is_heard(world: World) -> None:
+def test_the_table_and_the_listener_go_with_the_last_tracking_client(world: World) -> None:
     keyspace = world.server.keyspace
     reader, by_prefix = resp3(world), resp3(world)
     assert not keyspace.has_listeners
@@ -63,7 +63,7 @@ def test_once_nobody_tracks_nothing_is_left_and_no_change_is_heard(world: World)
 
 
 @pytest.mark.parametrize("end", [lambda c: c("CLIENT", "TRACKING", "off"), lambda c: c("RESET")])
-def test_a_client_that_tracks_no_more_is_plain_again(world: World, end: Callable[[Client], None]) -> None:
+def test_a_client_is_plain_again_after_tracking_ends(world: World, end: Callable[[Client], None]) -> None:
     client = resp3(world)
     assert client.session.plain
     client("CLIENT", "TRACKING", "on")
@@ -72,7 +72,7 @@ def test_a_client_that_tracks_no_more_is_plain_again(world: World, end: Callable
     assert client.session.plain
 
 
-def test_what_client_list_shows_of_one_that_tracks(world: World) -> None:
+def test_client_list_shows_tracking_flags_and_the_redirect(world: World) -> None:
     client, target = resp3(world), world.client()
     assert letters(client) == "N -1"
     client("CLIENT", "TRACKING", "on")
@@ -88,7 +88,7 @@ def test_what_client_list_shows_of_one_that_tracks(world: World) -> None:
     assert letters(client) == "tB 0"
 
 
-def test_above_the_limit_keys_are_forgotten_and_their_readers_told(world: World) -> None:
+def test_keys_above_the_table_limit_are_invalidated(world: World) -> None:
     reader, admin = resp3(world), world.client()
     reader("CLIENT", "TRACKING", "on")
     for number in range(50):
@@ -107,7 +107,7 @@ def test_above_the_limit_keys_are_forgotten_and_their_readers_told(world: World)
     assert table(admin) == [1, 21, 21, 0]
 
 
-def test_a_table_far_above_its_limit_is_made_smaller_bit_by_bit(world: World) -> None:
+def test_a_table_far_above_its_limit_shrinks_in_steps(world: World) -> None:
     reader, admin = resp3(world), world.client()
     reader("CLIENT", "TRACKING", "on")
     reader("MGET", *range(2500))
@@ -120,8 +120,8 @@ def test_a_table_far_above_its_limit_is_made_smaller_bit_by_bit(world: World) ->
     assert len(reader.received()) == 2499
 
 
-def test_a_client_that_hears_for_others_is_owed_what_it_is_sent_in_its_own_pipeline(world: World) -> None:
-    """What it changes itself it hears of at once, and its answers wait behind: both are to be counted."""
+def test_a_redirect_target_counts_invalidations_as_output(world: World) -> None:
+    """Invalidations for its own writes are queued between its replies, and both count as output."""
     target, tracker = resp3(world), world.client()
     tracker("CLIENT", "TRACKING", "on", "REDIRECT", target.session.id)
     tracker("MGET", "i", "j")
@@ -130,7 +130,7 @@ def test_a_client_that_hears_for_others_is_owed_what_it_is_sent_in_its_own_pipel
     assert target.received() == [["invalidate", ["i"]], "OK", ["invalidate", ["j"]], "OK"]
 
 
-def test_keys_of_a_slot_that_went_to_another_node_are_told_of(world: World) -> None:
+def test_a_key_deleted_without_an_event_is_invalidated(world: World) -> None:
     reader = resp3(world)
     reader("SET", "k", 1)
     reader("CLIENT", "TRACKING", "on")
@@ -141,8 +141,8 @@ def test_keys_of_a_slot_that_went_to_another_node_are_told_of(world: World) -> N
     assert reader.received() == [["invalidate", ["k"]]]
 
 
-def test_a_key_that_expires_by_itself_is_told_of_whoever_looks(world: World) -> None:
-    """NOLOOP spares a client its own changes. That a key's time has come is no change of its own."""
+def test_an_expired_key_is_invalidated_despite_noloop(world: World) -> None:
+    """NOLOOP hides a client's own writes, and an expiry is not one of them."""
     world.client()("DEBUG", "SET-ACTIVE-EXPIRE", 0)
     client = resp3(world)
     client("CLIENT", "TRACKING", "on", "NOLOOP")
@@ -153,7 +153,7 @@ def test_a_key_that_expires_by_itself_is_told_of_whoever_looks(world: World) -> 
     assert client.received() == [None, ["invalidate", ["k"]]]
 
 
-def test_a_replica_tells_of_what_its_primary_changes(world: World) -> None:
+def test_a_replica_invalidates_keys_that_its_primary_changes(world: World) -> None:
     reader = resp3(world)
     reader("CLIENT", "TRACKING", "on")
     reader("GET", "k")
@@ -163,7 +163,7 @@ def test_a_replica_tells_of_what_its_primary_changes(world: World) -> None:
     assert reader.received() == [["invalidate", ["k"]]]
 
 
-def test_data_that_came_from_a_new_primary_invalidate_everything(world: World) -> None:
+def test_a_full_sync_invalidates_everything(world: World) -> None:
     reader = resp3(world)
     reader("CLIENT", "TRACKING", "on")
     world.server.keyspace.adopt(Keyspace(16))

@@ -1,4 +1,4 @@
-"""The server's side of the cluster: what of the bus reaches the machine."""
+"""How a server passes bus packets and queries to the cluster state machine."""
 
 from __future__ import annotations
 
@@ -28,6 +28,6 @@ def test_packets_of_a_type_are_lost_while_the_filter_is_set() -> None:
 
 def test_expired_failure_reports_are_not_counted() -> None:
     member = Member(A)
-    oldest_ms = member.server.keyspace.steady_ms - 2 * member.bridge.settings.node_timeout_ms
-    member.bridge.view.nodes[D].fail_reports.update({B: oldest_ms, C: oldest_ms - 1})
+    oldest_ms = member.server.keyspace.steady_ms - 2 * member.cluster.settings.node_timeout_ms
+    member.cluster.view.nodes[D].fail_reports.update({B: oldest_ms, C: oldest_ms - 1})
     assert member.client()("CLUSTER", "COUNT-FAILURE-REPORTS", D) == 1

@@ -1,4 +1,4 @@
-"""In a cluster, commands whose keys are all in one slot that is ours take the short way, and only those."""
+"""In a cluster, a command takes the fast path only if all its keys are in one slot that the node serves."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ return {redis.call('mget', KEYS[1], KEYS[1]), redis.call('del', KEYS[1])}
 
 
 class Counted(Member):
-    """A member that knows how many of its commands went through every gate."""
+    """A member that counts the commands on its slow path."""
 
     def __init__(self) -> None:
         super().__init__(A)
-        self.careful = 0
+        self.slow_calls = 0
         dispatcher = self.server.dispatcher
-        carefully = dispatcher.execute_checked
+        execute_checked = dispatcher.execute_checked
 
         def counted(session, argv):
-            self.careful += 1
-            carefully(session, argv)
+            self.slow_calls += 1
+            execute_checked(session, argv)
 
         dispatcher.execute_checked = counted
         self.set_cluster_ok(True)
@@ -39,7 +39,7 @@ class Counted(Member):
 def member() -> Counted:
     member = Counted()
     member.client()("SCRIPT", "LOAD", BODY)
-    member.careful = 0
+    member.slow_calls = 0
     return member
 
 
@@ -61,10 +61,10 @@ DIGEST = sha1(BODY.encode()).hexdigest()
         (("SINTERSTORE", "{%}c", "{%}a", "{%}b"), 0),
     ],
 )
-def test_keys_of_one_slot_of_ours_need_no_second_look(words, reply, member) -> None:
-    before = member.careful
+def test_keys_in_one_served_slot_take_the_fast_path(words, reply, member) -> None:
+    before = member.slow_calls
     assert member.client()(*(str(word).replace("%", member.ours) for word in words)) == reply
-    assert member.careful == before
+    assert member.slow_calls == before
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_keys_of_one_slot_of_ours_need_no_second_look(words, reply, member) -> N
         (("EVAL", "return redis.call('del', ARGV[1])", 1, "ours", "theirs"), "ERR Script attempted"),
     ],
 )
-def test_all_others_are_refused_as_ever(words, refusal, member) -> None:
+def test_keys_in_other_or_several_slots_are_refused(words, refusal, member) -> None:
     names = {"ours": member.ours, "also": member.also_ours, "theirs": member.theirs}
 
     def named(word: object) -> str:
@@ -94,7 +94,7 @@ def test_all_others_are_refused_as_ever(words, refusal, member) -> None:
     assert str(member.client()(*map(named, words))).startswith(refusal)
 
 
-def test_the_quick_ways_to_keys_find_those_that_are_declared(member) -> None:
+def test_precomputed_key_positions_match_the_declarations(member) -> None:
     quick = [
         entry
         for entry in member.server.dispatcher.table.all_entries

@@ -1,4 +1,4 @@
-"""MIGRATE while the node's role changes: what may still be deleted when the keys have arrived."""
+"""The end of a MIGRATE: when the source deletes the keys, and what follows."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_a_node_demoted_meanwhile_deletes_nothing(world: World) -> None:
     assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
 
 
-def test_nothing_is_deleted_while_the_stream_must_stand_still(world: World) -> None:
+def test_nothing_is_deleted_during_a_failover_pause(world: World) -> None:
     client = world.client()
     request = begin_move(client)
     world.server.pause.failover_until_ms = world.server.keyspace.now_ms + 1000
@@ -53,11 +53,9 @@ def test_nothing_is_deleted_while_the_stream_must_stand_still(world: World) -> N
 
 
 @pytest.mark.parametrize(("successor", "reply", "left"), [(B, "OK", []), (E, REPLACED_ERROR, [KEY])])
-def test_a_key_stays_whose_target_was_failed_over_before_it_answered(
-    successor: str, reply: str, left: list[bytes]
-) -> None:
+def test_a_key_is_kept_if_its_target_was_failed_over(successor: str, reply: str, left: list[bytes]) -> None:
     member, slot = Member(A), key_slot(KEY)
-    view, client = member.bridge.view, member.client()
+    view, client = member.cluster.view, member.client()
     member.set_cluster_ok(True)
     assert client("CLUSTER", "SETSLOT", slot, "MIGRATING", B) == "OK"
     client.send(encode_command((b"MIGRATE", b"10.0.0.2", b"7000", KEY, b"0", b"1000")))

@@ -1,4 +1,4 @@
-"""Pub/Sub on a member of a cluster: which shard channels it serves, what it sends, whom it sends away."""
+"""Pub/Sub on a cluster node: routing shard channels, the bus, and slots that move."""
 
 from __future__ import annotations
 
@@ -23,40 +23,40 @@ KEY = b"{c6}"
 
 
 class Member(World):
-    """The server of one node of the standard cluster; effects on data and clients are carried out by hand."""
+    """One node of the standard cluster. Tests apply its effects explicitly."""
 
     def __init__(self, me: str, **directives: object) -> None:
         super().__init__(cluster_enabled=True, **directives)
         nodes = tuple(
             replace(node, flags=node.flags | NodeFlag.MYSELF) if node.id == me else node for node in STANDARD
         )
-        self.server.keyspace.databases[0].set(KEY, b"")  # an empty primary would lie low at first
+        self.server.keyspace.databases[0].set(KEY, b"")  # an empty primary would stay silent at first
         settings = ClusterSettings(node_timeout_ms=1000, tcp_port=7000, bus_port=17000)
         saved = SavedConfig(nodes, current_epoch=5, last_vote_epoch=0)
-        self.bridge = ClusterMode(self.server, settings, Random(7), saved, NOW_MS)
-        self.server.cluster = self.bridge
-        self.bridge.step(Tick())
-        for node in list(self.bridge.view.others()):
+        self.cluster = ClusterMode(self.server, settings, Random(7), saved, NOW_MS)
+        self.server.cluster = self.cluster
+        self.cluster.step(Tick())
+        for node in list(self.cluster.view.others()):
             assert node.link is not None
-            self.bridge.step(LinkConnected(node.link.id))
+            self.cluster.step(LinkConnected(node.link.id))
         self.server.effects.clear()
 
     def set_cluster_ok(self, is_ok: bool) -> None:
         """Force the cluster state, as if the state machine had just changed it."""
-        self.bridge.view.state_ok = is_ok
-        self.bridge.apply(TopologyChanged())
+        self.cluster.view.state_ok = is_ok
+        self.cluster.apply(TopologyChanged())
 
     def topology_changes(self) -> None:
-        """Carry out what the effects so far say about clients."""
+        """Apply the pending topology changes and discard all other effects."""
         effects = self.server.effects.copy()
         self.server.effects.clear()
         for effect in effects:
             if isinstance(effect, TopologyChanged):
-                self.bridge.apply(effect)
+                self.cluster.apply(effect)
 
     def publications(self) -> list[tuple[str, Publish]]:
         """Each publish sent, and to which node."""
-        links = {node.link.id: node.id for node in self.bridge.view.others() if node.link is not None}
+        links = {node.link.id: node.id for node in self.cluster.view.others() if node.link is not None}
         return [
             (links[effect.link], effect.message)
             for effect in self.server.effects
@@ -66,7 +66,7 @@ class Member(World):
 
 def channel_of(member: Member, owner: str, tag: str = "c") -> str:
     """A channel in a slot of this node."""
-    view = member.bridge.view
+    view = member.cluster.view
     return next(f"{tag}{n}" for n in range(10_000) if _owner(view.slot_owner, f"{tag}{n}") == owner)
 
 
@@ -106,7 +106,7 @@ def test_channels_need_no_healthy_cluster_unless_configured_so() -> None:
     for allowed, answer in ((True, 0), (False, "CLUSTERDOWN The cluster is down")):
         member = Member(A)
         member.set_cluster_ok(False)
-        member.bridge.settings.allow_pubsubshard_when_down = allowed
+        member.cluster.settings.allow_pubsubshard_when_down = allowed
         assert member.client()("SPUBLISH", channel_of(member, A), "m") == answer
 
 
@@ -123,12 +123,12 @@ def test_a_message_goes_to_every_node_and_a_sharded_one_to_the_shard(primary: Me
     client = primary.client()
     client("PUBLISH", "a", "m")
     sent = primary.publications()
-    assert [node for node, _ in sent] == [node.id for node in primary.bridge.view.others()]
+    assert [node for node, _ in sent] == [node.id for node in primary.cluster.view.others()]
     assert all((message.channel, message.payload) == (b"a", b"m") for _, message in sent)
     primary.server.effects.clear()
     client("SPUBLISH", channel_of(primary, A), "m")
     sent = primary.publications()
-    assert {node for node, _ in sent} == {node.id for node in primary.bridge.view.myself.replicas}
+    assert {node for node, _ in sent} == {node.id for node in primary.cluster.view.myself.replicas}
     assert all(message.sharded for _, message in sent)
 
 
@@ -138,8 +138,8 @@ def test_a_message_from_the_bus_reaches_the_listeners_of_its_kind(primary: Membe
     plain("SUBSCRIBE", channel)
     pattern("PSUBSCRIBE", "*")
     sharded("SSUBSCRIBE", channel)
-    primary.bridge.apply(DeliverPublish(channel.encode(), b"1", False))
-    primary.bridge.apply(DeliverPublish(channel.encode(), b"2", True))
+    primary.cluster.apply(DeliverPublish(channel.encode(), b"1", False))
+    primary.cluster.apply(DeliverPublish(channel.encode(), b"2", True))
     assert plain.received() == [["message", channel, "1"]]
     assert pattern.received() == [["pmessage", "*", channel, "1"]]
     assert sharded.received() == [["smessage", channel, "2"]]
@@ -179,7 +179,7 @@ def test_a_cluster_sends_no_message_down_the_replication_stream(primary: Member)
 # --- a slot leaves -------------------------------------------------------------------------------------
 
 
-def test_clients_are_told_when_the_slot_of_their_channel_goes_to_another_node(primary: Member) -> None:
+def test_clients_are_unsubscribed_when_their_slot_moves(primary: Member) -> None:
     leaving, staying = channel_of(primary, A), channel_of(primary, A, "d")
     slot = key_slot(leaving.encode())
     both, one, admin = primary.client(), primary.client(), primary.client()
@@ -191,8 +191,8 @@ def test_clients_are_told_when_the_slot_of_their_channel_goes_to_another_node(pr
     assert admin("SPUBLISH", leaving, "m") == 2
     assert both.received() + one.received() == 2 * [["smessage", leaving, "m"]]
     assert admin("CLUSTER", "SETSLOT", slot, "NODE", B) == "OK"
-    view = primary.bridge.view
-    view.assign(1 << slot, view.nodes[B])  # which is heard to claim it
+    view = primary.cluster.view
+    view.assign(1 << slot, view.nodes[B])  # as if B had claimed it on the bus
     view.close_slot(slot)
     primary.topology_changes()
     assert both.received() == [["sunsubscribe", leaving, 1]]
@@ -202,7 +202,7 @@ def test_clients_are_told_when_the_slot_of_their_channel_goes_to_another_node(pr
 
 
 @pytest.mark.parametrize("words", [("DELSLOTS",), ("RESET", "HARD")])
-def test_clients_are_told_when_the_slot_is_given_up(primary: Member, words: tuple[str, ...]) -> None:
+def test_clients_are_unsubscribed_when_their_slot_is_deleted(primary: Member, words: tuple[str, ...]) -> None:
     channel = channel_of(primary, A)
     client, admin = primary.client(), primary.client()
     primary.server.keyspace.flush()
@@ -213,14 +213,14 @@ def test_clients_are_told_when_the_slot_is_given_up(primary: Member, words: tupl
     assert client.received() == [["sunsubscribe", channel, 0]]
 
 
-def test_a_replica_sends_away_who_listened_to_a_slot_its_shard_lost() -> None:
+def test_a_replica_unsubscribes_clients_when_its_shard_loses_the_slot() -> None:
     member = Member(D)
     channel = channel_of(member, A)
     client = member.client()
     client("SSUBSCRIBE", channel)
-    view = member.bridge.view
+    view = member.cluster.view
     view.assign(1 << key_slot(channel.encode()), view.nodes[B])
-    member.bridge.apply(TopologyChanged())
+    member.cluster.apply(TopologyChanged())
     assert client.received() == [["sunsubscribe", channel, 0]]
 
 
@@ -235,7 +235,7 @@ def test_a_replica_that_takes_over_keeps_its_listeners() -> None:
     assert client.received() == [["smessage", channel, "m"]]
 
 
-def test_who_listens_to_a_slot_on_its_way_here_may_stay(primary: Member) -> None:
+def test_a_subscription_to_an_importing_slot_is_kept(primary: Member) -> None:
     channel = channel_of(primary, B)
     slot = key_slot(channel.encode())
     client, admin = primary.client(), primary.client()

@@ -1,4 +1,4 @@
-"""RESTORE-KEYS: all of its keys or none, and what others hear of it."""
+"""RESTORE-KEYS stores all of its keys or none, and is propagated as RESTORE."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_keys_of_different_slots_are_refused_as_a_whole(client: Client) -> None:
     assert client("DBSIZE") == 0
 
 
-def test_one_key_that_is_there_keeps_all_from_being_stored(client: Client) -> None:
+def test_one_existing_key_fails_the_whole_command(client: Client) -> None:
     client("SET", "{t}b", "old")
     sent = (MovingKey(b"{t}a", 0, b"new"), MovingKey(b"{t}b", 0, b"new"))
     assert str(restore(client, *sent)).startswith("BUSYKEY")
@@ -50,13 +50,13 @@ def test_a_key_that_has_expired_is_not_in_the_way(client: Client) -> None:
     assert client("GET", "{t}a") == "new" and client("PTTL", "{t}a") == -1 and client("DBSIZE") == 1
 
 
-def test_under_a_policy_that_counts_uses_keys_arrive_as_new_ones(client: Client) -> None:
+def test_keys_arrive_with_a_new_access_counter_under_lfu(client: Client) -> None:
     client("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
     restore(client, MovingKey(b"{t}a", 0, b"1"), MovingKey(b"{t}b", 0, b"2"))
     assert client("OBJECT", "FREQ", "{t}a") == client("OBJECT", "FREQ", "{t}b") == NEW
 
 
-def test_replicas_and_the_log_hear_of_commands_that_every_server_knows(client: Client) -> None:
+def test_it_is_propagated_as_plain_restore_commands(client: Client) -> None:
     server = client.server
     server.aof.record(AofMode.ON, recording=True)
     restore(client, MovingKey(b"{t}a", 0, b"1"), MovingKey(b"{t}b", 5000, b"2"))
@@ -73,7 +73,7 @@ def test_every_key_is_an_event(client: Client) -> None:
     assert [message[2] for message in other.received()] == ["{t}a", "{t}b"]
 
 
-def test_a_watched_key_that_arrives_spoils_the_transaction(client: Client) -> None:
+def test_restoring_a_watched_key_fails_the_transaction(client: Client) -> None:
     other = Client(client.server, "127.0.0.1:50001")
     other("WATCH", "{t}a")
     restore(client, MovingKey(b"{t}a", 0, b"1"))

@@ -1,4 +1,4 @@
-"""COMMANDLOG notes long requests and long replies, however they come and go, as Valkey does."""
+"""COMMANDLOG records large requests and replies as Valkey does."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tests.unit.server.client import Client, World
 MEGABYTE = 1 << 20
 
 
-def noted(client: Client, log: str) -> list[Any]:
+def logged(client: Client, log: str) -> list[Any]:
     """The size and name of each command in a log, the oldest first."""
     return [(entry[2], entry[3][0]) for entry in reversed(client("COMMANDLOG", "GET", -1, log))]
 
 
 @pytest.mark.parametrize("read_bytes", [1000, 1 << 16, 1 << 22])
-def test_a_request_of_a_megabyte_is_noted_however_it_is_cut(read_bytes: int) -> None:
+def test_a_large_request_is_logged_however_it_is_split(read_bytes: int) -> None:
     client = World().client()
     overhead = len(encode_command([b"SET", b"k", b"x" * MEGABYTE])) - MEGABYTE
     sizes = [MEGABYTE - 1, MEGABYTE, 3 * MEGABYTE, 10]
@@ -31,10 +31,10 @@ def test_a_request_of_a_megabyte_is_noted_however_it_is_cut(read_bytes: int) -> 
     while client.server.wants_turn:
         client.server.begin_turn(client.server.keyspace.now_ms)
     assert client.received() == ["OK"] * len(sizes)
-    assert noted(client, "large-request") == [(MEGABYTE, "SET"), (3 * MEGABYTE, "SET")]
+    assert logged(client, "large-request") == [(MEGABYTE, "SET"), (3 * MEGABYTE, "SET")]
 
 
-def test_a_reply_of_a_megabyte_is_noted_from_a_command_a_transaction_and_a_wait() -> None:
+def test_large_replies_of_commands_transactions_and_blocked_pops_are_logged() -> None:
     world = World()
     client, waiting = world.client(), world.client()
     framing = len(b"$1048576\r\n\r\n")
@@ -46,8 +46,8 @@ def test_a_reply_of_a_megabyte_is_noted_from_a_command_a_transaction_and_a_wait(
         client(*words)
     waiting.send(encode_command([b"BLPOP", b"list", b"0"]))
     client("RPUSH", "list", "x" * MEGABYTE)
-    assert [name for _, name in noted(client, "large-reply")] == ["GET", "EXEC", "BLPOP"]
-    assert noted(client, "large-reply")[0] == (MEGABYTE, "GET")
+    assert [name for _, name in logged(client, "large-reply")] == ["GET", "EXEC", "BLPOP"]
+    assert logged(client, "large-reply")[0] == (MEGABYTE, "GET")
 
 
 def test_each_log_has_its_length_and_can_be_turned_off() -> None:
@@ -86,7 +86,7 @@ LINES = (
 
 @pytest.mark.peers
 @needs(VALKEY9_SERVER)
-def test_sizes_are_those_that_valkey_notes() -> None:
+def test_logged_sizes_match_valkey() -> None:
     def entries(ask: Any) -> list[Any]:
         ask("CONFIG", "SET", "commandlog-request-larger-than", 0, "commandlog-reply-larger-than", 0)
         for line in LINES:

@@ -15,7 +15,7 @@ from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.effects import Shutdown
 from shoal.node.server.server import Server
 from tests.unit.runtime.disk.aof_node import AofNode
-from tests.unit.server.client import Client, CommandTimer, World
+from tests.unit.server.client import Client, SteppingClock, World
 from tests.unit.server.replication.test_replication import Pair, contents, linked_pair
 
 SLOW = b"redis.call('incr', KEYS[1]) for i = 1, 400000 do end return redis.call('incr', KEYS[1])"
@@ -26,7 +26,7 @@ LOADING = "LOADING Redis is loading the dataset in memory"
 
 def let_time_pass(server: Server) -> None:
     """Each look at the clock finds it a second later."""
-    timer = CommandTimer()
+    timer = SteppingClock()
     timer.step_us = 1_000_000
     server.timer.clock_ns = timer
     server.config.busy_reply_threshold = 1

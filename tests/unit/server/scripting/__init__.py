@@ -1,0 +1,1 @@
+"""Tests of scripts running in a server."""

@@ -1,4 +1,4 @@
-"""A script in the debugger: others are served meanwhile, and whatever its user does, the node goes on."""
+"""The node stays responsive while a script is in the debugger."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ WRITES = "redis.call('set', 'k', 1)\nreturn 'done'"
 
 
 class Debugging:
-    """A client whose script stands at its first line."""
+    """A client whose script is stopped at its first line."""
 
     def __init__(self, script: str, **directives: object) -> None:
         self.world = World(**directives)
@@ -23,12 +23,12 @@ class Debugging:
         assert self("EVAL", script, "0")[0][0] == "* Stopped at 1, stop reason = step over"
 
     def __call__(self, *words: str) -> list[Any]:
-        """Say something; everything that is told until the script waits again, or is over."""
+        """Send a command and return all output until the script stops again or ends."""
         self.client.send(encode_command([word.encode() for word in words]))
-        self.settle()
+        self.run_turns()
         return self.client.received()
 
-    def settle(self) -> None:
+    def run_turns(self) -> None:
         while self.world.server.wants_turn:
             self.world.pass_time(0)
 
@@ -37,7 +37,7 @@ class Debugging:
         return not self.world.server.scripts.suspension.is_suspended
 
 
-def test_others_are_told_that_the_node_is_busy_and_nothing_turns_meanwhile() -> None:
+def test_a_stopped_script_makes_others_get_busy_and_needs_no_turns() -> None:
     debugging = Debugging(WRITES)
     other = debugging.world.client()
     assert other("GET", "k").startswith("BUSY")
@@ -50,7 +50,7 @@ def test_others_are_told_that_the_node_is_busy_and_nothing_turns_meanwhile() -> 
 def test_a_script_whose_user_is_gone_runs_to_its_end() -> None:
     debugging = Debugging(WRITES)
     debugging.world.server.disconnect(debugging.client.session)
-    debugging.settle()
+    debugging.run_turns()
     assert debugging.is_over
     assert debugging.world.client()("GET", "k") == "1"
 
@@ -58,7 +58,7 @@ def test_a_script_whose_user_is_gone_runs_to_its_end() -> None:
 def test_another_client_may_kill_it() -> None:
     debugging = Debugging(WRITES)
     assert debugging.world.client()("SCRIPT", "KILL") == "OK"
-    debugging.settle()
+    debugging.run_turns()
     assert debugging.is_over
     [end, error] = debugging.client.received()
     assert end == ["<endsession>"] and "killed by user" in error
@@ -67,20 +67,20 @@ def test_another_client_may_kill_it() -> None:
 def test_breaking_the_protocol_is_the_same_as_leaving() -> None:
     debugging = Debugging(WRITES)
     debugging.client.send(b"*1\r\n:x\r\n")
-    debugging.settle()
+    debugging.run_turns()
     assert debugging.is_over
 
 
-def test_an_unfinished_command_may_not_grow_for_ever() -> None:
+def test_debugger_input_is_limited() -> None:
     debugging = Debugging(WRITES)
     debugging.client.send(b"*1\r\n$2000000\r\n" + b"x" * 1_100_000)
-    debugging.settle()
+    debugging.run_turns()
     assert debugging.is_over
     assert "max client buffer reached" in debugging.client.received()[-1]
 
 
 @pytest.mark.parametrize("command", [("c",), ("eval", "while true do end")])
-def test_what_never_ends_lets_others_in_and_may_be_killed(command: tuple[str, ...]) -> None:
+def test_an_endless_loop_in_the_debugger_can_be_killed(command: tuple[str, ...]) -> None:
     debugging = Debugging(SPINS, busy_reply_threshold=1)
     world = debugging.world
     world.timer.step_us = 1000
@@ -88,7 +88,7 @@ def test_what_never_ends_lets_others_in_and_may_be_killed(command: tuple[str, ..
     world.pass_time(0)
     assert world.client()("PING").startswith("BUSY")
     assert world.client()("SCRIPT", "KILL") == "OK"
-    debugging.settle()
+    debugging.run_turns()
     assert debugging.is_over
     assert world.client()("PING") == "PONG"
 

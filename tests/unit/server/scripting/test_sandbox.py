@@ -1,4 +1,4 @@
-"""What a script can reach, and that there is no way out of it: after each attempt the node goes on."""
+"""Scripts cannot escape the sandbox, and the node survives every attempt."""
 
 # ruff: noqa: E501 (a script is a line)
 
@@ -52,7 +52,7 @@ REACHABLE = {
     "struct": "pack size unpack",
     "table": "concat foreach foreachi getn insert maxn remove setn sort",
 }
-"""Everything there is, by table. What is not here is not to be reached."""
+"""Every name that a script may reach, by table."""
 
 ESCAPES = (
     "return os.execute('true')",
@@ -239,7 +239,7 @@ BOMBS = (
     "table.sort({3, 1, 2}, function() while true do end end)",
     "return setmetatable({}, {__index = function() while true do end end}).x",
 )
-"""What would not end by itself."""
+"""Scripts that run until they are killed."""
 
 
 ATTEMPTS = 10
@@ -265,10 +265,10 @@ def client(world: World) -> Client:
     return world.client()
 
 
-def looks_up(world: World, script: str = PROBE) -> int:
-    """How often a script of a known length lets the server look up from it.
+def count_polls(world: World, script: str = PROBE) -> int:
+    """How often the interpreter polls the server during a script of known length.
 
-    More often, and what watches an attempt goes on watching when it is over, at the cost of every later script.
+    A higher count means that an earlier script's hook is still installed and slows every later script.
     """
     world.timer.step_us = 1
     began_ns = world.timer.now_ns
@@ -278,7 +278,7 @@ def looks_up(world: World, script: str = PROBE) -> int:
 
 
 def attempt(world: World, script: str) -> object:
-    """What a script comes to that lets others have their turn whenever it can; each time they are answered."""
+    """Run a script that is suspended at every chance, check that others get BUSY, and return its reply."""
     client, other = world.client(), world.client()
     world.timer.step_us = 1000
     client.send(encode_command([b"EVAL", script.encode("utf-8", "surrogateescape"), b"0"]))
@@ -300,27 +300,31 @@ def test_a_script_reaches_what_is_listed_and_nothing_else(client: Client) -> Non
         assert kind != "userdata" or path == ".cjson.null", line
         table, name = path.rsplit(".", 1) if "." in path else ("", path)
         reached.setdefault(table.removeprefix("."), set()).add(name)
-    # what a string's methods are is the library itself, and what is not in _G raises
+    # string methods are the string library itself, and an unknown global raises
     assert reached.pop("<meta>") == {"__index"}
     assert reached == {table: set(names.split()) for table, names in REACHABLE.items()}
 
 
 @pytest.mark.parametrize("script", ESCAPES)
-def test_no_way_leads_out_and_the_node_goes_on(script: str, world: World, client: Client) -> None:
-    looks, memory_bytes = looks_up(world), world.server.scripts.memory_bytes
+def test_an_escape_attempt_fails_and_leaves_the_node_intact(
+    script: str, world: World, client: Client
+) -> None:
+    polls, memory_bytes = count_polls(world), world.server.scripts.memory_bytes
     reply = attempt(world, script)
-    told = reply[-1] if isinstance(reply, list) and script.startswith("return xpcall") else reply
-    assert told is None or is_error(told) or (isinstance(told, list) and "stack limit" in str(told)), reply
+    result = reply[-1] if isinstance(reply, list) and script.startswith("return xpcall") else reply
+    assert (
+        result is None or is_error(result) or (isinstance(result, list) and "stack limit" in str(result))
+    ), reply
     assert client("EVAL", "return ('%d'):format(41 + 1) .. string.rep('x', 2)", 0) == "42xx"
-    assert abs(looks_up(world) - looks) <= 1
+    assert abs(count_polls(world) - polls) <= 1
     assert world.server.scripts.memory_bytes - memory_bytes < LEFT_BYTES_MAX
 
 
 @pytest.mark.parametrize("script", BOMBS)
-def test_whatever_does_not_end_can_be_ended(script: str) -> None:
+def test_an_endless_script_can_be_killed(script: str) -> None:
     world = World(busy_reply_threshold=1)
     client, other = world.client(), world.client()
-    looks = looks_up(world)
+    polls = count_polls(world)
     world.timer.step_us = 1000
     client.send(encode_command([b"EVAL", script.encode(), b"0"]))
     for _ in range(ATTEMPTS):
@@ -332,16 +336,16 @@ def test_whatever_does_not_end_can_be_ended(script: str) -> None:
     (reply,) = client.received()
     assert "killed by user" in reply
     world.timer.step_us = 0
-    assert abs(looks_up(world) - looks) <= 1
+    assert abs(count_polls(world) - polls) <= 1
 
 
 def test_instructions_in_coroutines_count_however_they_are_divided(world: World) -> None:
     resumed = (
         "local c = coroutine.wrap(function() while true do for i = 1, 5000 do end coroutine.yield() end end)"
     )
-    anew = "local c = function() coroutine.wrap(function() for i = 1, 5000 do end end)() end"
-    for script in (resumed, anew):
-        assert looks_up(world, script + " for i = 1, 1000 do c() end return 'well'") >= 20
+    recreated = "local c = function() coroutine.wrap(function() for i = 1, 5000 do end end)() end"
+    for script in (resumed, recreated):
+        assert count_polls(world, script + " for i = 1, 1000 do c() end return 'well'") >= 20
 
 
 def test_line_breaks_in_an_error_take_no_longer_than_other_bytes(client: Client) -> None:
@@ -359,14 +363,14 @@ def is_error(reply: object) -> bool:
     return isinstance(reply, str) and reply.split(" ", 1)[0].isupper()
 
 
-def test_nothing_a_script_leaves_is_there_for_the_next(client: Client) -> None:
+def test_a_script_leaves_no_state_for_the_next(client: Client) -> None:
     client("EVAL", "pcall(function() table.insert(string, 1) end) pcall(rawset, _G, 'left', 1)", 0)
     assert "nonexistent global variable 'left'" in client("EVAL", "return left", 0)
     assert client("EVAL", "return #string", 0) == 0
     assert client("EVAL", "return #KEYS + #ARGV", 0) == 0
 
 
-def test_memory_a_script_filled_is_free_again_after_it(client: Client) -> None:
+def test_memory_is_released_after_a_script_exhausts_it(client: Client) -> None:
     for _ in range(3):
         reply = client("EVAL", "local t = {} while true do t[#t + 1] = ('x'):rep(1e6) .. #t end", 0)
         assert "not enough memory" in reply

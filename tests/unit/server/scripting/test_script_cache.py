@@ -34,7 +34,7 @@ def evict(ask: Ask) -> tuple[object, ...]:
     return before, kept(ask, range(8)), ask("EVALSHA", script(3)[1], 0)
 
 
-def test_of_scripts_sent_by_eval_those_used_last_are_kept() -> None:
+def test_the_least_recently_used_eval_scripts_are_evicted() -> None:
     world = World()
     before, after, answer = evict(world.client())
     assert before == [1] * (KEPT_FROM_EVAL + 1)
@@ -44,8 +44,8 @@ def test_of_scripts_sent_by_eval_those_used_last_are_kept() -> None:
     assert fields(world.client()("INFO", "memory"))["number_of_cached_scripts"] == str(KEPT_FROM_EVAL + 1)
 
 
-def test_one_that_is_loaded_later_stays_as_well() -> None:
-    """Redis 8.0 lets it go; but its client was told that it may use the digest from now on."""
+def test_script_load_protects_a_script_that_eval_cached() -> None:
+    """Redis 8.0 evicts it, although its client now relies on the digest."""
     client = World().client()
     client("EVAL", script(1)[0], 0)
     client("SCRIPT", "LOAD", script(1)[0])

@@ -24,7 +24,7 @@ def client(world: World) -> Client:
 
 
 def spin(world: World, client: Client, script: str = ENDLESS) -> None:
-    """Begin a script that does not end, and let its time run out."""
+    """Start a long script and let it become busy."""
     world.timer.step_us = 6_000_000
     client.send(command("EVAL", script, "0"))
     assert client.received() == []
@@ -66,8 +66,8 @@ def test_a_script_in_a_transaction_is_one_of_its_replies(client: Client) -> None
 def test_a_script_reads_long_ranges_of_a_list_as_any_other(client: Client, resp: int) -> None:
     elements = [str(number * number) for number in range(300)]
     client("RPUSH", "list", *elements)
-    look = f"redis.setresp({resp}); local all = redis.call('LRANGE', 'list', 1, -2)"
-    assert client("EVAL", look + " return {#all, all[1], all}", 0) == [298, "1", elements[1:-1]]
+    script = f"redis.setresp({resp}); local all = redis.call('LRANGE', 'list', 1, -2)"
+    assert client("EVAL", script + " return {#all, all[1], all}", 0) == [298, "1", elements[1:-1]]
 
 
 def test_a_watched_key_changed_by_a_script_fails_the_transaction(world: World, client: Client) -> None:
@@ -83,7 +83,7 @@ def test_time_stands_still_within_a_script(client: Client) -> None:
     assert client("EVAL", script, 0) == "v"
 
 
-def test_others_are_answered_busy_until_the_script_is_killed(world: World, client: Client) -> None:
+def test_others_get_busy_until_the_script_is_killed(world: World, client: Client) -> None:
     spin(world, client)
     other = world.client()
     assert other("GET", "k").startswith("BUSY Redis is busy running a script. You can only call SCRIPT KILL")
@@ -108,7 +108,7 @@ def test_a_script_cannot_catch_that_it_is_killed(world: World, client: Client) -
     assert client("EVAL", "return 1", 0) == 1
 
 
-def test_a_busy_script_is_told_what_has_changed_meanwhile(world: World, client: Client) -> None:
+def test_a_busy_script_sees_a_change_of_role(world: World, client: Client) -> None:
     spin(world, client, "for i = 1, 3000000 do end return redis.pcall('set', 'k', 'v')")
     world.server.gates.is_primary = False
     while world.server.wants_turn:
@@ -126,7 +126,7 @@ def test_a_script_that_has_written_cannot_be_killed(world: World, client: Client
     assert other("GET", "k") == "v"
 
 
-def test_a_transaction_with_a_long_script_goes_on_where_it_was(world: World, client: Client) -> None:
+def test_a_transaction_resumes_after_its_suspended_script(world: World, client: Client) -> None:
     for words in (
         ("MULTI",),
         ("SET", "a", "1"),
@@ -162,13 +162,13 @@ def test_an_error_inside_a_script_is_one_error_and_a_failed_call_of_both(client:
     assert "failed_calls=3" in next(line for line in stats.split("\r\n") if line.startswith("cmdstat_eval:"))
 
 
-def test_a_script_writes_to_the_log_or_to_replicas_alone(world: World, client: Client) -> None:
+def test_set_repl_selects_the_aof_or_the_replicas(world: World, client: Client) -> None:
     server = world.server
-    told: dict[str, bytes] = {"log": b"", "replicas": b""}
+    propagated: dict[str, bytes] = {"log": b"", "replicas": b""}
 
     def reader(name: str) -> Callable[[object, bytes], None]:
         def append(operations: object, rendered: bytes) -> None:
-            told[name] += rendered
+            propagated[name] += rendered
 
         return append
 
@@ -180,7 +180,9 @@ def test_a_script_writes_to_the_log_or_to_replicas_alone(world: World, client: C
         for name in ("NONE", "AOF", "REPLICA", "ALL"):
             client("EVAL", f"redis.set_repl(redis.REPL_{name}) return redis.call('set', '{name}', 1)", 0)
         client("SET", "later", 1)
-    written = {name: [key for key in KEPT if b"\r\n%b\r\n" % key in data] for name, data in told.items()}
+    written = {
+        name: [key for key in KEPT if b"\r\n%b\r\n" % key in data] for name, data in propagated.items()
+    }
     assert written == {"log": [b"AOF", b"ALL", b"later"], "replicas": [b"REPLICA", b"ALL", b"later"]}
 
 
@@ -197,7 +199,7 @@ def test_exec_is_refused_for_what_its_scripts_declare(world: World, client: Clie
     assert other("EXEC") == [1]
 
 
-def test_a_test_may_let_scripts_run_any_command() -> None:
+def test_debug_can_allow_scripts_to_run_any_command() -> None:
     client = World(enable_debug_command="yes").client()
     script = "return tostring(redis.call('client', 'getname'))"
     assert "not allowed from script" in client("EVAL", script, 0)
@@ -233,7 +235,7 @@ DEPRECATED = {
 }
 
 
-def test_the_deprecated_functions_reach_what_is_the_scripts_own() -> None:
+def test_deprecated_functions_reach_only_the_scripts_own_state() -> None:
     client = World(lua_enable_deprecated_api=True).client()
     assert {script: client("EVAL", script, 0) for script in DEPRECATED} == DEPRECATED
 
