@@ -101,7 +101,7 @@ def test_a_replica_answers_while_its_primarys_script_runs_and_claims_no_more_tha
     pair, client = pair_with_slow_script()
     before, primary = pair.replica.replication.history.offset, pair.primary.replication
     assert client("SCRIPT", "KILL").startswith("UNKILLABLE The busy script was sent by a master instance")
-    primary.pass_on(encode_command((b"INCR", b"count")))
+    primary.stream.forward(encode_command((b"INCR", b"count")))
     pair.carry_out()
     pair.deliver()
     assert pair.replica.replication.history.offset == before < primary.history.offset
