@@ -39,7 +39,6 @@ from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.shutdown import ShutdownSequence
-from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.effects import (
@@ -138,8 +137,7 @@ class Node:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""
         server = self.server
         settings = apply_config(server.config, ClusterSettings())
-        cluster = ClusterMode(server, settings, server.rng, saved, steady_ms())
-        server.cluster = cluster
+        cluster = server.join_cluster(settings, server.rng, saved, steady_ms())
         assert self.nodes_file is not None
         saves = NodesFileSaves(cluster, self.nodes_file, self.log, is_saved=saved is not None)
         self.use_nodes_file_saves(saves)
@@ -267,7 +265,7 @@ class Node:
 
     def _has_work_without_clients(self) -> bool:
         """Whether the server needs more turns even if no socket becomes ready."""
-        return self.server.active_expiry.is_behind or self.server.scripts.suspension.wants_turn
+        return self.server.active_expiry.is_behind or self.server.suspension.wants_turn
 
     def _save(self, waiting: Session | None) -> None:
         """Start a snapshot, or defer it while a script is suspended.

@@ -88,7 +88,7 @@ def register_server_hooks(server: ServerParts) -> None:
         (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
         (["rdb-field-expiry-format"], lambda: _apply_field_expiry_format(context)),
         (["appendfsync"], lambda: _apply_appendfsync(context, server.aof)),
-        (["client-output-buffer-limit"], server.client_limits.note_limits),
+        (["client-output-buffer-limit"], server.client_limits.apply_config),
         (["notify-keyspace-events"], lambda: notify_as_configured(context, server.pubsub)),
         (["maxmemory-clients", "maxmemory"], server.client_eviction.apply_config),
         (["tracking-table-max-keys"], server.tracking.limit_table),

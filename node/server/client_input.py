@@ -25,7 +25,7 @@ COMMANDS_PER_CLIENT_PER_TURN = 1000
 PARSE_BYTES = 64 * 1024
 """How much of `read_ahead` is parsed at a time: about one client's share of a turn."""
 
-READ_ON_BYTES = 1024 * 1024
+LARGE_READ_BYTES = 1024 * 1024
 """How much of a large argument is read or parsed in one turn."""
 
 LEFT_OVER_NS = 5_000_000
@@ -125,7 +125,7 @@ class ClientInput:
                 return True
         if session.pending or session.read_ahead or session.blocked is not None:
             session.read_ahead += data
-            self._client_limits.put_aside.append(session)
+            self._client_limits.deferred.append(session)
             if session.debugs_scripts:
                 self._scripts.debugger_input(session)
             return True
@@ -180,7 +180,7 @@ class ClientInput:
         if session.closing or session.blocked is not None:
             return
         if isinstance(error, QueryBufferExceeded):
-            self._context.statistics.clients_that_sent_too_much += 1
+            self._context.statistics.query_limit_disconnections += 1
             self._context.drop(session, "its unfinished command exceeds client-query-buffer-limit")
             return
         session.send(CommandError(f"ERR Protocol error: {error}".encode("latin-1")))
@@ -205,7 +205,7 @@ def _next_part(session: Session) -> bytes:
     parser = session.parser
     if parser.has_more:
         return b""
-    size = max(PARSE_BYTES, min(parser.lacking, READ_ON_BYTES))
+    size = max(PARSE_BYTES, min(parser.lacking, LARGE_READ_BYTES))
     part = bytes(session.read_ahead[:size])
     del session.read_ahead[:size]
     return part

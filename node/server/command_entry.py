@@ -51,13 +51,13 @@ class CommandEntry:
         "is_write",
         "key_position",
         "key_slice",
-        "looks_beyond_keys",
         "max_args",
         "may_be_queued",
         "min_args",
         "names_keys",
         "nanoseconds",
         "needs_slot",
+        "reads_server_state",
         "rejected_calls",
         "runs_in_scripts",
         "script_at",
@@ -97,7 +97,7 @@ class CommandEntry:
         is_queued = spec.name not in RUN_INSIDE_MULTI and not spec.flags & Flag.NO_MULTI
         self.may_be_queued = is_queued and not self.script_at
         """Whether MULTI can queue it on the fast path. A script's flags must be looked up first."""
-        self.looks_beyond_keys = not spec.keys or bool(self.script_at)
+        self.reads_server_state = not spec.keys or bool(self.script_at)
         """Whether it may read state other than its keys, such as the replication offset."""
         self.reset_statistics()
 

@@ -62,13 +62,13 @@ class CommandTable:
         reword = REWORDINGS.get(entry.spec.name)
         return entry, argv if reword is None else reword(argv)
 
-    def look_up(self, words: Sequence[bytes]) -> CommandEntry | None:
+    def look_up(self, argv: Sequence[bytes]) -> CommandEntry | None:
         """Find a command without checking its arity."""
-        name = words[0].lower()
+        name = argv[0].lower()
         children = self.subcommands.get(name)
         if children is None:
             return self.entries.get(name)
-        return children.get(words[1].lower()) if len(words) > 1 else self._bare_containers.get(name)
+        return children.get(argv[1].lower()) if len(argv) > 1 else self._bare_containers.get(name)
 
     def find(self, argv: Arguments) -> CommandEntry:
         """Find a command. Raises CommandError if it is unknown or has the wrong arity."""
@@ -114,7 +114,7 @@ class CommandTable:
 
     def _rename(self, renaming: Renaming) -> None:
         """Rename a command, or remove it if the new name is empty."""
-        name, new_name = [word.lower().encode("utf-8", "surrogateescape") for word in renaming[:2]]
+        name, new_name = [argument.lower().encode("utf-8", "surrogateescape") for argument in renaming[:2]]
         entry = self.entries.pop(name, None)
         self.entries.pop(name.upper(), None)
         children = self.subcommands.pop(name, None)
@@ -133,16 +133,16 @@ class CommandTable:
 
 def _unknown_command(argv: Arguments) -> bytes:
     shown = b""
-    for word in argv[1:]:
+    for argument in argv[1:]:
         if len(shown) >= _LONGEST_QUOTED:
             break
-        shown += _quoted(word, _LONGEST_QUOTED - len(shown)) + b" "
+        shown += _quoted(argument, _LONGEST_QUOTED - len(shown)) + b" "
     name = _quoted(argv[0], _LONGEST_QUOTED)
     return b"ERR unknown command %b, with args beginning with: %b" % (name, shown)
 
 
-def _quoted(word: bytes, longest: int) -> bytes:
-    return b"'%b'" % quoted(word)[:longest]
+def _quoted(argument: bytes, longest: int) -> bytes:
+    return b"'%b'" % quoted(argument)[:longest]
 
 
 def _wrong_arity(full_name: str) -> str:

@@ -100,7 +100,7 @@ class Dispatcher:
                 else:
                     if entry is not timer.shared_by:
                         timer.begin(entry)
-                        if entry.looks_beyond_keys:
+                        if entry.reads_server_state:
                             propagation.flush()
                     session.last_entry, timer.latest = entry, (session, argv)
                     changes = keyspace.changes

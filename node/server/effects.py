@@ -1,50 +1,51 @@
-"""What a server wants the runtime to do, in order; the law of the list is that of `shoal.cluster.effects`."""
+"""The actions that a server asks its runtime to perform. As in `shoal.cluster.effects`, order matters.
+
+An effect's `waiting` client is blocked until the runtime replies to it.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from shoal.cluster.effects import Effect
 from shoal.cluster.view import Node
 from shoal.node.persistence.restore_keys_payload import MovingKey
-
-if TYPE_CHECKING:
-    from shoal.node.server.session import Session
+from shoal.node.server.session import Session
 
 
 @dataclass(frozen=True, slots=True)
 class SaveSnapshot:
-    """Write a snapshot to disk: in the background, or while `waiting` is blocked until it is done."""
+    """Save a snapshot, in the background unless a client is `waiting`."""
 
     waiting: Session | None
 
 
 @dataclass(frozen=True, slots=True)
 class AppendToAof:
-    """Append what the turn changed to the append-only file, in one write. First in its list."""
+    """Append the turn's writes to the AOF with one system call. Always the first effect."""
 
     data: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class FsyncAof:
-    """Make what was appended durable before anything behind this is done."""
+    """Make the AOF durable before any later effect is performed."""
 
 
 @dataclass(frozen=True, slots=True)
 class RewriteAof:
-    """Rewrite the append-only file from the data there is now; `waiting` is told once that has begun."""
+    """Start an AOF rewrite. The reply is sent once it has started."""
 
     waiting: Session | None
 
 
 @dataclass(frozen=True, slots=True)
 class LoadSnapshot:
-    """Put the snapshot on disk in the place of all data, as a restart would; `waiting` is told.
+    """Replace the dataset with the snapshot on disk, as a restart would.
 
-    With `save` it is written before. Without `flush` it is added to the data there are; `merge` says that it
-    may replace some of them.
+    With `save`, the snapshot is written first. Without `flush`, it is added to the dataset, and `merge`
+    allows it to overwrite existing keys.
     """
 
     waiting: Session
@@ -55,37 +56,38 @@ class LoadSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class LoadAof:
-    """Replace all data by those of the append-only file; `waiting` is told when that is done."""
+    """Replace the dataset with the contents of the AOF."""
 
     waiting: Session
 
 
 @dataclass(frozen=True, slots=True)
 class RestartAof:
-    """All data were replaced by a primary's: what the append-only file holds is a past that is over."""
+    """Start a new AOF, because a full sync has replaced the dataset."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceSnapshot:
-    """Give up the snapshot that is being written. Where there are save points, write another at once.
+    """Abort the snapshot in progress and, if there are save points, save a new one at once.
 
-    After FLUSHALL, so that what was deleted does not come back with a restart; it is soon done then.
+    This follows FLUSHALL, so that a restart does not bring the keys back. An empty snapshot is quick to
+    write.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class SaveForReplicas:
-    """Write the snapshot to disk that replicas wait for, if that can begin now."""
+    """Start the snapshot for a disk-based full sync, if that is possible now."""
 
 
 @dataclass(frozen=True, slots=True)
 class GiveUpSnapshot:
-    """Write no further at the snapshot that replicas waited for."""
+    """Abort the snapshot for a disk-based full sync."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadSnapshot:
-    """Read a part of a snapshot's file for a replica, without anybody waiting for the disk."""
+    """Read part of a snapshot file for a replica, in the background."""
 
     transfer_id: int
     session_id: int
@@ -95,17 +97,17 @@ class ReadSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class CloseSnapshot:
-    """No more of this snapshot's file is wanted."""
+    """Close the snapshot file of a finished transfer."""
 
     transfer_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class Shutdown:
-    """End the process, after a snapshot if `save` (None: as configured). If that fails, `waiting` is told.
+    """Exit, after a snapshot if `save` is set (None: as configured). Only a failure gets a reply.
 
-    It waits for replicas that lack something, up to `shutdown-timeout`, unless it is to end `now`.
-    With `force` the process ends even if the snapshot cannot be written.
+    Unless `now` is set, lagging replicas get up to `shutdown-timeout` to catch up. With `force`, the process
+    exits even if the snapshot fails.
     """
 
     waiting: Session | None
@@ -116,26 +118,26 @@ class Shutdown:
 
 @dataclass(frozen=True, slots=True)
 class AbortShutdown:
-    """Do not end after all, if the process is still waiting to; `waiting` is told."""
+    """Cancel a shutdown that is still waiting."""
 
     waiting: Session
 
 
 @dataclass(frozen=True, slots=True)
 class CloseSession:
-    """Hang up on a client at once, without sending what it is still owed."""
+    """Close a connection at once, discarding its unsent output."""
 
     session: Session
 
 
 @dataclass(frozen=True, slots=True)
 class RoleChanged:
-    """The node is a replica now and was a primary, or the other way round."""
+    """The node has changed from primary to replica, or back."""
 
 
 @dataclass(frozen=True, slots=True)
 class OpenPrimaryLink:
-    """Connect to the primary after a while. What becomes of it goes to whoever is `link_by_id` it."""
+    """Connect to the primary after a delay. Events are reported to `Replication.link_by_id(link)`."""
 
     link: int
     host: str
@@ -145,7 +147,7 @@ class OpenPrimaryLink:
 
 @dataclass(frozen=True, slots=True)
 class SendToPrimary:
-    """Write bytes to this connection, if it still stands."""
+    """Send bytes over this connection, if it is still open."""
 
     link: int
     data: bytes
@@ -160,9 +162,9 @@ class ClosePrimaryLink:
 
 @dataclass(frozen=True, slots=True)
 class MigrateKeys:
-    """An effect: send these keys to another node, and call `finish` with what it said.
+    """Send keys to another node, then call `KeysInFlight.finish` with the result.
 
-    The values are the dataset's own: nobody writes to them while they are `held`.
+    The values are not copies. Writes to them are held while they are in flight.
     """
 
     session: Session
@@ -172,23 +174,39 @@ class MigrateKeys:
     timeout_ms: int
     keys: tuple[MovingKey, ...]
     along: tuple[MovingKey, ...] = ()
-    """Keys nobody asked for that go as well if that costs nothing more, see `emptying`."""
+    """Extra keys to send if the target accepts them. See `cluster/migrate_ahead.py`."""
     copy: bool = False
     replace: bool = False
     credentials: tuple[bytes, ...] = ()
     towards: Node | None = None
-    """The node at this address, if the keys' slot is open towards it."""
+    """The node at this address, if the keys' slot is migrating to it."""
 
     @property
     def names(self) -> list[bytes]:
-        """Every key that is on its way, those that go along included."""
+        """All keys in flight, including the extra ones."""
         return [moving.key for moving in (*self.keys, *self.along)]
 
 
 ServerEffect: TypeAlias = (
-    "Effect"
-    " | AppendToAof | FsyncAof | RewriteAof | LoadAof | LoadSnapshot | RestartAof"
-    " | SaveSnapshot | ReplaceSnapshot | SaveForReplicas | GiveUpSnapshot | ReadSnapshot | CloseSnapshot"
-    " | Shutdown | AbortShutdown"
-    " | CloseSession | RoleChanged | OpenPrimaryLink | SendToPrimary | ClosePrimaryLink | MigrateKeys"
+    Effect
+    | AppendToAof
+    | FsyncAof
+    | RewriteAof
+    | LoadAof
+    | LoadSnapshot
+    | RestartAof
+    | SaveSnapshot
+    | ReplaceSnapshot
+    | SaveForReplicas
+    | GiveUpSnapshot
+    | ReadSnapshot
+    | CloseSnapshot
+    | Shutdown
+    | AbortShutdown
+    | CloseSession
+    | RoleChanged
+    | OpenPrimaryLink
+    | SendToPrimary
+    | ClosePrimaryLink
+    | MigrateKeys
 )

@@ -57,7 +57,7 @@ class Propagation:
         elif propagated is AS_TYPED:
             self._record_message(session, argv)
         else:
-            self.operations += [(session.db.index, words) for words in propagated]
+            self.operations += [(session.db.index, argv) for argv in propagated]
 
     def _record_message(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
         """Record a command such as PUBLISH, which replicas need and the AOF does not."""
@@ -114,7 +114,7 @@ class Propagation:
         """Send commands that are not writes to the replicas only."""
         if self.stream.is_recording:
             self.flush()
-            operations = [(0, words) for words in commands]
+            operations = [(0, argv) for argv in commands]
             self.stream.append(operations, render_each(operations))
 
     def propagate_each(self) -> None:

@@ -1,11 +1,6 @@
-"""A node without its sockets: the dataset, the clients, and what one turn does with them.
+"""Creates and connects the parts of a server, and runs their work at the start of each turn.
 
-The runtime calls `begin_turn`, hands over what was read with `receive`, and then carries out what has
-gathered: `effects` in order, the replication stream, and what is `outgoing` for each client. Time comes
-in through `begin_turn`; randomness and the clock of the stopwatch are handed in at the start.
-
-A command's way goes on in `dispatch.py`. What else a server does has a file of its own, named like the
-attribute that `Server` has for it: `propagation.py`, `active_expiry.py`, `clients/tracking.py` and so on.
+The package docstring explains how a runtime drives a `Server`. A command's path starts in `client_input.py`.
 """
 
 from __future__ import annotations
@@ -13,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
 
-from shoal.cluster.events import ReplicationProgress
+from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
+from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.view import SavedConfig
 from shoal.node.resp.replies import Reply
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
@@ -29,6 +25,7 @@ from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.command_entry import CommandEntry
@@ -58,12 +55,9 @@ from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.server_session import ReplaySession, ScriptSession, ServerSession
 from shoal.node.server.session import Session
 
-if TYPE_CHECKING:
-    from shoal.node.server.cluster.cluster_mode import ClusterMode
-
 
 class Server:
-    """One node."""
+    """One node without its I/O. The runtime and command handlers reach all parts through it."""
 
     def __init__(
         self, config: Config, rng: Random, clock_ns: Callable[[], int], *, now_ms: int, run_id: str
@@ -118,7 +112,7 @@ class Server:
     def _create_command_sources(self, context: ServerContext) -> None:
         """The primary and the AOF, then scripts, then clients."""
         table, runner = self.table, self.runner
-        self.suspension = Suspension(context, table, runner, self.tracking, self.suspension_ended)
+        self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
         self.replay = Replay(table, runner, self.suspension, partial(ReplaySession, self))
         self.replication = Replication(
             context,
@@ -160,14 +154,14 @@ class Server:
     # --- turns -------------------------------------------------------------------------------------
 
     def begin_turn(self, now_ms: int, steady_ms: int | None = None) -> None:
-        """Note the time, expire what is due, wake whom time wakes, and go on with what was left over.
+        """Set the time, run the work that is due, and continue with left-over commands.
 
-        Both clocks are the keyspace's. Where nobody corrects the calendar, one number is enough.
+        `now_ms` is Unix time and `steady_ms` is monotonic. Without `steady_ms`, `now_ms` serves as both.
         """
         keyspace = self.keyspace
         keyspace.now_ms = now_ms
         steady_ms = now_ms if steady_ms is None else steady_ms
-        if steady_ms != keyspace.steady_ms:  # one number for a millisecond: keys used in it refer to it
+        if steady_ms != keyspace.steady_ms:  # keys accessed in the same millisecond share one int object
             keyspace.steady_ms = steady_ms
         self.statistics.turns += 1
         if steady_ms >= self.statistics.next_sample_ms:
@@ -192,7 +186,7 @@ class Server:
 
     @property
     def wants_turn(self) -> bool:
-        """Whether there is work that waits for no client: the next turn need not wait either."""
+        """Whether work is pending, so that the next turn should start without waiting for input."""
         return (
             bool(self.runnable or self.blocked_on_keys.ready or self.eviction.is_evicting)
             or self.replication.wants_turn
@@ -202,11 +196,10 @@ class Server:
 
     @property
     def is_saving(self) -> bool:
-        """Whether all data are being written to disk, a slice whenever this server has had its turns."""
+        """Whether a snapshot or an AOF rewrite is being written between turns."""
         return self.rdb.in_progress_since is not None or self.aof.rewriting_since is not None
 
     def _tick(self) -> None:
-        """A few times a second: how fast counters rise, how much memory is used."""
         steady_ms = self.keyspace.steady_ms
         self.statistics.sample(steady_ms, self.dispatcher.commands_processed)
         if steady_ms >= self.client_limits.next_ms:
@@ -215,12 +208,12 @@ class Server:
         self.imported_keys.tick()
 
     def _replace_snapshot(self) -> None:
-        """Everything was deleted: no snapshot under way is of use any more."""
+        """Abandon the snapshots in progress after the dataset was flushed."""
         self.effects.append(ReplaceSnapshot())
         self.replication.full_sync.abort_diskless()
 
     def take_effects(self) -> list[ServerEffect]:
-        """What is to be done next, in order: what must be on disk first comes first."""
+        """Remove and return the pending effects, in order. Those of the AOF come first."""
         effects = self.effects[:]
         self.effects.clear()
         return self.aof.effects() + effects if self.aof.pending else effects
@@ -228,14 +221,14 @@ class Server:
     # --- clients -----------------------------------------------------------------------------------
 
     def connect(self, address: str, local_address: str) -> ServerSession:
-        """A client has connected."""
+        """Create the session of a new connection."""
         self.statistics.connections_received += 1
         session = ServerSession(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
         return session
 
     def all_clients(self) -> list[Session]:
-        """Everybody with a connection; the primary, whose stream a replica reads, counts as one."""
+        """All clients, including the primary link while it is up."""
         primary_link = self.replication.primary_link
         primary = [primary_link.session] if primary_link is not None and primary_link.is_connected else []
         return [*self.sessions.values(), *primary]
@@ -245,7 +238,7 @@ class Server:
         self.input.run_pending(session)
 
     def disconnect(self, session: Session) -> None:
-        """A client is gone; whatever it waited for, watched or was owed is dropped."""
+        """Release everything that a closed connection held."""
         self.sessions.pop(session.id, None)
         self.blocked.forget(session)
         if session.debugs_scripts:
@@ -260,7 +253,7 @@ class Server:
         session.closing = True
         session.forget_input()
 
-    # --- gates -------------------------------------------------------------------------------------
+    # --- state -------------------------------------------------------------------------------------
 
     @property
     def is_primary(self) -> bool:
@@ -280,16 +273,16 @@ class Server:
         self.context.host = host
 
     def begin_loading(self, total_bytes: int = 0) -> None:
-        """All data are about to come from files: until `end_loading` few commands may run."""
+        """Refuse most commands until `end_loading`."""
         self.rdb.begin_loading(total_bytes)
 
     def end_loading(self) -> None:
-        """The data are there, or will not be."""
+        """Accept commands again, whether or not loading succeeded."""
         self.rdb.end_loading()
-        self.suspension_ended()
+        self._catch_up_with_primary()
 
-    def suspension_ended(self) -> None:
-        """What held everybody up is over: a command, or loading."""
+    def _catch_up_with_primary(self) -> None:
+        """Apply what the primary sent during a suspended script or during loading."""
         if self.replication.primary_link is not None:
             self.replication.primary_link.catch_up()
 
@@ -302,21 +295,27 @@ class Server:
         self.keyspace.reset_statistics()
         self.dispatcher.reset_statistics()
 
-    # --- role and cluster ----------------------------------------------------------------------------
+    # --- role and cluster --------------------------------------------------------------------------
 
     @property
     def role_name(self) -> bytes:
-        """`master` or `replica`, as HELLO says it."""
+        """The role as HELLO reports it."""
         return b"master" if self.is_primary else b"replica"
 
     def become_primary(self) -> None:
-        """Stop following another node."""
+        """Stop replicating."""
         self.replication.become_primary()
 
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from another node."""
         self.replication.follow_primary(host, port)
 
-    def replication_progress(self) -> ReplicationProgress:
-        """How far the data stream of this node is, for the cluster machine."""
-        return self.replication.progress()
+    def join_cluster(
+        self, settings: ClusterSettings, rng: Random, saved: SavedConfig | None, now_ms: int
+    ) -> ClusterMode:
+        """Start the cluster state machine, from the contents of nodes.conf if there are any."""
+        machine = ClusterMachine(settings, rng, KeyCounts(self.keyspace), saved, now_ms)
+        self.cluster = ClusterMode(
+            self.context, machine, self.replication, self.propagation, self.blocked_on_keys, self.pubsub
+        )
+        return self.cluster

@@ -25,7 +25,7 @@ MIN_ELEMENT_BYTES = len(b"$0\r\n\r\n")
 class ServerSession(Session):
     """A client of a server."""
 
-    __slots__ = ()
+    __slots__ = ("server",)
 
     def __init__(self, server: Server, session_id: int, address: str, local_address: str) -> None:
         super().__init__(server.keyspace, server.rng, server.encoding_limits, server.acl.default)

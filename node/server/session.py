@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from operator import attrgetter
 from random import Random
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from shoal.node.commands.call import Call
 from shoal.node.dataset.database import Database
@@ -24,9 +24,6 @@ from shoal.node.server.clients.client_state import Blocked, ReplyMode, Subscript
 from shoal.node.server.clients.transaction import Transaction
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.flag_input import FlagInput
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import Server
 
 UNIX_SOCKET_PORT = ":0"
 """The port in the address of a Unix socket client."""
@@ -79,14 +76,11 @@ class Session(Call, ABC):
         "read_ahead",
         "resp",
         "restricted",
-        "server",
         "time_us",
         "watched",
         "watched_changed",
         "write_offset",
     )
-
-    server: Server
 
     takes_replies: ClassVar[bool] = True
 

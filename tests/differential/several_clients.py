@@ -51,7 +51,7 @@ class OurClients:
     def send(self, name: str, argv: list[str]) -> None:
         server = self.world.server
         server.receive(self.clients[name].session, encode_command(with_ids(argv, self.ids)))
-        if server.tracking.has_news:
+        if server.tracking.has_broadcasts:
             server.tracking.broadcast()
 
     def wait(self, milliseconds: int) -> None:

@@ -161,7 +161,7 @@ class AppendOnlyFile:
         What a suspended script has changed so far would be in the base, and come again in the increment.
         """
         server = self.server
-        return server.rdb.in_progress_since is not None or server.scripts.suspension.is_suspended
+        return server.rdb.in_progress_since is not None or server.suspension.is_suspended
 
     def _begin(self) -> bool:
         aof = self.server.aof

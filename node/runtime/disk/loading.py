@@ -114,7 +114,7 @@ async def _load_in_slices(loading: Slices[object], server: Server) -> None:
         is_early = (
             progress is not None and progress.loaded_bytes < config.loading_process_events_interval_bytes
         )
-        if not is_early or config.key_load_delay > 0 or server.scripts.suspension.is_suspended:
+        if not is_early or config.key_load_delay > 0 or server.suspension.is_suspended:
             await after_loading(config, keys)
 
 

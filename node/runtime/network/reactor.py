@@ -32,8 +32,8 @@ from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE
 from shoal.node.runtime.process.clock import both_ms
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD, collect_young
-from shoal.node.server.client_input import READ_ON_BYTES
-from shoal.node.server.clients.client_limits import is_owed_too_much
+from shoal.node.server.client_input import LARGE_READ_BYTES
+from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
@@ -154,7 +154,7 @@ class Reactor:
             else:
                 self._receive_full_read(connection, data)
         server.receive_all(received)
-        if server.client_limits.put_aside:
+        if server.client_limits.deferred:
             self._mute_flooding_clients()
         self.finish_turn()
 
@@ -169,7 +169,7 @@ class Reactor:
         A turn per 64 KiB would cost more than the copying. This is skipped while earlier commands wait: new
         input would be buffered instead of parsed, so the parser's count of missing bytes would be stale.
         """
-        session, budget = connection.session, READ_ON_BYTES
+        session, budget = connection.session, LARGE_READ_BYTES
         while budget and session.parser.lacking and not session.closing and not session.has_input:
             try:
                 data = connection.receive(min(session.parser.lacking, budget))
@@ -184,7 +184,7 @@ class Reactor:
         """Perform the turn's effects, then send its replies. No reply leaves before its effects."""
         server = self.server
         self.node.perform_effects()
-        if server.tracking.has_news:
+        if server.tracking.has_broadcasts:
             server.tracking.broadcast()
         by_session, written = self.by_session, 0
         while server.outgoing:
@@ -224,7 +224,7 @@ class Reactor:
     def _handle_partial_send(self, connection: Connection) -> None:
         """Handle a partial send: wait until the socket is writable, or close a client over its limit."""
         session = connection.session
-        if is_owed_too_much(session):
+        if exceeds_unauthenticated_limit(session):
             self._close(connection)
         elif not connection.awaits_writable:
             self.server.eviction.kept_bytes += session.out_bytes
@@ -286,8 +286,8 @@ class Reactor:
         self._watch(connection)
 
     def _mute_flooding_clients(self) -> None:
-        put_aside, self.server.client_limits.put_aside = self.server.client_limits.put_aside, []
-        for session in put_aside:
+        deferred, self.server.client_limits.deferred = self.server.client_limits.deferred, []
+        for session in deferred:
             if len(session.read_ahead) > READ_AHEAD_BYTES and session.id in self.by_session:
                 self._mute(self.by_session[session.id])
 

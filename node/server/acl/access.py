@@ -61,11 +61,6 @@ class AccessControl:
         return RuleContext(self.catalogue, self.context.config.acl_pubsub_default == "allchannels")
 
     @property
-    def requires_password(self) -> bool:
-        """Whether clients must authenticate: the default user has a password or is disabled."""
-        return not self.default.is_open
-
-    @property
     def lines(self) -> list[bytes]:
         """One line of rules per user, sorted by name."""
         return [describe_line(self.users[name]) for name in sorted(self.users)]
@@ -94,8 +89,7 @@ class AccessControl:
     def set_default_password(self, password: str) -> None:
         """Apply `requirepass`: replace the default user's passwords. An empty one means `nopass`."""
         change = b">" + password.encode("utf-8", "surrogateescape") if password else b"nopass"
-        self.default.copy_from(self.default.with_rules([b"resetpass", change], self.rules))
-        self._update_sessions()
+        self._replace({DEFAULT: self.default.with_rules([b"resetpass", change], self.rules)})
 
     # --- authentication ----------------------------------------------------------------------------
 
@@ -175,8 +169,7 @@ class AccessControl:
             self.users[name] = new
             return
         self._disconnect_subscribers({old: new}, by)
-        old.copy_from(new)
-        self._update_sessions()
+        self._replace({name: new})
 
     def delete(self, names: Iterable[bytes], by: Session) -> int:
         """ACL DELUSER: delete users and disconnect their clients. Return how many users existed."""
@@ -226,14 +219,10 @@ class AccessControl:
                 self.users[name].copy_from(user)
             else:
                 self.users[name] = user
-        self._update_sessions()
-
-    # --- connected clients -------------------------------------------------------------------------
-
-    def _update_sessions(self) -> None:
-        """Update the permission flags that sessions cache."""
         for session in self.context.sessions.values():
             session.user_changed()
+
+    # --- connected clients -------------------------------------------------------------------------
 
     def _disconnect_users(self, users: Sequence[User], by: Session | None) -> None:
         for session in [client for client in self.context.sessions.values() if client.user in users]:

@@ -62,10 +62,10 @@ class BlockedClients:
 
     def _reply(self, session: Session, reply: Reply) -> None:
         blocked = self.forget(session)
-        words = [] if blocked is None else blocked.argv
-        self._replies.send(session, session.last_entry, words, reply)
+        argv = [] if blocked is None else blocked.argv
+        self._replies.send(session, session.last_entry, argv, reply)
 
-    def end_wait_in_vain(self, session: Session, error: CommandError) -> None:
+    def fail_wait(self, session: Session, error: CommandError) -> None:
         """Unblock a client with an error that its command did not raise."""
         self._context.statistics.count_error(error)
         self.end_wait_soon(session, error)

@@ -126,7 +126,7 @@ class BlockedOnKeys:
         return len(self._keys)
 
     @property
-    def keys_that_must_stay(self) -> int:
+    def keys_waking_on_delete(self) -> int:
         """The number of keys whose deletion would wake a client."""
         return sum(bool(blocked_key.if_gone) for blocked_key in self._keys.values())
 
@@ -212,7 +212,7 @@ class BlockedOnKeys:
                 self._serve_client(session, wait, blocked_key, retry)
             elif session.last_entry is not None:
                 session.last_entry.failed_calls += 1
-                self.clients.end_wait_in_vain(session, wait.gone)
+                self.clients.fail_wait(session, wait.gone)
         for session, wait in _in_order(blocked_key.queues.get(type(value), OrderedDict())):
             if wait.kind is not type(blocked_key.database.peek(blocked_key.key)):
                 return
@@ -237,7 +237,7 @@ class BlockedOnKeys:
         try:
             self._acl.check(session, entry.spec, blocked.argv)
         except CommandError as error:
-            self.clients.end_wait_in_vain(session, error)
+            self.clients.fail_wait(session, error)
             return False
         return True
 
@@ -269,4 +269,4 @@ class BlockedOnKeys:
             )
             if not isinstance(decision, Serve):
                 error = CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
-                self.clients.end_wait_in_vain(session, error)
+                self.clients.fail_wait(session, error)

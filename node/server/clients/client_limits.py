@@ -25,12 +25,12 @@ CREDIT_BYTES = (1 << 20) - 1
 A reply that reaches the command log's default threshold exceeds it.
 """
 
-MOST_UNSENT_BYTES = 32 << 20
+MAX_UNSENT_BYTES = 32 << 20
 """A client without an output limit runs no commands while it has more unsent output than this."""
 UNAUTHENTICATED_MAX_UNSENT_BYTES = 1024
 
 
-def is_owed_too_much(session: Session) -> bool:
+def exceeds_unauthenticated_limit(session: Session) -> bool:
     """Whether to close a client with a full socket because it has not authenticated."""
     return session.must_authenticate and session.out_bytes > UNAUTHENTICATED_MAX_UNSENT_BYTES
 
@@ -48,7 +48,7 @@ class ClientLimits:
         self.next_ms = 0
         self.credit_bytes = CREDIT_BYTES
         """Unsent output up to this size cannot exceed any limit, so it needs no check."""
-        self.put_aside: list[Session] = []
+        self.deferred: list[Session] = []
         """The clients whose input was buffered in this turn.
 
         The runtime stops reading them if it piles up.
@@ -56,7 +56,7 @@ class ClientLimits:
         self._over_soft_limit_since: dict[Session, int] = {}
 
     def refusal(self, address: str) -> bytes | None:
-        """What a client is error that may not connect now; None for one that may. Counts the refused."""
+        """The error for a connection that must be rejected, or None. Counts the rejection."""
         config = self._context.config
         error: bytes | None = None
         if len(self._context.sessions) >= config.maxclients:
@@ -67,7 +67,7 @@ class ClientLimits:
             self._context.statistics.connections_rejected += 1
         return error
 
-    def note_limits(self) -> None:
+    def apply_config(self) -> None:
         """Apply `client-output-buffer-limit`."""
         limits = self._context.config.client_output_buffer_limit
         named = [size for name in ("normal", "pubsub") for size in limits[name].sizes if size]
@@ -104,7 +104,7 @@ class ClientLimits:
         """
         if session.blocked is not None or session.closing:
             return False
-        return session.out_bytes <= MOST_UNSENT_BYTES or session.is_replica_link or self._is_limited(session)
+        return session.out_bytes <= MAX_UNSENT_BYTES or session.is_replica_link or self._is_limited(session)
 
     def output_budget(self, session: Session) -> int:
         """The size of unsent output above which the client must be checked and wait for the next turn."""
@@ -148,7 +148,7 @@ class ClientLimits:
         return steady_ms - since_ms >= limit.soft_seconds * 1000
 
     def _close_slow(self, session: Session, reason: str) -> None:
-        self._context.statistics.clients_that_took_too_little += 1
+        self._context.statistics.output_limit_disconnections += 1
         self._context.drop(session, f"{reason} (client-output-buffer-limit)")
 
     def _close_idle(self, session: Session) -> None:

@@ -42,7 +42,7 @@ def _allocated(size: int) -> int:
 
 def input_bytes(session: Session) -> int:
     """The input that has not run yet."""
-    waiting = sum(len(word) for words in session.pending for word in words)
+    waiting = sum(len(argument) for argv in session.pending for argument in argv)
     return session.parser.buffered + len(session.read_ahead) + waiting
 
 

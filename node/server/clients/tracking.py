@@ -56,7 +56,7 @@ class Tracking:
         """The number of (key, client) pairs in the table."""
         self.running: Session | None = None
         """The client whose command is running. Only the slow path sets it, which trackers always take."""
-        self.has_news = False
+        self.has_broadcasts = False
         """Whether there is something to broadcast."""
         self._holders: Table[set[int] | frozenset[int]] = Table()
         """The IDs of the clients that have read each key since it last changed."""
@@ -157,7 +157,7 @@ class Tracking:
         for prefix, broadcast in self._broadcasts.items():
             if key.startswith(prefix):
                 broadcast.changed[key] = writer
-                self.has_news = True
+                self.has_broadcasts = True
         if key in self._holders:
             self._invalidate(key, writer)
 
@@ -201,7 +201,7 @@ class Tracking:
 
     def broadcast(self) -> None:
         """Send this turn's BCAST invalidations, one message per prefix."""
-        self.has_news = False
+        self.has_broadcasts = False
         for prefix in sorted(self._broadcasts):
             broadcast = self._broadcasts[prefix]
             changed, broadcast.changed = broadcast.changed, {}

@@ -1,16 +1,14 @@
-"""Where the cluster machine and the dataset meet: events go in here, effects about data are done here.
+"""Connects the cluster state machine to the server.
 
-The machine's effects join the server's own in `server.effects`, in order. The runtime carries out those
-that need a socket or a disk and hands the rest back to `apply`, so that "not before the configuration is
-on disk" holds for a change of role just as for a message.
+The machine's effects join the server's own, in order. The runtime performs those that need a socket or the
+disk, and passes the rest to `apply`. So a change of role waits for nodes.conf to be saved, just as a message
+does.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from random import Random
-from typing import TYPE_CHECKING
 
 from shoal.cluster.context import message_type
 from shoal.cluster.effects import (
@@ -44,25 +42,26 @@ from shoal.cluster.events import (
     WritesPaused,
 )
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.view import ClusterView, SavedConfig
+from shoal.cluster.view import ClusterView
+from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
+from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED
-
-if TYPE_CHECKING:
-    from shoal.node.dataset.keyspace import Keyspace
-    from shoal.node.server.effects import ServerEffect
-    from shoal.node.server.server import Server
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import ServerEffect
+from shoal.node.server.propagation import Propagation
+from shoal.node.server.replication.replication import Replication
 
 NEED_A_SAVE = (BumpEpoch, Failover, Replicate, Reset, SetConfigEpoch, SetSlotNode)
 """Requests that would have no effect, or only half of one, while nodes.conf cannot be saved."""
 
 
-class _KeyCounts:
-    """The two facts about the data that the machine may ask for."""
+class KeyCounts:
+    """The state machine's view of the dataset."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._database = keyspace.databases[0]
@@ -78,39 +77,49 @@ class ClusterMode:
     """The cluster side of a server."""
 
     def __init__(
-        self, server: Server, settings: ClusterSettings, rng: Random, saved: SavedConfig | None, now_ms: int
+        self,
+        context: ServerContext,
+        machine: ClusterMachine,
+        replication: Replication,
+        propagation: Propagation,
+        blocked_on_keys: BlockedOnKeys,
+        pubsub: PubSub,
     ) -> None:
-        self.server = server
-        self.machine = ClusterMachine(settings, rng, _KeyCounts(server.keyspace), saved, now_ms)
-        self.settings = settings
+        self._context = context
+        self.machine = machine
+        self._replication = replication
+        self._propagation = propagation
+        self._blocked_on_keys = blocked_on_keys
+        self._pubsub = pubsub
+        self.settings = machine.settings
         self.link_buffer_limit_exceeded = 0
         self.dropped_message_type: int | None = None
-        """Packets of this type are lost on arrival: DEBUG DROP-CLUSTER-PACKET-FILTER."""
-        server.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
+        """Incoming packets of this type are dropped (DEBUG DROP-CLUSTER-PACKET-FILTER)."""
+        self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
-        """Whether the machine took anything in since the runtime last asked when it is due."""
+        """Whether the machine has handled an event since the runtime last read its deadline."""
         self.save_error = ""
         """Why nodes.conf could not be saved the last time."""
         self.save_now: Callable[[], str] = lambda: ""
-        """Saves nodes.conf and returns what went wrong; the runtime sets it."""
+        """Saves nodes.conf and returns an error text, which is empty on success. The runtime sets it."""
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
         self._followed: str | None = None
-        """The id of the node that is replicated from."""
+        """The ID of this node's primary."""
         self._served_bits = (0, 0)
         """The slots that are SERVED, and those SERVED_IF_ASKED."""
-        server.context.cluster = self.machine
+        context.cluster = self.machine
         self._update_gates()
 
     def data_loaded(self) -> None:
-        """At the start, after loading: the machine learns which slots have keys.
+        """Report the slots that have keys to the machine, after the dataset is loaded at startup.
 
-        A replica that goes on from its snapshot goes on with the open slots of that moment, too. Those of
-        nodes.conf may be older, and the stream will not repeat what is missing.
+        A replica that resumes from its snapshot also takes the snapshot's open slots. Those in nodes.conf may
+        be older, and the replication stream will not repeat the difference.
         """
-        if self.server.replication.loaded_open_slots is not None:
-            self.open_slots_copied(self.server.replication.loaded_open_slots)
-        tables = self.server.keyspace.databases[0].tables
+        if self._replication.loaded_open_slots is not None:
+            self.open_slots_copied(self._replication.loaded_open_slots)
+        tables = self._context.keyspace.databases[0].tables
         slots = tuple(slot for slot, table in enumerate(tables) if table)
         if slots:
             self.step(DataLoaded(slots))
@@ -122,36 +131,36 @@ class ClusterMode:
         return self.machine.view
 
     def step(self, event: Event) -> None:
-        """Let the machine take in an event; its effects queue up behind those already waiting."""
+        """Pass an event to the machine and queue its effects."""
         if self.dropped_message_type is not None and self._is_dropped(event):
             return
-        self._tell_progress()
-        self.server.effects += self._step(event)
+        self._report_progress()
+        self._context.effects += self._step(event)
 
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True
-        keyspace = self.server.keyspace
+        keyspace = self._context.keyspace
         return self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
 
     def _is_dropped(self, event: Event) -> bool:
         return isinstance(event, MessageReceived) and message_type(event.message) == self.dropped_message_type
 
-    def _tell_progress(self) -> None:
-        """Have the machine judge what comes next by the data as they are now, not as of its last event."""
-        progress = replace(self.server.replication_progress(), primary=self._followed)
+    def _report_progress(self) -> None:
+        """Give the machine the current replication progress before its next event."""
+        progress = replace(self._replication.progress(), primary=self._followed)
         if progress != self._progress:
             self._progress = progress
-            self.server.effects += self._step(progress)
+            self._context.effects += self._step(progress)
 
     def _settings_changed(self) -> None:
-        apply_config(self.server.config, self.settings)
+        apply_config(self._context.config, self.settings)
         self.step(SettingsChanged())
 
     def request(self, request: AdminRequest) -> Reply:
-        """Do what an operator asks; the answer leaves after everything the request led to."""
+        """Handle an operator's request. The reply is sent after all of its effects."""
         if self.save_error and isinstance(request, NEED_A_SAVE):
             raise CommandError(f"ERR Nothing was changed: nodes.conf cannot be saved: {self.save_error}")
-        self._tell_progress()
+        self._report_progress()
         answer: Reply = None
         for effect in self._step(request):
             if isinstance(effect, AnswerAdmin):
@@ -159,7 +168,7 @@ class ClusterMode:
                 if effect.is_error:
                     raise CommandError(effect.text)
             else:
-                self.server.effects.append(effect)
+                self._context.effects.append(effect)
         return answer
 
     def save(self) -> Reply:
@@ -170,52 +179,51 @@ class ClusterMode:
         return OK
 
     def publish(self, channel: bytes, message: bytes, *, sharded: bool) -> None:
-        """Carry a message to the subscribers of other nodes: all of them, or those of our shard."""
+        """Forward a message to all other nodes, or to those of this shard."""
         self.step(PublishToCluster(channel, message, sharded))
 
     def apply(self, effect: ServerEffect) -> None:
-        """Carry out an effect that concerns data or clients."""
-        server = self.server
+        """Perform an effect that concerns the dataset or clients."""
         match effect:
             case BecomePrimary():
                 self._followed = None
-                server.become_primary()
+                self._replication.become_primary()
             case FollowPrimary(node, host, port):
                 self._followed = node
-                server.follow_primary(host, port)
+                self._replication.follow_primary(host, port)
             case ResetDataset():
-                server.keyspace.flush()
+                self._context.keyspace.flush()
             case ReplicateOpenSlots(requests):
                 self._replicate(requests)
             case PauseWrites(until_ms):
-                server.pause.failover_until_ms = until_ms
-                self.step(WritesPaused(server.replication_progress().offset))
+                self._context.gates.pause.failover_until_ms = until_ms
+                self.step(WritesPaused(self._replication.progress().offset))
             case ResumeWrites():
-                server.pause.failover_until_ms = 0
-                server.blocked.resume_paused()
+                self._context.gates.pause.failover_until_ms = 0
+                self._blocked_on_keys.clients.resume_paused()
             case TopologyChanged() | ClusterStateChanged():
                 if not self._is_topology_stale:
-                    return  # one look is enough for all steps of a turn: a tool may move thousands of slots
+                    return  # one update covers all steps of a turn, which may move thousands of slots
                 self._is_topology_stale = False
                 self._update_gates()
-                server.blocked_on_keys.redirect_clients()
-                server.pubsub.leave_slots(self._is_ours)
+                self._blocked_on_keys.redirect_clients()
+                self._pubsub.leave_slots(self._is_ours)
             case DeliverPublish(channel, message, sharded):
                 if sharded:
-                    server.pubsub.publish_sharded(channel, message)
+                    self._pubsub.publish_sharded(channel, message)
                 else:
-                    server.pubsub.publish(channel, message)
+                    self._pubsub.publish(channel, message)
             case _:
-                raise AssertionError(f"nobody carries out {effect!r}")
+                raise AssertionError(f"unhandled effect {effect!r}")
 
     def _update_gates(self) -> None:
-        """Bring up to date the table of slots the hot path may serve without asking `route`.
+        """Copy the cluster state and the served slots to the gates.
 
-        Moving a slot changes the topology four times: only the slots that differ are looked at.
+        Moving one slot changes the topology four times, so only the slots that differ are updated.
         """
-        view, served = self.view, self.server.gates.served
+        view, served = self.view, self._context.gates.served
         assert served is not None
-        self.server.gates.cluster_ok = view.state_ok
+        self._context.gates.cluster_ok = view.state_ok
         is_primary = view.myself.is_primary
         arriving = view.importing_bits if is_primary else 0
         stable = view.myself.slot_bits & ~view.migrating_bits & ~arriving if is_primary else 0
@@ -229,23 +237,23 @@ class ClusterMode:
             served[slot] = SERVED_IF_ASKED
 
     def _is_ours(self, slot: int) -> bool:
-        """Whether a slot is this shard's, or on its way here: where its shard channels may be listened to."""
+        """Whether this shard owns or is importing a slot, so that its channels can be subscribed here."""
         view = self.view
         return view.slot_owner[slot] is view.myself.shard_primary or slot in view.importing
 
     def _replicate(self, requests: Sequence[SetSlot]) -> None:
-        """Put changes of open slots into the stream, unless a replica cannot read them.
+        """Propagate changes to open slots, unless a replica could not read them.
 
-        While a planned failover compares offsets nothing may move ours. SETSLOT waits then, like a write; and
-        what the bus brings about in that time our replicas hear as well.
+        Nothing is sent during a manual failover, when the offset must not advance. No change is missed:
+        SETSLOT is paused like a write, and replicas see changes from the bus themselves.
         """
-        replication = self.server.replication
+        replication = self._replication
         if replication.stream.is_frozen or not all(
-            one.knows_open_slots for one in replication.stream.attached
+            replica.knows_open_slots for replica in replication.stream.attached
         ):
             return
-        self.server.propagation.send_to_replicas([open_slot_encoding.command(one) for one in requests])
+        self._propagation.send_to_replicas([open_slot_encoding.command(request) for request in requests])
 
     def open_slots_copied(self, field: bytes) -> None:
-        """A full synchronisation ended; this is what it said of the primary's open slots."""
+        """Adopt the primary's open slots from the snapshot of a full sync."""
         self.step(open_slot_encoding.parse(field))

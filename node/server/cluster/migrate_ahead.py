@@ -32,7 +32,7 @@ def note_listed(session: Session, slot: int, keys: list[bytes]) -> None:
     session.listed[slot] = keys
 
 
-def open_towards(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
+def migration_target(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
     """The node at this address, if the slot is migrating to it."""
     towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
     return towards if towards is not None and (host, port) == (towards.ip, towards.tcp_port) else None
@@ -44,7 +44,7 @@ def is_emptying(
     """Whether this MIGRATE is a step in emptying an open slot."""
     if not context.config.cluster_migrate_ahead or session.listed is None:
         return False
-    if open_towards(context, slot, host, port) is None:
+    if migration_target(context, slot, host, port) is None:
         return False
     return session.listed.pop(slot, None) == keys
 

@@ -158,7 +158,7 @@ def acl_whoami(session: ServerSession) -> Reply:
 )
 def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     argv = list(line)
-    acl, table = session.server.acl, session.server.dispatcher.table
+    acl, table = session.server.acl, session.server.table
     user = acl.users.get(name)
     if user is None:
         raise CommandError(b"ERR User '%b' not found" % name)

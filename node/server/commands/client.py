@@ -378,7 +378,7 @@ def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
     if keyword == b"error":
         if target.last_entry is not None:
             target.last_entry.failed_calls += 1
-        session.server.blocked.end_wait_in_vain(target, CommandError(UNBLOCKED))
+        session.server.blocked.fail_wait(target, CommandError(UNBLOCKED))
     else:
         session.server.blocked.end_wait_soon(target, target.blocked.on_timeout())
     return 1

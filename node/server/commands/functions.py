@@ -209,7 +209,7 @@ def function_stats(session: ServerSession) -> Reply:
         elapsed_ns = server.timer.clock_ns() - run.started_ns
         running = {
             b"name": run.script.name,
-            b"command": list(server.scripts.suspension.command),
+            b"command": list(server.suspension.command),
             b"duration_ms": elapsed_ns // 1_000_000,
         }
     count = sum(len(library.functions) for library in libraries.values())

@@ -123,7 +123,7 @@ def _clients(server: Server) -> Fields:
         ("clients_in_timeout_table", _clients_with_deadline(server)),
         ("total_watched_keys", len({key for session in sessions for key in session.watched})),
         ("total_blocking_keys", server.blocked_on_keys.keys),
-        ("total_blocking_keys_on_nokey", server.blocked_on_keys.keys_that_must_stay),
+        ("total_blocking_keys_on_nokey", server.blocked_on_keys.keys_waking_on_delete),
     ]
 
 
@@ -315,8 +315,8 @@ def _stats(server: Server) -> Fields:
         ("evicted_keys", keyspace.evicted),
         ("evicted_clients", statistics.clients_evicted),
         ("evicted_scripts", statistics.scripts_evicted),
-        ("client_query_buffer_limit_disconnections", statistics.clients_that_sent_too_much),
-        ("client_output_buffer_limit_disconnections", statistics.clients_that_took_too_little),
+        ("client_query_buffer_limit_disconnections", statistics.query_limit_disconnections),
+        ("client_output_buffer_limit_disconnections", statistics.output_limit_disconnections),
         ("keyspace_hits", keyspace.hits),
         ("keyspace_misses", keyspace.misses),
         ("pubsub_channels", len(server.pubsub.channels)),

@@ -11,7 +11,7 @@ from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
 from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.cluster.migrate_ahead import is_emptying, keys_along, open_towards
+from shoal.node.server.cluster.migrate_ahead import is_emptying, keys_along, migration_target
 from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server_session import ServerSession
 
@@ -132,7 +132,7 @@ def migrate(
         copy=copy,
         replace=replace,
         credentials=credentials,
-        towards=open_towards(session.server.context, slot, target_host, target_port),
+        towards=migration_target(session.server.context, slot, target_host, target_port),
     )
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     session.server.keys_in_flight.begin(request)

@@ -1,16 +1,12 @@
-"""The replication commands that operators, clients and replicas send."""
+"""The replication commands that operators and replicas send."""
 
 from __future__ import annotations
 
-from shoal.node.commands.counts import require_count
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
-from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.replication.psync_client import READS_REDIS_8
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
-from shoal.node.server.clients.blocked_on_replicas import NO_LOCAL_AOF, wait_for_disks, wait_for_replicas
-from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.replication.replica import Replica
 from shoal.node.server.server_session import ServerSession
@@ -171,62 +167,6 @@ def role(session: ServerSession) -> Reply:
         if replica.is_online
     ]
     return [b"master", offset, replicas]
-
-
-@command(
-    "WAIT",
-    arity=3,
-    flags=Flag.BLOCKING,
-    group="generic",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Waits until enough replicas have this connection's writes, or until a timeout.",
-    arguments=(Arg("numreplicas", "integer"), Arg("timeout", "integer")),
-    acl={"slow", "connection"},
-    tips=("request_policy:all_shards", "response_policy:agg_min"),
-)
-def wait(session: ServerSession, numreplicas: bytes, timeout: bytes) -> Reply:
-    server = session.server
-    if not server.is_primary:
-        raise CommandError(
-            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a "
-            "replica is configured to be writable (which is not the default) writes to replicas are just "
-            "local and are not propagated."
-        )
-    replicas = require_integer(numreplicas)
-    timeout_ms = parse_timeout_ms(timeout, session.now_ms)
-    count = wait_for_replicas(session, replicas, timeout_ms)
-    return NO_REPLY if count is None else count
-
-
-@command(
-    "WAITAOF",
-    arity=4,
-    flags=Flag.BLOCKING,
-    group="generic",
-    since="7.2.0",
-    complexity="O(1)",
-    summary="Waits until this connection's writes are fsynced to enough AOFs, or until a timeout.",
-    arguments=(Arg("numlocal", "integer"), Arg("numreplicas", "integer"), Arg("timeout", "integer")),
-    acl={"slow", "connection"},
-    tips=("request_policy:all_shards", "response_policy:agg_min"),
-)
-def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
-    server = session.server
-    here = require_integer(numlocal)
-    if not 0 <= here <= 1:
-        raise CommandError("ERR value is out of range, value must between 0 and 1")
-    replicas = require_count(numreplicas)
-    timeout_ms = parse_timeout_ms(timeout, session.now_ms)
-    if not server.is_primary:
-        raise CommandError(
-            "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are"
-            " just local and are not propagated."
-        )
-    if here and server.aof.state is AofMode.OFF:
-        raise CommandError(NO_LOCAL_AOF)
-    counts = wait_for_disks(session, here, replicas, timeout_ms)
-    return NO_REPLY if counts is None else counts
 
 
 # --- replicas ------------------------------------------------------------------------------------------

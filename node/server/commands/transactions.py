@@ -117,7 +117,7 @@ def execute(session: ServerSession, *conditions: bytes) -> Reply:
     if changed or (conditions and not _conditions_hold(session, (b"EXEC", *conditions))):
         return NULL_ARRAY
     if any(entry.script_at for entry, _ in transaction.queued):
-        suspension = session.server.scripts.suspension
+        suspension = session.server.suspension
         return suspension.run(session, _run_queued, (session, transaction))
     return _run_queued((session, transaction))
 

@@ -69,4 +69,6 @@ def _threshold(directive: int) -> int:
 
 def request_size(argv: Arguments) -> int:
     """The size of a command in RESP."""
-    return len(b"*%d\r\n" % len(argv)) + sum(len(word) + len(b"$%d\r\n\r\n" % len(word)) for word in argv)
+    return len(b"*%d\r\n" % len(argv)) + sum(
+        len(argument) + len(b"$%d\r\n\r\n" % len(argument)) for argument in argv
+    )

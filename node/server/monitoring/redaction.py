@@ -28,9 +28,9 @@ def redacted(argv: Arguments) -> Arguments:
 
 
 def _after_auth(argv: Arguments) -> list[int]:
-    for position, word in enumerate(argv):
-        if word.upper() in (b"AUTH", b"AUTH2"):
-            count = 1 if argv[0].upper() == b"MIGRATE" and word.upper() == b"AUTH" else 2
+    for position, argument in enumerate(argv):
+        if argument.upper() in (b"AUTH", b"AUTH2"):
+            count = 1 if argv[0].upper() == b"MIGRATE" and argument.upper() == b"AUTH" else 2
             return [at for at in range(position + 1, position + 1 + count) if at < len(argv)]
     return []
 

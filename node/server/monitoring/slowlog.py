@@ -39,7 +39,7 @@ class Slowlog:
 
     def note(self, session: Session, argv: Arguments, measure: int) -> None:
         """Log a command, with its arguments redacted and truncated."""
-        shown = [_shorten(word) for word in redacted(argv)[:MAX_SHOWN_ARGUMENTS]]
+        shown = [_shorten(argument) for argument in redacted(argv)[:MAX_SHOWN_ARGUMENTS]]
         if len(argv) > MAX_SHOWN_ARGUMENTS:
             rest = len(argv) - MAX_SHOWN_ARGUMENTS + 1
             shown[-1] = b"... (%d more arguments)" % rest
@@ -48,7 +48,7 @@ class Slowlog:
         self.next_id += 1
 
 
-def _shorten(word: bytes) -> bytes:
-    if len(word) <= MAX_SHOWN_BYTES:
-        return word
-    return b"%b... (%d more bytes)" % (word[:MAX_SHOWN_BYTES], len(word) - MAX_SHOWN_BYTES)
+def _shorten(argument: bytes) -> bytes:
+    if len(argument) <= MAX_SHOWN_BYTES:
+        return argument
+    return b"%b... (%d more bytes)" % (argument[:MAX_SHOWN_BYTES], len(argument) - MAX_SHOWN_BYTES)

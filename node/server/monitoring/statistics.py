@@ -59,8 +59,8 @@ class Statistics:
         self.clients_evicted = 0
         self.scripts_evicted = 0
         self.turns = 0
-        self.clients_that_sent_too_much = 0
-        self.clients_that_took_too_little = 0
+        self.query_limit_disconnections = 0
+        self.output_limit_disconnections = 0
         self.input_bytes = 0
         self.output_bytes = 0
         self.snapshots_begun = 0

@@ -143,7 +143,7 @@ class PsyncServer:
             self._full_sync.disconnect(replica)
         elif replica.exceeds(limit, config.repl_backlog_size, self._stream.history.offset, steady_ms):
             context.log(Level.WARNING, f"Replica {replica.name} takes its data too slowly; closing it")
-            context.statistics.clients_that_took_too_little += 1
+            context.statistics.output_limit_disconnections += 1
             self._full_sync.disconnect(replica)
 
     def disconnect_replicas(self) -> None:

@@ -162,7 +162,7 @@ class Replication:
         """A replica cannot complete a wait for replicas or keys."""
         for reason in (BlockReason.WAIT, BlockReason.KEYS):
             for session in self._blocked.waiting_for(reason):
-                self._blocked.end_wait_in_vain(session, CommandError(_UNBLOCKED))
+                self._blocked.fail_wait(session, CommandError(_UNBLOCKED))
                 session.close_after_reply()
 
     def _replace_link(self, host: str, port: int) -> None:

@@ -49,7 +49,7 @@ class ScriptCalls:
         self.may_run_any_command = False
         """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
 
-    def call(self, words: tuple[bytes, ...]) -> Reply:
+    def call(self, argv: tuple[bytes, ...]) -> Reply:
         """Run a command for the running script. Errors are returned, not raised.
 
         As in `Dispatcher`, a command skips the checks if none of them can apply.
@@ -57,50 +57,50 @@ class ScriptCalls:
         session, run = self.session, self.running
         if run is None:
             return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
-        entry, count = self._entries.get(words[0]), len(words)
+        entry, count = self._entries.get(argv[0]), len(argv)
         if (
             entry is None
             or not run.is_plain
             or not entry.min_args <= count <= entry.max_args
             or not entry.runs_in_scripts
-            or (self._served is not None and not _is_served(self._served, run, entry, words))
+            or (self._served is not None and not _is_served(self._served, run, entry, argv))
         ):
-            return self._call_checked(run, list(words))
+            return self._call_checked(run, list(argv))
         if entry.changes_data:
             run.wrote = True
         handler, changes, began_ns = entry.handler, self._keyspace.changes, self._clock_ns()
         reply: Reply
         try:
             if count == 2:
-                reply = handler(session, words[1])
+                reply = handler(session, argv[1])
             elif count == 3:
-                reply = handler(session, words[1], words[2])
+                reply = handler(session, argv[1], argv[2])
             else:
-                reply = handler(session, *words[1:])
+                reply = handler(session, *argv[1:])
         except Exception as error:
             reply = self._runner.failed(entry, error)
-        self._runner.after_call(session, entry, words, changes, began_ns)
+        self._runner.after_call(session, entry, argv, changes, began_ns)
         return reply
 
-    def may_run(self, words: Sequence[bytes]) -> bool | bytes:
-        entry, run = self._table.look_up(words), self.running
+    def may_run(self, argv: Sequence[bytes]) -> bool | bytes:
+        entry, run = self._table.look_up(argv), self.running
         if entry is None:
             return b"Invalid command passed to redis.acl_check_cmd()"
-        if not entry.min_args <= len(words) <= entry.max_args:
+        if not entry.min_args <= len(argv) <= entry.max_args:
             return b"Wrong number of args for redis.acl_check_cmd()"
         if run is None or not run.caller.restricted:
             return True
-        return self._acl.denial(run.caller.user, entry.spec, words) is None
+        return self._acl.denial(run.caller.user, entry.spec, argv) is None
 
-    def _call_checked(self, run: ScriptRun, words: list[bytes]) -> Reply:
+    def _call_checked(self, run: ScriptRun, argv: list[bytes]) -> Reply:
         """The slow path of `call`."""
-        entry, debugger = self._table.look_up(words), self.debugger
+        entry, debugger = self._table.look_up(argv), self.debugger
         if debugger is not None:
-            debugger.command_called(words)
+            debugger.command_called(argv)
         try:
             if entry is None:
-                raise CommandError(self._unknown_command(words))
-            self._check(run, entry, words)
+                raise CommandError(self._unknown_command(argv))
+            self._check(run, entry, argv)
         except CommandError as error:
             self._context.statistics.count_error(error)
             if entry is not None:
@@ -110,10 +110,10 @@ class ScriptCalls:
             return error
         before, timer = len(self._runner.propagation.operations), self._runner.timer
         began_ns = timer.started_ns
-        reply = self._runner.run(self.session, entry, words)
+        reply = self._runner.run(self.session, entry, argv)
         timer.started_ns = began_ns  # a script's time includes that of its commands
         if run.caller.tracker is not None:
-            self._tracking.command_ran(run.caller.tracker, entry, words)
+            self._tracking.command_ran(run.caller.tracker, entry, argv)
         if run.targets != EVERYWHERE:
             self._restrict_propagation(run, before)
         if debugger is not None:
@@ -123,7 +123,7 @@ class ScriptCalls:
     def _restrict_propagation(self, run: ScriptRun, before: int) -> None:
         """Apply `redis.set_repl` to the changes recorded from index `before` on."""
         propagation = self._runner.propagation
-        changes = [words for _, words in propagation.operations[before:]]
+        changes = [argv for _, argv in propagation.operations[before:]]
         if not run.targets:
             del propagation.operations[before:]
         elif run.targets == TO_REPLICAS:
@@ -131,22 +131,22 @@ class ScriptCalls:
         elif run.targets == TO_AOF:
             propagation.only_for_aof += changes
 
-    def _unknown_command(self, words: Sequence[bytes]) -> str:
-        if len(words) == 1 and words[0].lower() in self._table.subcommands:
+    def _unknown_command(self, argv: Sequence[bytes]) -> str:
+        if len(argv) == 1 and argv[0].lower() in self._table.subcommands:
             return _WRONG_ARITY
         return "ERR Unknown Redis command called from script"
 
-    def _check(self, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
+    def _check(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Raise CommandError if the script may not run this command. The order of the checks is Redis's."""
         flags = entry.flag_bits
-        if not entry.min_args <= len(words) <= entry.max_args:
+        if not entry.min_args <= len(argv) <= entry.max_args:
             raise CommandError(_WRONG_ARITY)
         if not entry.runs_in_scripts and not self.may_run_any_command:
             raise CommandError("ERR This Redis command is not allowed from script")
         if self._context.gates.is_stale_replica and not flags & _STALE:
             raise CommandError("ERR Can not execute the command on a stale replica")
         if run.caller.restricted:
-            self._acl.check_in_script(run.caller, entry.spec, words)
+            self._acl.check_in_script(run.caller, entry.spec, argv)
         if run.read_only and entry.is_write:
             raise CommandError("ERR Write commands are not allowed from read-only scripts.")
         is_replayed = run.caller.is_primary_link
@@ -161,13 +161,13 @@ class ScriptCalls:
         if entry.changes_data:
             run.wrote = True
         if self._context.cluster is not None and not is_replayed:
-            self._check_slots(run, entry, words)
+            self._check_slots(run, entry, argv)
 
-    def _check_slots(self, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> None:
+    def _check_slots(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Undeclared keys must be served here too, and be in the script's slot unless it may cross slots."""
         cluster = self._context.cluster
         assert cluster is not None
-        keys = [words[position] for position in entry.spec.key_positions(words)]
+        keys = [argv[position] for position in entry.spec.key_positions(argv)]
         if not keys:
             return
         request = Request(
@@ -193,13 +193,13 @@ class ScriptCalls:
             raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
 
 
-def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, words: Sequence[bytes]) -> bool:
+def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> bool:
     """Whether a command's keys are in one slot that this node serves and the script may access."""
     position = entry.key_position
     if not position:
         return True
-    is_tagged = position < 0 or BRACE in words[position]
-    slot = entry.slot(words) if is_tagged else crc_hqx(words[position], 0) & 16383
+    is_tagged = position < 0 or BRACE in argv[position]
+    slot = entry.slot(argv) if is_tagged else crc_hqx(argv[position], 0) & 16383
     if slot == ANY_SLOT or served[slot] != SERVED:
         return slot == ANY_SLOT
     if run.slot is None:

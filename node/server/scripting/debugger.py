@@ -42,7 +42,7 @@ class DebuggedCalls(Protocol):
     running: ScriptRun | None
     session: Session
 
-    def call(self, words: tuple[bytes, ...]) -> Reply: ...
+    def call(self, argv: tuple[bytes, ...]) -> Reply: ...
 
 
 class ScriptDebugger:

@@ -176,7 +176,7 @@ class Functions:
             registered.callback,
             self.interpreter,
             is_function=True,
-            is_brief=False,
+            is_bounded=False,
             flag_names=tuple(registered.flags),
             description=registered.description,
         )

@@ -45,7 +45,7 @@ class Runnable:
     compiled: Script
     interpreter: Interpreter
     is_function: bool
-    is_brief: bool
+    is_bounded: bool
     """Whether it is known to end quickly, so that it never needs to be suspended."""
 
 

@@ -72,7 +72,7 @@ class Scripts:
             digest = sha1(body).hexdigest().encode()
             flags, source = split_shebang(body)
             try:
-                compiled, is_brief = self.interpreter.compile(source, NAME_OF_SCRIPTS)
+                compiled, is_bounded = self.interpreter.compile(source, NAME_OF_SCRIPTS)
             except CommandError as error:
                 raise CommandError(b"ERR Error compiling script (new function): " + error.text) from None
             cached = CachedScript(
@@ -81,7 +81,7 @@ class Scripts:
                 compiled,
                 self.interpreter,
                 is_function=False,
-                is_brief=is_brief,
+                is_bounded=is_bounded,
                 body=body,
             )
             self._context.statistics.scripts_evicted += self.cache.add(cached)
@@ -118,7 +118,7 @@ class Scripts:
         Raises the script's error. Returns NO_REPLY if the script is suspended.
         """
         run = ScriptRun(script, caller, keys, words, read_only, self._timer.started_ns)
-        if script.is_brief:
+        if script.is_bounded:
             return self._execute(run)
         return self.suspension.run(caller, self._execute, run)
 

@@ -52,12 +52,12 @@ def world() -> World:
 
 @pytest.mark.parametrize("script", BRIEF)
 def test_a_script_of_single_steps_ends_by_itself(script: str, world: World) -> None:
-    assert world.server.scripts.load(script.encode()).is_brief
+    assert world.server.scripts.load(script.encode()).is_bounded
 
 
 @pytest.mark.parametrize("script", LONG)
 def test_what_may_take_long_is_not_taken_for_brief(script: str, world: World) -> None:
-    assert not world.server.scripts.load(script.encode()).is_brief
+    assert not world.server.scripts.load(script.encode()).is_bounded
 
 
 def test_a_brief_script_does_what_it_does_on_any_stack(world: World) -> None:

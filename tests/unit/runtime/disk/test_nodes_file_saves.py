@@ -25,7 +25,6 @@ from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.node import Node
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.cluster.stage import START_MS, A, B, C, D, Stage
@@ -63,7 +62,7 @@ class NodeOnStage:
         file.load()
         self.node = Node(self.server, log, file, AppendOnlyFile(self.server, log))
         self.bus = self.node.bus = Recorder(self.disk)  # type: ignore[assignment]
-        cluster = self.server.cluster = ClusterMode(self.server, ClusterSettings(), Random(7), None, START_MS)
+        cluster = self.server.join_cluster(ClusterSettings(), Random(7), None, START_MS)
         cluster.machine = stage.machine
         self.config_saves = NodesFileSaves(cluster, file, log, is_saved=True, clock=lambda: self.now)
         self.node.use_nodes_file_saves(self.config_saves)

@@ -17,7 +17,7 @@ from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
-from shoal.node.server.clients.client_limits import CREDIT_BYTES, MOST_UNSENT_BYTES
+from shoal.node.server.clients.client_limits import CREDIT_BYTES, MAX_UNSENT_BYTES
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 
@@ -216,7 +216,7 @@ async def test_a_client_that_never_reads_is_muted(
         sending.cancel_scope.cancel()
     session = reactor.server.sessions[1]
     assert len(session.read_ahead) <= 256 * 1024 + 64 * 1024
-    assert session.out_bytes <= MOST_UNSENT_BYTES + 2 * CREDIT_BYTES
+    assert session.out_bytes <= MAX_UNSENT_BYTES + 2 * CREDIT_BYTES
     await other.send_all(b"PING\r\n")
     assert await receive_exactly(other, 7) == b"+PONG\r\n"
 

@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.clients.client_limits import MOST_UNSENT_BYTES, PROTECTED, TOO_MANY_CLIENTS
+from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES, PROTECTED, TOO_MANY_CLIENTS
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.effects import CloseSession
 from shoal.node.server.session import Session
@@ -88,7 +88,7 @@ def test_without_a_limit_a_client_is_throttled_until_it_reads() -> None:
     for _ in range(100):
         client.send(b"GET big\r\n")
         world.pass_time(1)
-    assert MOST_UNSENT_BYTES < client.session.out_bytes < MOST_UNSENT_BYTES + (2 << 20)
+    assert MAX_UNSENT_BYTES < client.session.out_bytes < MAX_UNSENT_BYTES + (2 << 20)
     answers = len(client.received())
     while client.session.has_input:
         world.server.run_pending(client.session)
@@ -149,6 +149,6 @@ def test_input_of_a_blocked_client_is_reported_to_the_runtime() -> None:
     world = World()
     client = world.client()
     client.send(b"BLPOP list 0\r\n")
-    assert world.server.client_limits.put_aside == []
+    assert world.server.client_limits.deferred == []
     client.send(b"PING\r\n")
-    assert world.server.client_limits.put_aside == [client.session]
+    assert world.server.client_limits.deferred == [client.session]

@@ -7,7 +7,6 @@ from random import Random
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.messages import MessageType, Publish
 from shoal.cluster.settings import ClusterSettings
-from shoal.node.server.cluster.cluster_mode import ClusterMode
 from tests.cluster.stage import A, B, C, D
 from tests.unit.server.client import NOW_MS, World
 from tests.unit.server.cluster.test_pubsub import Member
@@ -15,7 +14,7 @@ from tests.unit.server.cluster.test_pubsub import Member
 
 def test_packets_of_a_type_are_lost_while_the_filter_is_set() -> None:
     world = World(cluster_enabled=True, enable_debug_command="yes")
-    world.server.cluster = ClusterMode(world.server, ClusterSettings(), Random(7), None, NOW_MS)
+    world.server.join_cluster(ClusterSettings(), Random(7), None, NOW_MS)
     client, received = world.client(), world.server.cluster.view.messages_received
     publish = MessageReceived(-1, Publish(None, b"channel", b"message", False), "127.0.0.1", "127.0.0.1")
     client("DEBUG", "DROP-CLUSTER-PACKET-FILTER", int(MessageType.PUBLISH))

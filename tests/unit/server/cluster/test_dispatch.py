@@ -95,11 +95,7 @@ def test_keys_in_other_or_several_slots_are_refused(words, refusal, member) -> N
 
 
 def test_precomputed_key_positions_match_the_declarations(member) -> None:
-    quick = [
-        entry
-        for entry in member.server.dispatcher.table.all_entries
-        if entry.key_slice or entry.count_position
-    ]
+    quick = [entry for entry in member.server.table.all_entries if entry.key_slice or entry.count_position]
     assert len(quick) > 30
     for entry in quick:
         for count in range(entry.spec.min_args, min(entry.spec.max_args, 10) + 1):

@@ -34,7 +34,7 @@ class Debugging:
 
     @property
     def is_over(self) -> bool:
-        return not self.world.server.scripts.suspension.is_suspended
+        return not self.world.server.suspension.is_suspended
 
 
 def test_a_stopped_script_makes_others_get_busy_and_needs_no_turns() -> None:
