@@ -60,11 +60,11 @@ class Sink(Protocol):
         A sink accepts at most short strings that are not in `expires`. It may always decline.
         """
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         """Write a key now, since its value may change next. Returns its size in bytes."""
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
         """Write a key one piece per step, yielding sizes. Other keys may be added between steps."""
 
@@ -206,8 +206,8 @@ class SnapshotIterator:
 
     def _begin_large(self, cursor: _DatabaseCursor, slot: int, key: bytes, value: Value) -> _LargeValue:
         table = cursor.tables[slot]
-        usage = self._usage(table, key)
-        pieces = self._sink.add_in_pieces(cursor.index, key, value, table.expires.get(key), usage)
+        access = self._access_info(table, key)
+        pieces = self._sink.add_in_pieces(cursor.index, key, value, table.expires.get(key), access)
         return _LargeValue(key, value, pieces)
 
     def _hold(self, large: _LargeValue) -> None:
@@ -217,9 +217,9 @@ class SnapshotIterator:
 
     def _write(self, cursor: _DatabaseCursor, slot: int, key: bytes, value: Value) -> None:
         table = cursor.tables[slot]
-        usage = self._usage(table, key)
+        access = self._access_info(table, key)
         expiry_ms = table.expires.get(key)
-        self._copied += self._sink.add(cursor.index, key, value, expiry_ms, usage)
+        self._copied += self._sink.add(cursor.index, key, value, expiry_ms, access)
 
     def _write_ahead(self, cursor: _DatabaseCursor) -> None:
         ahead, cursor.ahead = cursor.ahead, {}
@@ -228,7 +228,7 @@ class SnapshotIterator:
             size = sum(self._sink.add(cursor.index, *entry, None, NO_ACCESS_INFO) for entry in ahead.items())
         self._copied += size
 
-    def _usage(self, table: SlotTable, key: bytes) -> AccessInfo:
+    def _access_info(self, table: SlotTable, key: bytes) -> AccessInfo:
         keyspace = self._keyspace
         return (
             access_info(table.last_access, key, keyspace.steady_ms)
@@ -260,15 +260,15 @@ class SnapshotIterator:
     def _write_each(self, cursor: _DatabaseCursor, batch: dict[bytes, Value], budget: int) -> int:
         """Write keys one by one. Those over the budget or after a large value return to `_rest`."""
         table = cursor.tables[self._current_slot]
-        add, expiry_of, knows_usage = self._sink.add, table.expires.get, self._keyspace.saves_access_info
+        add, expiry_of, saves_access = self._sink.add, table.expires.get, self._keyspace.saves_access_info
         spent, before = 0, len(batch)
         while batch and spent < budget:
             key, value = batch.popitem()
             if type(value) is not bytes and _is_large(value):
                 self._large = self._begin_large(cursor, self._current_slot, key, value)
                 break
-            usage = self._usage(table, key) if knows_usage else NO_ACCESS_INFO
-            spent += add(cursor.index, key, value, expiry_of(key), usage)
+            access = self._access_info(table, key) if saves_access else NO_ACCESS_INFO
+            spent += add(cursor.index, key, value, expiry_of(key), access)
         self.keys_written += before - len(batch)
         self._rest.update(batch)
         return spent

@@ -46,14 +46,14 @@ class AofWriter:
         """Decline: this format has no bulk path."""
         return 0
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
-        """Write a key and return its size in bytes. No command can restore `usage`."""
-        return sum(self.add_in_pieces(database, key, value, expiry_ms, usage))
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
+        """Write a key and return its size in bytes. No command can restore `access`."""
+        return sum(self.add_in_pieces(database, key, value, expiry_ms, access))
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
-        """Write a key a command at a step. The commands of another key may come between."""
+        """Write a key, one command per step. Commands for other keys may come in between."""
         for argv in commands_for(key, value, expiry_ms):
             yield self._write(database, argv)
 

@@ -97,7 +97,7 @@ class RdbWriter:
         key: bytes,
         value: Value,
         expiry_ms: int | None,
-        usage: AccessInfo = NO_ACCESS_INFO,
+        access: AccessInfo = NO_ACCESS_INFO,
     ) -> int:
         """Write a key and return its size in bytes. The value may change as soon as this returns.
 
@@ -109,12 +109,12 @@ class RdbWriter:
             and len(key) < 64
             and database == self._database
             and expiry_ms is None
-            and usage is NO_ACCESS_INFO
+            and access is NO_ACCESS_INFO
         ):
             entry = _STRING_HEADS[len(key)] + key + _SHORT_LENGTHS[len(value)] + value
         else:
             kind, body = encode_value(value, self._string, for_valkey=self._for_valkey)
-            entry = self._head(database, key, kind, expiry_ms, usage) + body
+            entry = self._head(database, key, kind, expiry_ms, access) + body
         (self._parts if self._deferred is None else self._deferred).append(entry)
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
 
@@ -124,7 +124,7 @@ class RdbWriter:
         key: bytes,
         value: Value,
         expiry_ms: int | None,
-        usage: AccessInfo = NO_ACCESS_INFO,
+        access: AccessInfo = NO_ACCESS_INFO,
     ) -> Iterator[int]:
         """Write a large container one piece per step, yielding each piece's size.
 
@@ -133,7 +133,7 @@ class RdbWriter:
         assert self._deferred is None, "one key at a time is written in pieces"
         kind, elements = _encoded_elements(value, self._string, for_valkey=self._for_valkey)
         elements_at_once = _PIECE_NODES if isinstance(value, Stream) else _PIECE_ELEMENTS
-        head = self._head(database, key, kind, expiry_ms, usage)
+        head = self._head(database, key, kind, expiry_ms, access)
         self._parts.append(head)
         self._deferred = []
         yield len(head)
@@ -144,14 +144,14 @@ class RdbWriter:
         self._deferred = None
 
     def _head(
-        self, database: int, key: bytes, kind: bytes, expiry_ms: int | None, usage: AccessInfo
+        self, database: int, key: bytes, kind: bytes, expiry_ms: int | None, access: AccessInfo
     ) -> bytes:
         """Encode everything that precedes an entry's value."""
         head = kind + encode_string(key)
-        if usage.frequency is not None:
-            head = _FREQUENCY + bytes((usage.frequency,)) + head
-        elif usage.idle_seconds is not None:
-            head = _IDLE + encode_length(usage.idle_seconds) + head
+        if access.frequency is not None:
+            head = _FREQUENCY + bytes((access.frequency,)) + head
+        elif access.idle_seconds is not None:
+            head = _IDLE + encode_length(access.idle_seconds) + head
         if expiry_ms is not None:
             head = _EXPIRY + expiry_ms.to_bytes(8, "little", signed=True) + head
         if database != self._database:

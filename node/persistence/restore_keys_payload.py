@@ -49,7 +49,7 @@ def pack(keys: Sequence[MovingKey], *, replace: bool) -> list[bytes]:
     return arguments
 
 
-class Arriving(NamedTuple):
+class ReceivedKeys(NamedTuple):
     """A decoded command. `ttls_ms` lists only the keys that expire."""
 
     values: dict[bytes, Value]
@@ -57,7 +57,7 @@ class Arriving(NamedTuple):
     replace: bool
 
 
-def unpack(arguments: Sequence[bytes]) -> Arriving:
+def unpack(arguments: Sequence[bytes]) -> ReceivedKeys:
     """Decode the arguments after the command name. Raises CommandError if any is corrupt."""
     *covered, checksum = arguments
     if len(arguments) % 3 != _TRAILING_ARGUMENTS or covered[-1] not in (_REPLACE, _KEEP):
@@ -70,7 +70,7 @@ def unpack(arguments: Sequence[bytes]) -> Arriving:
         for name, body in zip(names, bodies, strict=True)
     }
     ttls_ms = {name: _parse_ttl(ttl) for name, ttl in zip(names, ttls, strict=True) if ttl != b"0"}
-    return Arriving(values, ttls_ms, covered[-1] == _REPLACE)
+    return ReceivedKeys(values, ttls_ms, covered[-1] == _REPLACE)
 
 
 def _parse_ttl(argument: bytes) -> int:

@@ -62,7 +62,7 @@ class ClusterDriver:
                 if seconds < -LATE_SECONDS:
                     await let_links_read()
                 self.cluster_event(Tick())
-                self._heartbeat.mark_served(saves.sayable(cluster.machine.header()))
+                self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
                 await trio.lowlevel.checkpoint()
             else:
                 self._deadline_moved = trio.Event()

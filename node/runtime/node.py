@@ -43,12 +43,12 @@ from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.effects import (
     AbortShutdown,
+    AbortSnapshot,
     AppendToAof,
     ClosePrimaryLink,
     CloseSession,
     CloseSnapshot,
     FsyncAof,
-    GiveUpSnapshot,
     LoadAof,
     LoadSnapshot,
     MigrateKeys,
@@ -212,7 +212,7 @@ class Node:
                 self.snapshots.replace()
             case SaveForReplicas():
                 self.sync_files.save()
-            case GiveUpSnapshot():
+            case AbortSnapshot():
                 self.sync_files.abort()
             case ReadSnapshot():
                 self.sync_files.read(effect)

@@ -81,7 +81,7 @@ class SaveForReplicas:
 
 
 @dataclass(frozen=True, slots=True)
-class GiveUpSnapshot:
+class AbortSnapshot:
     """Abort the snapshot for a disk-based full sync."""
 
 
@@ -198,7 +198,7 @@ ServerEffect: TypeAlias = (
     | SaveSnapshot
     | ReplaceSnapshot
     | SaveForReplicas
-    | GiveUpSnapshot
+    | AbortSnapshot
     | ReadSnapshot
     | CloseSnapshot
     | Shutdown

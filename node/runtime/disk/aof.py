@@ -1,4 +1,4 @@
-"""The append-only file of a running node: opened at the start, turned on and off, rewritten, ended."""
+"""The life cycle of the AOF: opening, switching on and off, scheduling rewrites and closing."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ CANNOT_START = (
     "ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
 )
 CANNOT_TURN_ON = "Unable to turn on AOF. Check server logs."
-PATIENCE = 3
-"""After so many rewrites that failed in a row, the next ones on our own account wait longer and longer."""
+FAILURES_BEFORE_BACK_OFF = 3
+"""After this many consecutive failures, automatic rewrites back off exponentially."""
 MAX_DELAY_MINUTES = 60
 
 
 class AppendOnlyFile:
-    """Everything the runtime does about it. `appender` appends; at most one rewrite runs."""
+    """Owns the AOF's directory, its appender and at most one rewrite."""
 
     def __init__(
         self, server: Server, log: Log, disk: Disk | None = None, clock: Clock = time.monotonic
@@ -47,7 +47,7 @@ class AppendOnlyFile:
         self._delay_minutes = 0
 
     def open_at_start(self) -> None:
-        """After loading: go on with the last increment; a node without data makes an empty base. OSError."""
+        """Open the last increment, or create an empty AOF. Call this after loading. Raises OSError."""
         server, directory = self.server, self.directory
         directory.make_folder()
         server.aof.record(AofMode.ON, recording=True)
@@ -60,23 +60,23 @@ class AppendOnlyFile:
                 f"Creating AOF incr file {directory.manifest.increments[-1].name} on server start"
             )
             return
-        manifest, word = directory.manifest, "Opening"
+        manifest, verb = directory.manifest, "Opening"
         if not manifest.increments:
-            manifest, word = manifest.with_increment(directory.filename), "Creating"
+            manifest, verb = manifest.with_increment(directory.filename), "Creating"
         name = manifest.increments[-1].name
         fd = directory.disk.open_to_append(directory.path(name))
         if manifest is not directory.manifest:
             directory.save(manifest)
         self.appender.switch(Increment(directory.disk, fd, directory.disk.size(directory.path(name))))
-        self.log.notice(f"{word} AOF incr file {name} on server start")
+        self.log.notice(f"{verb} AOF incr file {name} on server start")
         self.delete_history()
 
     def run_with(self, start_soon: StartSoon) -> None:
-        """From now on there are tasks: fsync in the background, rewrites in slices."""
+        """Provide the way to start background tasks, for fsyncs and rewrites."""
         self._start_soon = self.appender.start_soon = start_soon
 
     def tick(self) -> None:
-        """A few times a second: what is overdue."""
+        """Run the appender's periodic work, and start a rewrite if one is due."""
         self.appender.tick()
         if self._rewrite is None and (self.server.aof.rewrite_scheduled or self._has_grown()):
             self.begin_rewrite(None)
@@ -84,7 +84,7 @@ class AppendOnlyFile:
     # --- on and off --------------------------------------------------------------------------------
 
     def apply_config(self) -> None:
-        """CONFIG SET appendonly. DirectiveError if it cannot be turned on."""
+        """Apply CONFIG SET appendonly. Raises DirectiveError if the AOF cannot be enabled."""
         is_on = self.server.aof.state is not AofMode.OFF
         if self.server.config.appendonly and not is_on:
             self._turn_on()
@@ -123,7 +123,7 @@ class AppendOnlyFile:
         aof.write_error = aof.sync_error = None
 
     def restart(self) -> None:
-        """All data were replaced by a primary's (`suspend`): write them into a new base."""
+        """Write a new base after a full sync. See `AofState.suspend`."""
         self._abort_rewrite()
         self.appender.switch(None)
         self.appender.forget_unwritten()
@@ -136,7 +136,7 @@ class AppendOnlyFile:
         self.appender.flush(force=True)
 
     def finish(self) -> None:
-        """The process ends: everything is written and durable."""
+        """Write and fsync everything before the process exits."""
         if self.server.aof.state is not AofMode.OFF:
             self.log.notice("Calling fsync() on the AOF file.")
             self._append_pending()
@@ -145,7 +145,7 @@ class AppendOnlyFile:
     # --- rewriting ---------------------------------------------------------------------------------
 
     def begin_rewrite(self, waiting: Session | None) -> None:
-        """Begin now, or as soon as a snapshot that is being written is done; `waiting` is told which."""
+        """Start or schedule a rewrite, and reply to `waiting` accordingly."""
         reply: Reply
         if self._must_wait():
             self.server.aof.rewrite_scheduled = True
@@ -156,9 +156,9 @@ class AppendOnlyFile:
             self.server.blocked.end_wait(waiting, reply)
 
     def _must_wait(self) -> bool:
-        """Whether a rewrite can not begin now: a snapshot is being written, or a script is half done.
+        """Whether a running save or a suspended script prevents a rewrite.
 
-        What a suspended script has changed so far would be in the base, and come again in the increment.
+        The script's writes so far would be in the base, and again in the increment.
         """
         server = self.server
         return server.rdb.in_progress_since is not None or server.suspension.is_suspended
@@ -168,7 +168,7 @@ class AppendOnlyFile:
         aof.rewrite_scheduled = False
         self.flush()
         try:
-            if aof.unwritten_bytes:  # they are part of the base, and would come again in the increment
+            if aof.unwritten_bytes:  # they would be in both the base and the new increment
                 raise OSError(0, f"{aof.unwritten_bytes} bytes could not be appended yet")
             self.directory.make_folder()
             rewrite = AofRewrite(self.server, self.directory, self.appender)
@@ -192,7 +192,7 @@ class AppendOnlyFile:
         return True
 
     def _append_pending(self) -> None:
-        """What the turn changed so far belongs before what begins now."""
+        """Append the current turn's writes early, so that they precede what starts now."""
         if self.server.aof.pending:
             self.appender.append(self.server.aof.take())
 
@@ -224,13 +224,13 @@ class AppendOnlyFile:
 
     def _abort_rewrite(self) -> None:
         if self._rewrite is not None:
-            self.log.notice("Killing running AOF rewrite child")  # the words that tools wait for
+            self.log.notice("Killing running AOF rewrite child")  # tools wait for this line
             self._rewrite.abort()
             self._end()
             self._drop_first_increment()
 
     def _drop_first_increment(self) -> None:
-        """A first rewrite came to nothing: there is no set that what was appended belongs to."""
+        """After a first rewrite fails, drop its increment, which has no base to follow."""
         aof = self.server.aof
         if aof.state is AofMode.WAITING:
             self.appender.switch(None)
@@ -249,9 +249,9 @@ class AppendOnlyFile:
         self._rewrite = None
 
     def delete_history(self) -> None:
-        """Step 5, unless `aof-disable-auto-gc`. What cannot be deleted is tried again the next time.
+        """Delete replaced files (step 5 of a rewrite), unless `aof-disable-auto-gc` is set.
 
-        So is what a machine that stopped before this left behind, at the next start.
+        Files left by a failure or a crash are deleted after the next rewrite or at the next startup.
         """
         directory = self.directory
         if self.server.config.aof_disable_auto_gc or not directory.manifest.history:
@@ -264,10 +264,10 @@ class AppendOnlyFile:
         except OSError as error:
             self.log.warning(f"Can't remove the history of the append-only file: {error}")
 
-    # --- rewriting on our own account --------------------------------------------------------------
+    # --- automatic rewrites --------------------------------------------------------------------------
 
     def _has_grown(self) -> bool:
-        """Whether the files are so much larger than after the last rewrite that it is time for one."""
+        """Whether the AOF has grown enough for an automatic rewrite."""
         aof, config = self.server.aof, self.server.config
         percentage = config.auto_aof_rewrite_percentage
         if aof.state is not AofMode.ON or aof.rewriting_since is not None or not percentage:
@@ -275,15 +275,15 @@ class AppendOnlyFile:
         if aof.current_size <= config.auto_aof_rewrite_min_size or self._must_wait():
             return False
         growth = aof.current_size * 100 // (aof.base_size or 1) - 100
-        if growth < percentage or self._is_held_back():
+        if growth < percentage or self._is_backing_off():
             return False
         self.log.notice(f"Starting automatic rewriting of AOF on {growth}% growth")
         return True
 
-    def _is_held_back(self) -> bool:
-        """Whether rewrites failed so often that the next one waits: each makes a further increment."""
+    def _is_backing_off(self) -> bool:
+        """Whether to wait after repeated failures. Every attempt leaves another increment behind."""
         now = self._clock()
-        if self.server.aof.failed_rewrites < PATIENCE:
+        if self.server.aof.failed_rewrites < FAILURES_BEFORE_BACK_OFF:
             self._delay_minutes, self._may_rewrite_at = 0, 0.0
             return False
         if self._may_rewrite_at:

@@ -1,4 +1,4 @@
-"""The end of the append-only file: what is appended, when it is made durable, and what if that fails."""
+"""Appends to the AOF, applies the fsync policy and handles disk errors."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ if TYPE_CHECKING:
 
 SYNC_EVERY_SECONDS = 1.0
 LATE_AFTER_SECONDS = 1.0
-"""An fsync in the background that takes longer is late, and a write might have to wait for it."""
-POSTPONED_AT_MOST_SECONDS = 2.0
-ERRORS_APART_SECONDS = 30
-"""A disk that fails, fails often: it is told so often and no more."""
+"""A background fsync that takes longer is late, and may block a write."""
+MAX_POSTPONE_SECONDS = 2.0
+ERROR_LOG_INTERVAL_SECONDS = 30
+"""A failing disk fails often, so its errors are logged at this interval."""
 
 Clock = Callable[[], float]
-"""Seconds that only ever grow."""
+"""A monotonic clock, in seconds."""
 StartSoon = Callable[[Callable[[], Awaitable[None]]], None]
 
 
 class CannotPersist(Exception):  # noqa: N818
-    """A write that clients count on is not on disk. The process ends before anybody is told it was."""
+    """With `appendfsync always`, a write is not durable. The process exits without acknowledging it."""
 
 
 class Increment:
-    """The open file at the end of the set."""
+    """An incremental file of the AOF, open for appending."""
 
     def __init__(self, disk: Disk, fd: int, size: int = 0) -> None:
         self._disk = disk
@@ -40,13 +40,13 @@ class Increment:
         self.size = size
         self.synced_size = size
         self.is_syncing = False
-        self._one_sync = trio.Lock()
+        self._sync_lock = trio.Lock()
         self._is_closed = False
 
     def append(self, data: bytes) -> tuple[int, OSError | None]:
-        """Write; returns how many of the bytes stay in the file, and why it is not all of them.
+        """Write `data`. Returns the number of bytes that remain in the file, and the error, if any.
 
-        What was written of a part is cut off again, so that the file ends with a whole command.
+        A partial write is truncated if possible, so that the file ends with a complete command.
         """
         written, view = 0, memoryview(data)
         try:
@@ -64,13 +64,13 @@ class Increment:
         return written, None
 
     def sync(self) -> None:
-        """Make everything durable. OSError."""
+        """Fsync the file. Raises OSError."""
         self._disk.sync(self.fd)
         self.synced_size = self.size
 
     async def sync_in_thread(self) -> None:
-        """`sync`, other work going on meanwhile; after the one that may be going on already."""
-        async with self._one_sync:
+        """Fsync in a thread, after any fsync that is already running."""
+        async with self._sync_lock:
             if self._is_closed:
                 return
             size, self.is_syncing = self.size, True
@@ -81,13 +81,12 @@ class Increment:
                 self.is_syncing = False
 
     def close(self) -> None:
-        """Nothing more is appended; everything is as durable as it will be."""
         self._is_closed = True
         self._disk.close(self.fd)
 
 
 class AofAppender:
-    """Carries out AppendToLog and SyncLog."""
+    """Performs the effects `AppendToAof` and `FsyncAof`."""
 
     def __init__(self, server: Server, log: Log, disk: Disk, clock: Clock) -> None:
         self.server = server
@@ -95,52 +94,52 @@ class AofAppender:
         self.disk = disk
         self.increment: Increment | None = None
         self.start_soon: StartSoon = lambda task: None
-        """How to begin a task; the node says once it runs."""
+        """Starts a task. The node sets it once trio is running."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """What else must be durable before the data are; the node says."""
+        """The node sets this to `NodesFileSaves.sync_before_data`."""
         self._clock = clock
         self._unwritten = b""
         self._postponed_since: float | None = None
         self._retiring = 0
-        """How many files before this one are not durable yet."""
+        """The number of earlier increments that are not fsynced yet."""
         self._synced_at = clock()
         """When the last fsync began."""
-        self._error_told_at = -float(ERRORS_APART_SECONDS)
+        self._error_logged_at = -float(ERROR_LOG_INTERVAL_SECONDS)
 
     # --- appending ---------------------------------------------------------------------------------
 
     def append(self, data: bytes) -> None:
-        """The next bytes. If the disk does not take them, they wait, and clients may not write any more."""
+        """Append `data`. If the disk fails, it stays buffered and further writes are refused."""
         self._unwritten = self._unwritten + data if self._unwritten else data
         self.server.aof.appended += len(data)
         self.flush()
 
     def flush(self, *, force: bool = False) -> None:
-        """Write what waits, unless an fsync is so late that it is better to wait for a while."""
-        facts, data, increment = self.server.aof, self._unwritten, self.increment
+        """Write the buffer, unless a late fsync postpones that."""
+        state, data, increment = self.server.aof, self._unwritten, self.increment
         if not data or increment is None or (not force and self._is_postponed()):
-            facts.unwritten_bytes = len(data)
+            state.unwritten_bytes = len(data)
             return
-        if facts.flush_sleep_seconds:
-            time.sleep(facts.flush_sleep_seconds)
+        if state.flush_sleep_seconds:
+            time.sleep(state.flush_sleep_seconds)
         started = self._clock()
         kept, error = increment.append(data)
-        self._note_time("aof-write", started)
-        facts.current_size += kept
+        self._record_latency("aof-write", started)
+        state.current_size += kept
         self._unwritten = data[kept:]
-        facts.unwritten_bytes = len(self._unwritten)
+        state.unwritten_bytes = len(self._unwritten)
         self._postponed_since = None
         if error is not None:
             self._write_failed(error, kept)
-        elif facts.write_error is not None:
-            facts.write_error = None
+        elif state.write_error is not None:
+            state.write_error = None
             self._recovered()
 
     def _is_postponed(self) -> bool:
-        """Whether to leave what waits in memory for now.
+        """Whether to keep the buffer in memory for now.
 
-        Linux lets a write wait for an fsync of the same file. With `everysec` that would stop the node
-        whenever the disk is busy, so for two seconds nothing is written, and no longer.
+        On Linux, a write blocks during an fsync of the same file. With `everysec`, a busy disk would stall
+        the node. So writes are postponed, for at most two seconds.
         """
         increment, now = self.increment, self._clock()
         if increment is None or not increment.is_syncing or self._policy != "everysec":
@@ -149,7 +148,7 @@ class AofAppender:
             return False
         if self._postponed_since is None:
             self._postponed_since = now
-        if now - self._postponed_since < POSTPONED_AT_MOST_SECONDS:
+        if now - self._postponed_since < MAX_POSTPONE_SECONDS:
             return True
         self.server.aof.delayed_fsyncs += 1
         self.log.notice(
@@ -162,15 +161,15 @@ class AofAppender:
     def _policy(self) -> str:
         return self.server.config.appendfsync
 
-    # --- making durable ----------------------------------------------------------------------------
+    # --- fsync ---------------------------------------------------------------------------------------
 
     def sync(self) -> None:
-        """`always`: what was appended is durable when this returns. CannotPersist otherwise."""
-        if self.increment is None or self._spares_disk():
+        """Fsync now, for `appendfsync always`. Raises CannotPersist."""
+        if self.increment is None or self._skips_fsync():
             return
         started = self._clock()
         if first := self.sync_first():
-            with suppress(OSError):  # it is tried again, and does not keep data from being saved
+            with suppress(OSError):  # retried later; it must not keep data from being saved
                 first()
         try:
             self.increment.sync()
@@ -180,52 +179,51 @@ class AofAppender:
                 f" {error.strerror}. Exiting..."
             )
             raise CannotPersist from error
-        self._note_time("aof-fsync-always", started)
+        self._record_latency("aof-fsync-always", started)
         self._synced_at = self._clock()
-        self._note_durable()
+        self._report_if_durable()
 
-    def _note_durable(self) -> None:
-        """If everything is, tell those who wait for that."""
+    def _report_if_durable(self) -> None:
         increment = self.increment
         if increment is None or self._unwritten or self._retiring or increment.synced_size != increment.size:
             return
         server = self.server
-        server.aof.note_synced(server.aof.appended, server.replication.history.offset)
+        server.aof.mark_synced(server.aof.appended, server.replication.history.offset)
 
-    def _note_time(self, event: str, started: float) -> None:
-        """For the latency monitor: how long the disk took."""
+    def _record_latency(self, event: str, started: float) -> None:
         threshold_ms = self.server.config.latency_monitor_threshold
         milliseconds = int((self._clock() - started) * 1000)
         if 0 < threshold_ms <= milliseconds:
             self.server.latency.note(event, self.server.keyspace.now_ms // 1000, milliseconds)
 
-    def _spares_disk(self) -> bool:
-        """Whether a snapshot or a rewrite has the disk for itself: `no-appendfsync-on-rewrite`."""
+    def _skips_fsync(self) -> bool:
+        """Whether `no-appendfsync-on-rewrite` applies now."""
         server = self.server
         is_busy = server.aof.rewriting_since is not None or server.rdb.in_progress_since is not None
         return is_busy and server.config.no_appendfsync_on_rewrite
 
     def tick(self) -> None:
-        """A few times a second: try again what failed or was postponed, and begin the second's fsync."""
+        """Retry failed or postponed writes, and start the fsync of `everysec`."""
         self.flush()
-        self._note_durable()
+        self._report_if_durable()
         increment, now, failed = self.increment, self._clock(), self.server.aof.sync_error is not None
         if increment is None or increment.is_syncing or now - self._synced_at < SYNC_EVERY_SECONDS:
             return
         is_due = self._policy == "everysec" and increment.synced_size != increment.size
-        if failed or (is_due and not self._spares_disk()):
+        if failed or (is_due and not self._skips_fsync()):
             self._synced_at = now
             self.start_soon(lambda: self._sync_in_background(increment))
 
     async def _sync_in_background(self, increment: Increment) -> None:
-        """An fsync that fails says that bytes may be lost, and the next one need not say it again.
+        """Fsync in a thread.
 
-        So once the disk is well, all data are written anew: what is in memory is what was promised.
+        A failed fsync may have lost data even if the next one succeeds. So when the disk recovers, a rewrite
+        restores the AOF from memory.
         """
-        facts = self.server.aof
-        facts.pending_fsyncs += 1
-        everything = (facts.appended, self.server.replication.history.offset)
-        is_everything = not self._unwritten and not self._retiring and increment is self.increment
+        state = self.server.aof
+        state.pending_fsyncs += 1
+        position = (state.appended, self.server.replication.history.offset)
+        covers_all = not self._unwritten and not self._retiring and increment is self.increment
         if first := self.sync_first():
             with suppress(OSError):
                 await trio.to_thread.run_sync(first)
@@ -234,22 +232,22 @@ class AofAppender:
         except OSError as error:
             self._sync_failed(error)
         else:
-            if is_everything:
-                facts.note_synced(*everything)
-            if facts.sync_error is not None:
-                facts.sync_error, facts.rewrite_scheduled = None, True
+            if covers_all:
+                state.mark_synced(*position)
+            if state.sync_error is not None:
+                state.sync_error, state.rewrite_scheduled = None, True
                 self._recovered()
         finally:
-            facts.pending_fsyncs -= 1
+            state.pending_fsyncs -= 1
 
     # --- when the disk fails -----------------------------------------------------------------------
 
     def _write_failed(self, error: OSError, kept: int) -> None:
-        told = f"Error writing to the AOF file: {_reason(error)}"
+        message = f"Error writing to the AOF file: {_reason(error)}"
         if kept:
-            told += f". {kept} bytes of an unfinished write could not be removed again"
+            message += f". {kept} bytes of an unfinished write could not be removed again"
         self.server.aof.write_error = _reason(error)
-        self._failed(told)
+        self._log_error(message)
         if self._policy == "always":
             self.log.warning(
                 "Can't recover from AOF write error when the AOF fsync policy is 'always'. Exiting..."
@@ -258,22 +256,21 @@ class AofAppender:
 
     def _sync_failed(self, error: OSError) -> None:
         self.server.aof.sync_error = _reason(error)
-        self._failed(f"Fail to fsync the AOF file: {_reason(error)}")
+        self._log_error(f"Fail to fsync the AOF file: {_reason(error)}")
 
-    def _failed(self, told: str) -> None:
-        """No client may write what might not be kept."""
+    def _log_error(self, message: str) -> None:
         now = self._clock()
-        if now - self._error_told_at >= ERRORS_APART_SECONDS:
-            self._error_told_at = now
-            self.log.warning(told)
+        if now - self._error_logged_at >= ERROR_LOG_INTERVAL_SECONDS:
+            self._error_logged_at = now
+            self.log.warning(message)
 
     def _recovered(self) -> None:
         self.log.warning("AOF write error looks solved, Shoal can write again.")
 
-    # --- another file ------------------------------------------------------------------------------
+    # --- switching files -----------------------------------------------------------------------------
 
     def switch(self, increment: Increment | None) -> None:
-        """Append to another file from now on. What the old one holds is made durable in the background."""
+        """Append to another file from now on. The old one is fsynced and closed in the background."""
         old, self.increment = self.increment, increment
         self._synced_at = self._clock()
         if old is not None:
@@ -284,19 +281,19 @@ class AofAppender:
         try:
             await old.sync_in_thread()
         except OSError as error:
-            if self.increment is not None:  # otherwise nobody counts on the file any more
+            if self.increment is not None:  # otherwise the file is obsolete
                 self._sync_failed(error)
         finally:
             self._retiring -= 1
             old.close()
 
     def forget_unwritten(self) -> None:
-        """What waits belongs to a file that does not count any more."""
+        """Drop the buffer, because its file is obsolete."""
         self._unwritten = b""
         self.server.aof.unwritten_bytes = 0
 
     def finish(self) -> None:
-        """Write and fsync all there is, at once: the end of the process, or of the append-only file."""
+        """Write and fsync everything now, before shutdown or before the AOF is switched off."""
         if self.increment is None:
             return
         self.flush(force=True)

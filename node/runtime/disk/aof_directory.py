@@ -1,4 +1,4 @@
-"""The files of an append-only file, and the manifest that says which of them count."""
+"""The AOF directory: file names and the manifest."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ from shoal.node.server.config.config import Config
 
 
 class AofDirectory:
-    """The folder, and the manifest as it stands in it.
+    """The directory and its current manifest.
 
-    A set of files is changed by making what is new first, then replacing the manifest, then deleting what is
-    old. The manifest is written beside the one that counts, made durable, and given its name; so is the
-    folder. Whatever fails or wherever the machine stops, the manifest on disk names files that are
-    whole, and those that no manifest names harm nobody.
+    Every change creates the new files first, then replaces the manifest atomically, then deletes the old
+    files. So after any failure or crash, the manifest lists only complete files. Unlisted files are harmless.
     """
 
     def __init__(self, config: Config, disk: Disk) -> None:
@@ -28,7 +26,6 @@ class AofDirectory:
         return Path(self._config.dir) / self._config.appenddirname
 
     def path(self, name: str) -> Path:
-        """Where a file of the set lies."""
         return self.folder / name
 
     @property
@@ -37,47 +34,47 @@ class AofDirectory:
 
     @property
     def filename(self) -> str:
-        """What the names of all files begin with."""
+        """The common prefix of the file names."""
         return self._config.appendfilename
 
     def temporary_base(self, writer_pid: int) -> Path:
-        """Where a process writes a base until it is whole."""
+        """The path of a base while it is being written."""
         return self.folder / f"temp-rewriteaof-bg-{writer_pid}.aof"
 
     @property
     def temporary_increment(self) -> Path:
-        """Where commands gather while there is no base yet that they could follow."""
+        """The path of the increment during the first rewrite, while there is no base."""
         return self.folder / f"temp-{self._config.appendfilename}.incr"
 
     def make_folder(self) -> None:
         self.disk.make_folder(self.folder)
 
     def load(self) -> None:
-        """Read the manifest, if there is one. ManifestError, OSError."""
+        """Read the manifest if it exists. Raises ManifestError or OSError."""
         if self.disk.exists(self.manifest_path):
             self.manifest = parse_manifest(self.disk.read(self.manifest_path))
 
     def save(self, manifest: Manifest) -> None:
-        """Make this the set that counts, durably. On OSError the old one still is."""
+        """Replace the manifest durably. On OSError, `self.manifest` is unchanged."""
         temporary = self.folder / f"temp-{self._config.appendfilename}.manifest"
         self.disk.replace(self.manifest_path, [manifest.format()], temporary=temporary)
         self.manifest = manifest
 
     def size(self) -> int:
-        """How large the files that count are together."""
+        """The total size of the base and the increments."""
         return sum(self.disk.size(self.path(file.name)) for file in self.manifest.files)
 
     def adopt_old_style(self) -> bool:
-        """Take in a single file, as Redis before 7.0 wrote it; False if there is none to take.
+        """Move a single-file AOF from before Redis 7.0 into the directory. Returns False if there is none.
 
-        The manifest is written first. If the machine stops before the file is in the folder, the next
-        start finds a manifest whose only file is still outside, and goes on.
+        The manifest is written first. After a crash, the next startup finds its only file still outside, and
+        completes the move.
         """
         name = self._config.appendfilename
         outside, inside = Path(self._config.dir) / name, self.path(name)
         manifest = self.manifest
-        began = manifest == Manifest().adopting(name) and not self.disk.exists(inside)
-        if not self.disk.exists(outside) or not (manifest.is_empty or began):
+        was_interrupted = manifest == Manifest().adopting(name) and not self.disk.exists(inside)
+        if not self.disk.exists(outside) or not (manifest.is_empty or was_interrupted):
             return False
         self.make_folder()
         self.save(Manifest().adopting(name))

@@ -1,4 +1,4 @@
-"""Loading an append-only file at the start: the base, then the increments in order."""
+"""Loads the AOF: the base, then the increments in order."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _TO_REPAIR = "make a backup of your AOF file, then use shoal check-aof --fix <fi
 
 
 class LoadingFailed(Exception):  # noqa: N818
-    """The data on disk cannot be trusted as they are; the text says where and what can be done."""
+    """The files cannot be loaded. The message gives the location and a remedy."""
 
 
 class AofLoader:
-    """One start's loading of all files."""
+    """Loads the AOF into an empty keyspace."""
 
     def __init__(self, server: Server, directory: AofDirectory, log: Log) -> None:
         self._server = server
@@ -37,7 +37,7 @@ class AofLoader:
         """The commands of the current file that returned an error."""
 
     def run(self) -> Slices[None]:
-        """Load everything the manifest names. LoadingFailed if that is not what was written."""
+        """Load every file in the manifest. Raises LoadingFailed."""
         started = time.monotonic()
         directory, config = self._directory, self._server.config
         try:
@@ -59,12 +59,11 @@ class AofLoader:
             raise LoadingFailed(
                 f"Unable to obtain the AOF file {error.filename} length. stat: {error.strerror}"
             ) from None
-        yield from self.load_files()
+        yield from self._load_files()
         seconds = time.monotonic() - started
         self._log.notice(f"DB loaded from append only file: {seconds:.3f} seconds")
 
-    def load_files(self) -> Slices[None]:
-        """Load what the manifest at hand names into an empty keyspace. LoadingFailed, OSError."""
+    def _load_files(self) -> Slices[None]:
         manifest, server = self._directory.manifest, self._server
         if manifest.base is not None:
             server.aof.base_size = self._directory.disk.size(self._directory.path(manifest.base.name))
@@ -84,9 +83,9 @@ class AofLoader:
         started = time.monotonic()
         self._failed, self._first_failure = 0, ""
         cursor = ReplayCursor(self._server.context, self._server.replay, self._count_errors)
-        whole, size = yield from self._replay(file.name, cursor)
-        if not whole:
-            self._cut(file.name, cursor.committed, size, is_last=is_last)
+        is_complete, size = yield from self._replay(file.name, cursor)
+        if not is_complete:
+            self._truncate(file.name, cursor.committed, size, is_last=is_last)
         if self._failed:
             self._log.warning(
                 f"{self._failed} commands of {file.name} failed, the first {self._first_failure}"
@@ -96,7 +95,7 @@ class AofLoader:
         self._log.notice(f"DB loaded from {kind} file {file.name}: {seconds:.3f} seconds")
 
     def _replay(self, name: str, cursor: ReplayCursor) -> Slices[tuple[bool, int]]:
-        """Run a file's commands; returns whether it ends where one ends, and its size."""
+        """Replay one file. Returns whether it ends cleanly, and its size."""
         path = self._directory.path(name)
         config, keyspace = self._server.config, self._server.keyspace
         reader, rdb, size = AofReader(), None, 0
@@ -122,7 +121,7 @@ class AofLoader:
                             yield 0
                     yield len(commands)
         except AofError as error:
-            raise LoadingFailed(_explained(error, path)) from None
+            raise LoadingFailed(_describe(error, path)) from None
         except RdbError as error:
             raise LoadingFailed(f"Error reading the RDB base file {path}: {error}") from None
         except OSError as error:
@@ -146,36 +145,35 @@ class AofLoader:
             self._failed += 1
             self._first_failure = self._first_failure or f"at offset {self._command_offset}: {error}"
 
-    def _cut(self, name: str, whole_until: int, size: int, *, is_last: bool) -> None:
-        """The file ends in the middle of something: drop that, if it can only be what a crash cut off.
+    def _truncate(self, name: str, valid_until: int, size: int, *, is_last: bool) -> None:
+        """Remove an incomplete command or transaction from the end of the file, if a crash explains it.
 
-        How it arises: the machine or the process stopped in the middle of a write. Nobody was told that what
-        is half there had happened, or `appendfsync` allowed that it be lost. Only the file that was being
-        written can end so; in an earlier one it is damage.
+        A crash can interrupt a write. That write was never acknowledged, or `appendfsync` allowed losing it.
+        Only the last file can end this way. In any other, it is corruption.
         """
         path = self._directory.path(name)
         if not is_last:
             raise LoadingFailed(
                 f"Fatal error: the truncated file is not the last file: {path} ends at {size},"
-                f" its last whole command at {whole_until}"
+                f" its last whole command at {valid_until}"
             )
         if not self._server.config.aof_load_truncated:
             raise LoadingFailed(
-                f"Unexpected end of file reading the append only file {path} at offset {whole_until}."
+                f"Unexpected end of file reading the append only file {path} at offset {valid_until}."
                 f" You can: 1) {_TO_REPAIR[0].upper()}{_TO_REPAIR[1:]}. 2) Alternatively you can set the"
                 " 'aof-load-truncated' configuration option to yes and restart the server."
             )
         self._log.warning(f"!!! Warning: short read while loading the AOF file {name}!!!")
-        self._log.warning(f"!!! Truncating the AOF {name} at offset {whole_until} !!!")
+        self._log.warning(f"!!! Truncating the AOF {name} at offset {valid_until} !!!")
         try:
-            self._directory.disk.truncate(path, whole_until)
+            self._directory.disk.truncate(path, valid_until)
         except OSError as error:
             raise LoadingFailed(f"Error truncating the AOF file {path}: {error}") from None
-        self._server.aof.current_size -= size - whole_until
+        self._server.aof.current_size -= size - valid_until
         self._log.warning(f"AOF {name} loaded anyway because aof-load-truncated is enabled")
 
 
-def _explained(error: AofError, path: Path) -> str:
+def _describe(error: AofError, path: Path) -> str:
     if str(error).startswith("Unknown command"):
         return f"{error} {path} at offset {error.offset}"
     place = f"{path} at offset {error.offset} ({error})"

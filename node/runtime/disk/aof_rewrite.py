@@ -1,17 +1,15 @@
-"""Rewriting the append-only file: a base of all data takes the place of everything written so far.
+"""Rewrites the AOF: a new base replaces everything written so far.
 
-The steps, in the order that leaves a whole set of files behind wherever they stop:
+The order of the steps leaves a valid AOF wherever they stop:
 
-1. a new increment is made and named in the manifest; what is written from here on goes there;
-2. the data of this moment are written to a temporary file, in slices between commands and by a process of
-   its own, and made durable;
-3. it gets the name of the next base;
-4. the manifest is replaced: the new base, and of the increments the new one only;
-5. the files that no longer count are deleted, and the manifest forgets them.
+1. Create a new increment and add it to the manifest. New writes go there.
+2. Write a snapshot of that instant to a temporary file, and fsync it.
+3. Rename it to the next base.
+4. Replace the manifest with one that lists only the new base and the new increment.
+5. Delete the old files, and remove them from the manifest's history.
 
-Until step 4 the old base and all increments, the new one included, make up the data; from step 4 on it is the
-new base and the new increment. When the file was turned on only now, there is no set yet that an increment
-could belong to: it is temporary until step 4, and so is what it holds.
+Before step 4, the dataset is the old base plus all increments. If the AOF was just enabled, there is no old
+base, so the new increment stays a temporary file until step 4.
 """
 
 from __future__ import annotations
@@ -109,7 +107,7 @@ class AofRewrite:
         return self._directory.manifest.next_base(self._directory.filename, self._suffix)
 
     def _open_increment(self, state: AofMode) -> None:
-        """Step 1. The base's moment and the increment's first command are the same turn."""
+        """Step 1. No command may run between taking the snapshot and this."""
         directory, disk = self._directory, self._directory.disk
         if state is AofMode.OFF:
             return

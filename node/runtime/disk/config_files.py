@@ -1,4 +1,4 @@
-"""The files that starting up reads: the configuration, what it includes, and standard input."""
+"""Reads the configuration at startup: its file, included files and standard input."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.node.runtime.disk.text_files import read_text, text_of
 
 
 class RealFiles:
-    """The file system, as `shoal.node.server.config.command_line` wants it."""
+    """The file access that `shoal.node.server.config.command_line` needs."""
 
     def absolute(self, path: str) -> str:
         return str(Path(path).absolute())

@@ -1,6 +1,6 @@
-"""The file system as whatever must be kept uses it: every call that can fail stands here, and nowhere else.
+"""The file operations that durability depends on, including atomic replacement.
 
-A test puts a disk in its place that is full, slow or broken at a chosen call.
+Tests substitute a disk that is full, slow or broken at a chosen call.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from shoal.node.runtime.disk.file_writer_program import NOT_SUPPORTED, sync_file
 
 
 class Disk:
-    """The real one. Every method may raise OSError."""
+    """The real file system. Operations raise OSError."""
 
     def replace(
         self,
@@ -80,7 +80,7 @@ class Disk:
     # --- single operations, which tests override ---------------------------------------------------
 
     def make_folder(self, path: Path) -> None:
-        """Make a folder unless it is there."""
+        """Create a folder unless it exists."""
         path.mkdir(mode=0o755, exist_ok=True)
 
     def exists(self, path: Path) -> bool:
@@ -90,39 +90,36 @@ class Disk:
         return path.stat().st_size
 
     def read(self, path: Path) -> bytes:
-        """A whole, small file."""
         return path.read_bytes()
 
     def open_to_read(self, path: Path) -> BinaryIO:
-        """A file to be read in parts."""
         return path.open("rb")
 
     def read_at(self, file: BinaryIO, size: int, offset: int) -> bytes:
-        """At most so many bytes from there on; none at the file's end."""
+        """Read up to `size` bytes at `offset`. The result is empty at the end of the file."""
         return os.pread(file.fileno(), size, offset)
 
     def open_to_append(self, path: Path) -> int:
-        """A descriptor that writes at the end of the file, made if it is not there."""
+        """Open a file for appending, creating it if necessary."""
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o644)
 
     def create(self, path: Path, mode: int = 0o644) -> int:
-        """A descriptor of an empty file; what was there is gone."""
+        """Create or truncate a file, and open it for appending."""
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_TRUNC | os.O_CREAT | os.O_CLOEXEC, mode)
 
     def open_to_overwrite(self, path: Path) -> int:
-        """A descriptor that writes from the file's beginning, into the room that the file has already."""
+        """Open a file without truncating it, to reuse the space that it occupies."""
         return os.open(path, os.O_WRONLY | os.O_CLOEXEC)
 
     def duplicate(self, fd: int) -> int:
-        """Another descriptor of the same file, which stays when the first is closed."""
         return os.dup(fd)
 
     def start_writer(self, sync_every: int) -> Writer:
-        """Who writes a file beside the node's turns. At most so many bytes wait for the disk (0: any)."""
+        """Start a background writer that fsyncs every `sync_every` bytes, or only at the end if 0."""
         return WriterProcess(sync_every)
 
     def write(self, fd: int, data: bytes | memoryview) -> int:
-        """How many of the bytes were taken; fewer than all usually means that the disk is full."""
+        """Return the number of bytes written. A short write usually means that the disk is full."""
         return os.write(fd, data)
 
     def sync(self, fd: int) -> None:
@@ -130,18 +127,17 @@ class Disk:
         sync_file(fd)
 
     def truncate(self, target: int | Path, size: int) -> None:
-        """Cut a file, open or not."""
         os.truncate(target, size)
 
     def close(self, fd: int) -> None:
         os.close(fd)
 
     def rename(self, old: Path, new: Path) -> None:
-        """Give a file another name, at once taking that of any other."""
+        """Rename a file, atomically replacing `new`."""
         old.rename(new)
 
     def remove(self, path: Path) -> None:
-        """Delete a file if it is there."""
+        """Delete a file if it exists."""
         path.unlink(missing_ok=True)
 
     def sync_folder(self, path: Path) -> None:

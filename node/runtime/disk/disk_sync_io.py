@@ -1,4 +1,4 @@
-"""Snapshots for replicas that go by way of disk: written as BGSAVE does, then read in parts, in threads."""
+"""The I/O of a full sync from disk: runs a BGSAVE, then reads the file in threads."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 StartTurn = Callable[[Callable[[], Awaitable[None]]], None]
-"""Begins a task at whose end the turn is finished."""
+"""Starts a task, and finishes a turn when it ends."""
 
 
 class _OpenFile:
-    """A snapshot's file: whole, and the same one, whatever takes its name meanwhile."""
+    """An RDB file that stays readable even if a later save replaces it."""
 
     def __init__(self, transfer: DiskTransfer, path: Path, file: BinaryIO) -> None:
         self.transfer = transfer
         self.path = path
         self.file = file
         self.readers = 0
-        """How many threads read it now."""
+        """The number of reads in progress."""
         self.is_wanted = True
 
     def close_if_unused(self) -> None:
@@ -38,7 +38,7 @@ class _OpenFile:
 
 
 class DiskSyncIo:
-    """Carries out what `SyncsByDisk` asks for, and tells it what became of it."""
+    """Performs the file effects of `FullSyncSender`, and reports the results to it."""
 
     def __init__(self, server: Server, log: Log, saver: RdbSaver, disk: Disk, start_turn: StartTurn) -> None:
         self._config = server.config
@@ -52,7 +52,7 @@ class DiskSyncIo:
         """By transfer ID."""
 
     def save(self) -> None:
-        """Begin the snapshot that replicas wait for, unless something came between that it must wait for."""
+        """Start the BGSAVE for waiting replicas, unless something has come up that prevents it."""
         if not self._sender.wants_save:
             return
         transfer = self._sender.begin_save()
@@ -81,12 +81,11 @@ class DiskSyncIo:
             self._sender.save_finished(transfer, size)
 
     def abort(self) -> None:
-        """Nobody wants the snapshot any more that is being written for replicas."""
+        """Abort the running BGSAVE if it was started for replicas."""
         if self._saver.is_writing(self._saving):
             self._saver.abort()
 
     def read(self, request: ReadSnapshot) -> None:
-        """Begin to read a part."""
         self._start_turn(lambda: self._read(request))
 
     async def _read(self, request: ReadSnapshot) -> None:
@@ -107,7 +106,7 @@ class DiskSyncIo:
         self._sender.read_finished(opened.transfer, request.session_id, part)
 
     def close(self, transfer_id: int) -> None:
-        """All replicas have it, or are gone. `rdb-del-sync-files` has a node that keeps no data delete it."""
+        """Close a transfer's file. With `rdb-del-sync-files` and no persistence, also delete it."""
         opened = self._files.pop(transfer_id)
         opened.is_wanted = False
         opened.close_if_unused()

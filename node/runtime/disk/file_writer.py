@@ -1,7 +1,7 @@
-"""Who writes a long file, so that no turn of the node waits for the disk: a process of its own.
+"""A helper process that writes a large file, so that the node never waits for the disk.
 
-As with redis-server's child, who ends that process ends the writing and nothing else: the node says why, and
-goes on. Unlike that child it has no data of the node's; it is given the file's bytes a little at a time.
+As with redis-server's child, killing it fails only that file. Unlike that child, it has no copy of the
+dataset: it receives the file's bytes over a socket.
 """
 
 from __future__ import annotations
@@ -20,52 +20,52 @@ import trio
 
 from shoal.node.runtime.disk import file_writer_program
 
-GATHERED_BYTES = 64 * 1024
-"""What is sent at a time: each time the process is woken, and takes a core from somebody."""
+BATCH_BYTES = 64 * 1024
+"""Bytes are sent in batches, because each one wakes the process and occupies a core."""
 
 
 class Writer(Protocol):
-    """Who writes one file. It is told by calls that do not wait, and waited for where that is wanted."""
+    """Writes one file in the background. Only the async methods wait for the disk."""
 
     @property
     def pid(self) -> int: ...
 
     @property
     def start_us(self) -> int:
-        """How long starting it took."""
+        """The time that it took to start."""
 
     def take(self, fd: int) -> None:
-        """Write to this file from now on."""
+        """Set the file to write to."""
 
     def write(self, data: bytes) -> None:
-        """Have this written after everything before it."""
+        """Queue bytes for the file."""
 
     async def accepted(self) -> None:
-        """Wait until nearly everything is on its way. OSError if that can no longer be."""
+        """Wait until less than a batch is queued. Raises OSError if the writer has failed."""
 
     def has_failed(self) -> bool:
-        """Whether nothing more will be written."""
+        """Check for a failure without waiting."""
 
     async def durable(self) -> None:
-        """There is no more: wait until the disk has everything. OSError if it has not."""
+        """End the input and wait for the fsync. Raises OSError."""
 
     def kill(self) -> None:
-        """Write no more. Harmless when all is written. Who waits for it is told an OSError."""
+        """Stop the writer unless it is done. A task that waits for it gets OSError."""
 
     def dismiss(self) -> None:
-        """There is nothing to write after all."""
+        """Stop a writer that was never given any bytes."""
 
 
 class WriterProcess:
-    """`file_writer_program.py` at work on one file. OSError if no process can be had."""
+    """A `Writer` that runs `file_writer_program.py`. Raises OSError if the process cannot start."""
 
     def __init__(self, sync_every: int) -> None:
         started_ns = perf_counter_ns()
-        self._socket, its_end = socket.socketpair()
-        with its_end, _deaf_to_what_ends_a_node():
+        self._socket, child_end = socket.socketpair()
+        with child_end, _block_shutdown_signals():
             program = (sys.executable, "-I", "-S", file_writer_program.__file__, str(sync_every))
             try:
-                self._process = subprocess.Popen(program, stdin=its_end.fileno())
+                self._process = subprocess.Popen(program, stdin=child_end.fileno())
             except OSError:
                 self._socket.close()
                 raise
@@ -73,24 +73,21 @@ class WriterProcess:
         self.start_us = (perf_counter_ns() - started_ns) // 1000
         self._unsent = bytearray()
         self._answer = b""
-        self._is_over = False
+        self._has_failed = False
 
     @property
     def pid(self) -> int:
-        """The process's, until it is waited for."""
         return self._process.pid
 
     def take(self, fd: int) -> None:
-        """See `Writer`."""
         try:
             socket.send_fds(self._socket, [b"f"], [fd])
-        except OSError:  # it is gone already
-            self._is_over = True
+        except OSError:  # the process has exited
+            self._has_failed = True
 
     def write(self, data: bytes) -> None:
-        """See `Writer`."""
         self._unsent += data
-        if len(self._unsent) >= GATHERED_BYTES:
+        if len(self._unsent) >= BATCH_BYTES:
             self._send()
 
     def _send(self) -> None:
@@ -98,29 +95,28 @@ class WriterProcess:
             del self._unsent[: self._socket.send(self._unsent)]
         except BlockingIOError:
             pass
-        except OSError:  # nobody reads it any more
+        except OSError:  # the process has exited
             self._unsent.clear()
-            self._is_over = True
+            self._has_failed = True
 
     async def accepted(self) -> None:
-        """See `Writer`."""
-        await self._sent(all_but=GATHERED_BYTES)
-        if self._is_over:
-            await self._ended()
+        await self._drain(below=BATCH_BYTES)
+        if self._has_failed:
+            await self._wait_for_exit()
 
-    async def _sent(self, all_but: int) -> None:
-        while len(self._unsent) >= max(all_but, 1):
+    async def _drain(self, below: int) -> None:
+        while len(self._unsent) >= max(below, 1):
             await trio.lowlevel.wait_writable(self._socket)
             self._send()
 
     def has_failed(self) -> bool:
-        """See `Writer`. Before it is asked it says nothing unless it has failed."""
-        if not self._is_over:
-            self._is_over = not self._hear() or self._answer != b""
-        return self._is_over
+        """An answer before the end of the input is always an error."""
+        if not self._has_failed:
+            self._has_failed = not self._read_answer() or self._answer != b""
+        return self._has_failed
 
-    def _hear(self) -> bool:
-        """Take in what it says; False if it will say no more."""
+    def _read_answer(self) -> bool:
+        """Read what is available of the answer. Returns False once the socket is closed."""
         try:
             part = self._socket.recv(64)
         except BlockingIOError:
@@ -131,17 +127,16 @@ class WriterProcess:
         return part != b""
 
     async def durable(self) -> None:
-        """See `Writer`."""
-        await self._sent(all_but=0)
-        with suppress(OSError):  # it has ended already, and has said why
+        await self._drain(below=0)
+        with suppress(OSError):  # the process has exited, and its answer gives the reason
             self._socket.shutdown(socket.SHUT_WR)
-        await self._ended()
+        await self._wait_for_exit()
 
-    async def _ended(self) -> None:
-        """Wait for its answer, and until it is gone. OSError unless all went well."""
+    async def _wait_for_exit(self) -> None:
+        """Wait for the answer and reap the process. Raises OSError on failure."""
         while not self._answer.endswith(b"\n"):
             await trio.lowlevel.wait_readable(self._socket)
-            if not self._hear():
+            if not self._read_answer():
                 break
         self._socket.close()
         status = await trio.to_thread.run_sync(self._process.wait)
@@ -152,21 +147,20 @@ class WriterProcess:
             raise OSError(number, os.strerror(number))
 
     def kill(self) -> None:
-        """See `Writer`."""
         self._process.kill()
 
     def dismiss(self) -> None:
-        """See `Writer`."""
         self._process.kill()
-        self._process.wait()  # it has been given nothing that could keep it
+        self._process.wait()  # quick, since the process has no I/O in progress
         self._socket.close()
 
 
 @contextmanager
-def _deaf_to_what_ends_a_node() -> Iterator[None]:
-    """Have a process that begins now never hear SIGINT and SIGTERM, which are often sent to a whole group.
+def _block_shutdown_signals() -> Iterator[None]:
+    """Make a process that starts in this block ignore SIGINT and SIGTERM.
 
-    They are for the node: it ends when it has seen to its data, and its writers with it if it likes.
+    They are often sent to a whole process group. The node must save its data first, and stops its writers
+    itself.
     """
     before = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
     try:

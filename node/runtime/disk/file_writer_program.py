@@ -1,13 +1,10 @@
-"""The program of a process that writes one file for a node: what comes over a socket goes into the file.
+"""The writer process: copies bytes from a socket into a file, so that a slow disk cannot stall the node.
 
-A disk that is slow, full of other work or hung makes who writes to it wait, a moment or for good. A node has
-clients to answer, so it has its long files written by somebody who has none.
+The protocol: the node sends the file descriptor, then the bytes, then shuts down its side of the socket. The
+process fsyncs the file and answers with one line: an errno, or 0. No answer means that it was killed. If the
+node dies, the socket closes and the process ends.
 
-The conversation: first the file's descriptor, then its bytes until the node closes its half of the
-socket. Then the file is made durable, and the answer is a line with the number of the error that ended it
-(errno), or 0. Who gets no answer knows that this process was killed. When the node is gone, so is the socket.
-
-It is run by its path, without the site's packages, and imports only what it needs: so it is there soon.
+To start quickly, it is run by path, without site packages, and imports little.
 """
 
 from __future__ import annotations
@@ -38,13 +35,13 @@ def sync_file(fd: int) -> None:
 
 
 def write_file(source: socket.socket, sync_every: int) -> None:
-    """Write the file that this socket brings, down to the disk; OSError.
+    """Receive, write and fsync one file. Raises OSError.
 
-    With `sync_every` bytes it is made durable as it grows, so that the disk never has it all to do at once.
+    A positive `sync_every` adds an fsync at that interval in bytes, which spreads the disk's work.
     """
     _, descriptors, _, _ = socket.recv_fds(source, 1, 1)
     if not descriptors:
-        return  # whoever wanted a file has thought better of it
+        return  # the node cancelled the file
     fd, unsynced = descriptors[0], 0
     while data := source.recv(CHUNK_BYTES):
         view = memoryview(data)
@@ -58,7 +55,7 @@ def write_file(source: socket.socket, sync_every: int) -> None:
 
 
 def main() -> None:
-    """Standard input is the socket; the argument says how many bytes may wait for the disk, 0: any number."""
+    """Standard input is the socket. The only argument is `sync_every`."""
     source = socket.socket(fileno=os.dup(0))
     try:
         write_file(source, int(sys.argv[1]))

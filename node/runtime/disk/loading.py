@@ -1,7 +1,7 @@
-"""The data of the last run, loaded at the start while clients are already answered: LOADING, mostly.
+"""Loads the dataset from disk: at startup, and for DEBUG RELOAD and DEBUG LOADAOF.
 
-Whoever watches the node sees that it lives and how far it is (INFO); nothing else may be asked of it, neither
-its clients nor its cluster, before all data are there.
+Meanwhile, INFO reports progress and most commands get LOADING. A starting node joins the cluster bus only
+afterwards.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from shoal.node.server.session import Session
 
 async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
     """Load the AOF if it is enabled, otherwise the snapshot. Raises LoadingFailed or RdbError."""
-    server.rdb.note_saved(server.keyspace)  # loaded data counts as saved
+    server.rdb.mark_saved(server.keyspace)  # loaded data counts as saved
     if server.config.appendonly:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server)
         try:
@@ -44,10 +44,10 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
 
 
 def _load_last_snapshot(server: Server, log: Log, *, is_replica: bool) -> Slices[None]:
-    """Load the snapshot of the last run, if there is one.
+    """Load the RDB file if it exists.
 
-    A replica keeps keys whose time has come until its primary's DEL. A primary drops them, and tells
-    replicas, which go on from the moment of the snapshot, of each.
+    A replica keeps expired keys until its primary sends DEL. A primary drops them and propagates a DEL for
+    each, because its replicas may continue from the snapshot's offset.
     """
     path = Path(server.config.dbfilename)
     if not server.config.dbfilename or not path.exists():
@@ -76,7 +76,7 @@ def _load_last_snapshot(server: Server, log: Log, *, is_replica: bool) -> Slices
 
 
 def starts_as_replica(config: Config, saved: SavedConfig | None) -> bool:
-    """Whether this node will follow a primary, by what its cluster, or without one its directives, say."""
+    """Whether nodes.conf, or `replicaof` outside a cluster, makes this node a replica."""
     if not config.cluster_enabled:
         return config.replicaof is not None
     mine = NodeFlag.MYSELF | NodeFlag.REPLICA

@@ -1,4 +1,4 @@
-"""nodes.conf on disk: locked for the life of the process, replaced as a whole, never half written."""
+"""The file nodes.conf: locked for the life of the process, and replaced atomically."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.text_files import NotText, text_of
 
 RESERVE_BYTES = 64 * 1024
-"""At least so much room is kept for the file; for that of a large cluster twice its size."""
+"""The minimum size of the reserve file. In a large cluster, it is twice the size of nodes.conf."""
 FULL = (errno.ENOSPC, errno.EDQUOT)
 ADVICE = (
     "Correct the file or restore it from a backup. Or start as a new node: move this file and the data files "
@@ -23,19 +23,18 @@ ADVICE = (
 
 
 class NodesFileError(Exception):
-    """The file cannot be used; the text says which file, which line and why. Nothing was changed."""
+    """The file is locked or invalid, and was left unchanged. The message gives the details."""
 
 
 class NodesFile:
     """The cluster state of one node on disk.
 
-    Two nodes with one file would each undo what the other promised, so the file stays locked. Every save
-    puts a new file in its place; the new one is locked before it takes the name, so that at no
-    moment an unlocked file carries it.
+    Two nodes that shared a file would overwrite each other's promises, so it stays locked. A save locks the
+    new file before the rename, so the name never refers to an unlocked file.
 
-    A full disk would keep a node from voting and from taking over, and all nodes on it at once. So a second
-    file keeps room. When there is no other, the new state is written over it, and it takes the name.
-    That frees room for the next reserve.
+    A full disk would keep every node on it from voting and from taking over. So a second file reserves space.
+    When the disk is full, the new state overwrites the reserve, which is then renamed. That frees space for
+    the next reserve.
     """
 
     def __init__(self, path: Path, disk: Disk) -> None:
@@ -58,11 +57,11 @@ class NodesFile:
             raise NodesFileError(f"{self.path}: {error.strerror}. {ADVICE}") from None
         except NodesConfError as error:
             raise NodesFileError(f"{self.path}: {error}. {ADVICE}") from None
-        self._keep_room(len(data))
+        self._reserve_space(len(data))
         return saved
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
-        """Replace the file: write a new one beside it, make it durable if asked, give it the name."""
+        """Replace the file atomically, and durably if `fsync` is set."""
         data = format_config(saved)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
         try:
@@ -74,10 +73,10 @@ class NodesFile:
             self._disk.sync_folder(self.path.parent)
         self._is_durable = fsync
         if 2 * len(data) > self._reserved:
-            self._keep_room(len(data))
+            self._reserve_space(len(data))
 
     def sync_later(self) -> Callable[[], None] | None:
-        """What makes the last save durable, to be called in any thread; None if it is. May raise OSError."""
+        """Return a function that fsyncs the last save from any thread, if needed. Raises OSError."""
         if self._is_durable:
             return None
         fd, self._is_durable = self._disk.duplicate(self._locked_fd), True
@@ -87,7 +86,7 @@ class NodesFile:
                 self._disk.sync(fd)
                 self._disk.sync_folder(self.path.parent)
             except OSError:
-                self._is_durable = False  # so the next data to be saved try it again
+                self._is_durable = False  # retry before the next data is saved
                 raise
             finally:
                 self._disk.close(fd)
@@ -100,7 +99,7 @@ class NodesFile:
         self._locked_fd = fd
 
     def _use_reserve(self, data: bytes, *, fsync: bool) -> bool:
-        """Save into the room that is kept. Whether that was possible."""
+        """Save into the reserve file. Returns False on failure."""
         if len(data) > self._reserved:
             return False
         self._reserved = 0
@@ -111,8 +110,8 @@ class NodesFile:
             return False
         return True
 
-    def _keep_room(self, size: int) -> None:
-        """Make a reserve for a file of this size, if there is room."""
+    def _reserve_space(self, size: int) -> None:
+        """Create a reserve for a file of this size, if the disk has space."""
         wanted = max(RESERVE_BYTES, 2 * size)
         try:
             if not self._disk.exists(self._reserve) or self._disk.size(self._reserve) < wanted:

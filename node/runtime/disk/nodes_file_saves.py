@@ -1,4 +1,4 @@
-"""When nodes.conf is written: once for many changes, before what counts on it, and again if it failed."""
+"""Decides when to write nodes.conf: merges saves, puts them before dependent effects and retries."""
 
 from __future__ import annotations
 
@@ -24,10 +24,9 @@ if TYPE_CHECKING:
     from shoal.node.server.cluster.cluster_mode import ClusterMode
     from shoal.node.server.effects import ServerEffect
 
-APART_SECONDS = 0.05
-"""Saves that nothing waits for are at least so far apart."""
+MIN_INTERVAL_SECONDS = 0.05
+"""The minimum time between saves that nothing waits for."""
 RETRY_SECONDS = 0.5
-"""A save that failed is tried again after so long."""
 
 INDEPENDENT = (
     AppendToAof,
@@ -39,15 +38,15 @@ INDEPENDENT = (
     FsyncAof,
     TopologyChanged,
 )
-"""Effects that tell nobody anything and delete nothing: a save may come after them."""
+"""Effects that announce and delete nothing, so they may run before a pending save."""
 
 
 class NodesFileSaves:
-    """Carries out PersistConfig.
+    """Performs the effect `PersistConfig`.
 
-    A tool that moves five thousand slots asks for five thousand saves. Each save writes the state as it is by
-    then, so one that comes later does the work of all before it. A durable save may wait until the first
-    effect that depends on it, at the latest until the turn's replies; any other save may wait for longer.
+    Moving 5,000 slots requests 5,000 saves. Each writes the current state, so the last does the work of all.
+    A durable save can wait for the first effect that depends on it, or else for the turn's replies. Other
+    saves can wait longer.
     """
 
     def __init__(
@@ -63,60 +62,60 @@ class NodesFileSaves:
         self.file = file
         self.log = log
         self.is_due = False
-        """A save was asked for and has not succeeded yet."""
+        """Whether a requested save has not succeeded yet."""
         self.must_be_durable = False
-        """Something counts on it."""
-        self._word = SavedIdentity.of(cluster.view) if is_saved else None
+        """Whether that save needs an fsync."""
+        self._saved = SavedIdentity.of(cluster.view) if is_saved else None
         self._unsaved: Unsaved | None = None
-        """While a durable save is overdue because the disk failed."""
+        """Set while a durable save is overdue because the disk failed."""
         self._clock = clock
         self._not_before = 0.0
         cluster.save_now = self.save_now
 
     def ask(self, *, fsync: bool) -> None:
-        """PersistConfig."""
+        """Request a save."""
         self.is_due = True
         self.must_be_durable = self.must_be_durable or fsync
 
     def admit(self, effect: ServerEffect) -> ServerEffect | None:
-        """Save first if the effect depends on it. Returns what of the effect may be done, maybe nothing."""
+        """Save first if the effect depends on it. Returns the part that is safe to perform, if any."""
         if isinstance(effect, INDEPENDENT):
             return effect
         self.save_if_durable()
         return effect if self._unsaved is None else self._unsaved.admit(effect)
 
     def end_turn(self) -> None:
-        """Save what is due: before the turn's replies if it must be durable, else every now and then."""
+        """Do a pending durable save before the turn's replies. Other saves are rate-limited."""
         if self.must_be_durable:
             self.save_if_durable()
         elif self._clock() >= self._not_before:
             self._save()
 
     def save_if_durable(self) -> None:
-        """Make the configuration durable if that was asked for, unless it has just been tried in vain."""
+        """Do a pending durable save, unless one has just failed."""
         if self.must_be_durable and (self._unsaved is None or self._clock() >= self._not_before):
             self._save()
 
     def save_now(self) -> str:
-        """CLUSTER SAVECONFIG, and the end of the process. Returns what is wrong, or nothing."""
+        """Save durably, for CLUSTER SAVECONFIG and shutdown. Returns the error, or an empty string."""
         self.ask(fsync=True)
         self._save()
         return self.cluster.save_error
 
     def sync_before_data(self) -> Callable[[], None] | None:
-        """What has to be done before data are made durable, in any thread; None if nothing.
+        """Return a function to call, in any thread, before data is fsynced. None if there is no need.
 
-        How it arises: a slot is opened, which nothing has to wait for, and keys move away. The power fails.
-        What goes wrong without the rule: that the keys are gone is on disk, and where they went is not. Their
-        old node, started again, serves them as if they had never been.
-        The rule: nodes.conf is durable no later than data that came after it.
+        How it arises: a slot is opened without an fsync, keys migrate away, and the power fails.
+        What goes wrong without the rule: the deletions are on disk, but the open slot is not. After a
+        restart, the node reports the keys as missing instead of redirecting.
+        The rule: nodes.conf becomes durable no later than the data written after it.
         """
         if self.is_due:
             self._save()
         return self.file.sync_later()
 
-    def sayable(self, header: Header | None) -> Header | None:
-        """What of a header is on disk."""
+    def limit_to_saved(self, header: Header | None) -> Header | None:
+        """Limit a header to the state that is on disk."""
         return header if header is None or self._unsaved is None else self._unsaved.correct(header)
 
     def _save(self) -> None:
@@ -126,9 +125,9 @@ class NodesFileSaves:
             self._not_before = self._clock() + RETRY_SECONDS
             self._failed(error.strerror or str(error) if isinstance(error, OSError) else str(error))
             return
-        self._not_before = self._clock() + APART_SECONDS
+        self._not_before = self._clock() + MIN_INTERVAL_SECONDS
         if self.must_be_durable:
-            self._word = SavedIdentity.of(self.cluster.view)
+            self._saved = SavedIdentity.of(self.cluster.view)
         self.is_due = self.must_be_durable = False
         if self.cluster.save_error:
             self.cluster.save_error = ""
@@ -139,7 +138,7 @@ class NodesFileSaves:
                 self.cluster.apply(effect)
 
     def _failed(self, reason: str) -> None:
-        """Say so once, and go on without what depends on the save: see `shoal.cluster.unsaved`."""
+        """Log the failure once, and hold back what depends on the save. See `shoal.cluster.unsaved`."""
         if not self.cluster.save_error:
             self.log.warning(
                 f"Could not save {self.file.path}: {reason}. Going on, and trying again."
@@ -147,4 +146,4 @@ class NodesFileSaves:
             )
         self.cluster.save_error = reason
         if self.must_be_durable and self._unsaved is None:
-            self._unsaved = Unsaved(self._word)
+            self._unsaved = Unsaved(self._saved)

@@ -1,4 +1,4 @@
-"""Saving the dataset: on request, at the save points, and before the process ends."""
+"""Saves the dataset to the RDB file: for SAVE and BGSAVE, at save points and at shutdown."""
 
 from __future__ import annotations
 
@@ -31,35 +31,38 @@ RETRY_AFTER_SECONDS = 5
 
 
 class RdbSaver:
-    """Writes one snapshot at a time."""
+    """Runs one save at a time: `begin` and then `run` in the background, or `save_now`.
+
+    The file is replaced atomically. After a failure or crash, it holds the previous snapshot or the new one.
+    """
 
     def __init__(self, server: Server, log: Log, disk: Disk) -> None:
         self.server = server
         self.log = log
         self._disk = disk
         self._running: SnapshotFile | None = None
-        """The one that is being written in slices."""
+        """The background save in progress."""
         self.target = self.path
         """The destination of the latest background save. CONFIG SET may have changed `path` since."""
         self._changes_at_start = 0
         self._failed_at = 0
         """Seconds of the steady clock."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """What has to be durable no later than the data: see `NodesFileSaves.sync_before_data`."""
+        """The node sets this to `NodesFileSaves.sync_before_data`."""
 
     @property
     def path(self) -> Path:
-        """Where the snapshot goes, as `dir` and `dbfilename` say now."""
         return Path(self.server.config.dir) / self.server.config.dbfilename
 
     def begin(self, waiting: Session | None, *, is_last: bool = False) -> SnapshotFile | None:
-        """Take the picture of this moment, for `run` to write. None if it cannot; who waits is told why.
+        """Take a snapshot for `run` to write. On failure, reply to `waiting` and return None.
 
-        The last one before the process ends goes by way of the file that `save_now` uses.
+        The final save at shutdown (`is_last`) names its temporary file after the node's pid, not the
+        writer's.
         """
         self.server.statistics.snapshots_begun += 1
         if self.server.rdb.in_progress_since is not None:
-            self._answer(waiting, CommandError("ERR Background save already in progress"))
+            self._reply(waiting, CommandError("ERR Background save already in progress"))
             return None
         server = self.server
         self.server.rdb.in_progress_since = steady_ms() // 1000
@@ -73,7 +76,7 @@ class RdbSaver:
             )
         except OSError as error:
             self._failed(error)
-            self._answer(waiting, CommandError(f"ERR {error}"))
+            self._reply(waiting, CommandError(f"ERR {error}"))
             return None
         writer = self._running.writer
         score_writer(server, writer.pid, self.log)
@@ -87,10 +90,7 @@ class RdbSaver:
             self.log.notice(hint)
 
     async def run(self, save: SnapshotFile, waiting: Session | None) -> bool:
-        """Have the snapshot written, other work going on meanwhile; answer who waits for it.
-
-        True if it is in place now; False if it failed, or was given up.
-        """
+        """Write the snapshot and reply to `waiting`. Returns False if it failed or was aborted."""
         reply: Reply = CommandError(GIVEN_UP)
         try:
             await save.write(self.server.config)
@@ -111,41 +111,43 @@ class RdbSaver:
         finally:
             if self._running is save:
                 self.abort()
-        self._answer(waiting, reply)
+        self._reply(waiting, reply)
         return reply is OK
 
-    def _answer(self, waiting: Session | None, reply: Reply) -> None:
+    def _reply(self, waiting: Session | None, reply: Reply) -> None:
         if waiting is not None:
             self.server.blocked.end_wait(waiting, reply)
 
     def is_writing(self, save: SnapshotFile | None) -> bool:
-        """Whether it is this one that is being written in slices."""
         return save is not None and self._running is save
 
     def abort(self) -> None:
-        """Abandon the snapshot that is being written in slices, if there is one: another takes its file."""
+        """Abort the background save, if there is one."""
         if self._running is not None:
             self._running.abandon()
             self._running = None
             self.server.rdb.in_progress_since = None
 
     def replace(self) -> None:
-        """All data are gone: neither a snapshot under way nor, if we save, the last one brings them back."""
+        """After FLUSHALL, keep the running save and, with save points, the file from restoring old keys."""
         self.abort()
         if self.server.config.save:
             self.save_now()
 
     def save_now(self) -> bool:
-        """Write a snapshot without letting anything else run; False if that failed."""
+        """Save while blocking the node. Returns False on failure."""
         self.abort()
         server = self.server
         server.rdb.in_progress_since = steady_ms() // 1000
-        changes, facts = server.keyspace.changes, snapshot_fields(server.context, server.replication.stream)
+        changes, auxiliary = (
+            server.keyspace.changes,
+            snapshot_fields(server.context, server.replication.stream),
+        )
         if first := self.sync_first():
             with suppress(OSError):
                 first()
         self._log_portability()
-        encoder = self._encoder(facts)
+        encoder = self._encoder(auxiliary)
         try:
             self._disk.replace(self.path, encoder.slices(SLICE_BYTES), temporary=self._temporary(os.getpid()))
         except OSError as error:
@@ -166,7 +168,6 @@ class RdbSaver:
         return self.path.with_name(f"temp-{pid}.rdb")
 
     def _succeeded(self, changes: int, copied: int) -> None:
-        """This many changes are in the file; so many bytes were copied because they were to change."""
         state = self.server.rdb
         now = steady_ms() // 1000
         started = now if state.in_progress_since is None else state.in_progress_since
@@ -186,7 +187,7 @@ class RdbSaver:
         self.log.warning(f"Error saving the DB to {self.path}: {error}")
 
     def is_due(self) -> bool:
-        """Whether a save point is reached, or a save was asked for, and nothing else writes all the data."""
+        """Whether a scheduled save or a save point should start now. Clears `save_scheduled` if so."""
         state, server = self.server.rdb, self.server
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None

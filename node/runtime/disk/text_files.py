@@ -1,4 +1,4 @@
-"""Configuration and ACL files as people save them: with or without a byte-order mark, with any line ends."""
+"""Decodes configuration and ACL files as editors save them: with byte-order marks and any line endings."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ _MARKS = {
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-"""In this order: the mark of UTF-32 begins with that of UTF-16."""
+"""The order matters: the UTF-32 mark starts with the UTF-16 mark."""
 _replace_lone_returns = re.compile(r"\r(?!\n)").sub
 
 
 class NotText(OSError):  # noqa: N818
-    """A file that was read but holds no text; `strerror` says so and what to do."""
+    """The file is not text. `strerror` gives the cause and a remedy."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(errno.EILSEQ, f"{problem}; save it as plain text in UTF-8")
 
 
 def read_text(path: str | Path) -> str:
-    """The text of a file; OSError if it cannot be had."""
+    """Read and decode a file. Raises OSError."""
     return text_of(Path(path).read_bytes())
 
 
 def text_of(data: bytes) -> str:
-    """What a text file says, without its byte-order mark. Lines end in a newline, perhaps behind a return.
+    """Decode a file and drop its byte-order mark. Lines then end in LF or CRLF. Raises NotText.
 
-    What is not Unicode comes through byte by byte (surrogateescape), as Redis takes it. Raises NotText.
+    Bytes that are not UTF-8 are preserved (surrogateescape), as in Redis.
     """
     for mark, encoding in _MARKS.items():
         if data.startswith(mark):

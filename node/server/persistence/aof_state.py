@@ -1,15 +1,14 @@
-"""The append-only file as a server knows it: what it is to be told, in which order, and how it fares.
+"""The server's side of the AOF: buffers each turn's writes and orders them before its other effects.
 
-What replicas get is what the file gets: the same bytes, rendered once (`node.replication.stream`). They
-gather in `pending` while a turn runs. At its end `effects` puts them before everything else the turn asked
-for, so the order of the list is the promise:
+The AOF gets the same bytes as the replicas (`node.replication.stream`). They collect in `pending`, and the
+turn ends in this order:
 
-1. append: the turn's bytes, in one write;
-2. fsync, if `appendfsync` is `always`;
-3. the turn's other effects: acknowledgements to the primary, messages to the cluster;
-4. what is owed to replicas and clients.
+1. Append the turn's bytes in one write.
+2. Fsync, if `appendfsync` is `always`.
+3. Perform the other effects, such as acknowledgements to the primary and cluster messages.
+4. Send output to replicas and clients.
 
-A crash between any two of these loses nothing that anybody was told.
+So a crash between two steps loses no acknowledged write.
 """
 
 from __future__ import annotations
@@ -37,15 +36,15 @@ REWRITE_SCHEDULED = Status(b"Background append only file rewriting scheduled")
 
 
 class AofMode(Enum):
-    """Whether commands are appended, and whether what is on disk counts."""
+    """Whether the AOF is enabled, and whether its files hold the dataset yet."""
 
     OFF = "nothing is appended"
     ON = "the file holds all data"
-    WAITING = "it was turned on while the node ran, and counts once a first rewrite is in place"
+    WAITING = "enabled at runtime, and valid once the first rewrite has finished"
 
 
 class AofState:
-    """What gathers for the append-only file, and what INFO tells about it."""
+    """The AOF buffer, and the status that INFO reports."""
 
     is_recording = FlagInput[bool]()
     """Whether writes are being appended."""
@@ -62,39 +61,39 @@ class AofState:
         self.state = AofMode.OFF
         self._is_recording = False
         self.pending: list[bytes] = []
-        """What this turn's commands changed, in order."""
+        """The writes of this turn, in order."""
         self.reset()
         self._write_error: str | None = None
         self._sync_error: str | None = None
         self.current_size = 0
         self.base_size = 0
-        """How large all files together were after the last rewrite."""
+        """The total size of the files after the last rewrite."""
         self.unwritten_bytes = 0
         self.appended = self.synced = 0
-        """How many bytes the file was ever given, and how many of them are durable."""
+        """Bytes passed to the AOF since startup, and how many of them are fsynced."""
         self.synced_offset = 0
-        """How far in the replication stream that is."""
+        """The replication offset that corresponds to `synced`."""
         self.pending_fsyncs = 0
         self.rewriting_since: int | None = None
         self.rewrite_scheduled = False
         self.last_rewrite_ok = True
         self.last_rewrite_seconds = -1
         self.flush_sleep_seconds = 0.0
-        """How long every write is held up: DEBUG AOF-FLUSH-SLEEP."""
+        """Set by DEBUG AOF-FLUSH-SLEEP."""
 
     def _update_flags(self) -> None:
         gates = self._context.gates
         gates.is_aof_recording, gates.aof_error = self.is_recording, self.error
 
     def reset(self) -> None:
-        """Start counting anew: CONFIG RESETSTAT."""
+        """Reset the counters, for CONFIG RESETSTAT."""
         self.delayed_fsyncs = 0
         self.rewrites = 0
         self.failed_rewrites = 0
-        """Rewrites that failed, since the last one that did not."""
+        """The number of consecutive failures."""
 
     def record(self, state: AofMode, *, recording: bool) -> None:
-        """Append what commands change from now on, or do not. The next command names its database."""
+        """Set the mode, and start or stop recording. The next write begins with SELECT."""
         self.state = state
         self.is_recording = recording
         self._selector.database = NO_DATABASE
@@ -102,29 +101,29 @@ class AofState:
             fail_waits_for_local_aof(self._blocked)
 
     def suspend(self) -> None:
-        """All data were replaced: what the file holds is a past that is over, and nothing may follow it.
+        """Stop recording, because a full sync replaced the dataset.
 
-        The old files still count until a rewrite from the new data is in place (RestartLog), so a crash
-        before that brings back the old data whole, not a mixture.
+        The old files stay valid until `RestartAof` has rewritten them. A crash before that restores the old
+        dataset, never a mix of both.
         """
         self.pending.clear()
         self.synced_offset = 0
         self.record(AofMode.WAITING, recording=False)
 
-    def note_synced(self, appended: int, offset: int) -> None:
-        """So much is durable; who waited for it is told."""
+    def mark_synced(self, appended: int, offset: int) -> None:
+        """Record an fsync, and wake the WAITAOF clients that it satisfies."""
         if self.is_whole and (appended, offset) != (self.synced, self.synced_offset):
             self.synced, self.synced_offset = appended, offset
             end_waits(self._blocked)
 
     @property
     def is_whole(self) -> bool:
-        """Whether what is on disk counts, and is all there is."""
+        """Whether the files are valid and hold the whole dataset."""
         return self.state is AofMode.ON
 
     @property
     def position(self) -> int:
-        """Where the last change so far ends: durable once `synced` is there."""
+        """The end of the latest write. It is durable once `synced` reaches this."""
         return self.appended + sum(map(len, self.pending))
 
     def lacks(self, position: int) -> bool:
@@ -132,7 +131,7 @@ class AofState:
         return self.unwritten_bytes > 0 and self.appended - self.unwritten_bytes < position
 
     def append(self, operations: Operations, rendered: bytes) -> None:
-        """What one command changed here, or a command of our primary."""
+        """Buffer writes from a client or from the primary."""
         if self._context.config.aof_timestamp_enabled:
             self._annotate()
         if len(operations) > 1 or operations[0][0] != self._selector.database:
@@ -140,7 +139,7 @@ class AofState:
         self.pending.append(rendered)
 
     def _annotate(self) -> None:
-        """Note the time once a second, so that the file can be cut at a moment."""
+        """Add a timestamp once per second, so that the file can be truncated to a point in time."""
         second = self._context.keyspace.now_ms // 1000
         if second > self._annotated_second:
             self._annotated_second = second
@@ -148,22 +147,21 @@ class AofState:
 
     @property
     def error(self) -> str | None:
-        """Why what clients write might not be kept: they are refused while there is a reason."""
+        """The current disk error. Writes are refused while there is one."""
         return self.write_error or self.sync_error
 
     def take(self) -> bytes:
-        """What is to be appended now."""
+        """Return and clear the buffer."""
         data = b"".join(self.pending)
         self.pending.clear()
         return data
 
     @property
     def syncs_always(self) -> bool:
-        """Whether nothing may leave before it is durable."""
         return self._context.config.appendfsync == "always"
 
     def effects(self) -> list[ServerEffect]:
-        """What has gathered, as the first effects of a turn."""
+        """Turn the buffer into the first effects of the turn."""
         appended: list[ServerEffect] = [AppendToAof(self.take())]
         if self.syncs_always:
             appended.append(FsyncAof())
@@ -171,5 +169,5 @@ class AofState:
 
 
 def timestamp(second: int) -> bytes:
-    """The annotation that says when what follows was written, in unix seconds."""
+    """Encode a timestamp annotation, given in Unix seconds."""
     return b"#TS:%d\r\n" % second

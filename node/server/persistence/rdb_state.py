@@ -1,4 +1,4 @@
-"""What a server knows about its snapshots on disk; the runtime writes them and reports here."""
+"""The state of RDB saves and of loading. The runtime does the work and updates it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.node.server.context import ServerContext
 
 @dataclass(slots=True)
 class Loading:
-    """How far the loading of all data is."""
+    """The progress of loading the dataset."""
 
     since: int
     total_bytes: int
@@ -23,25 +23,24 @@ class RdbState:
 
     _context: ServerContext
     last_save_time: int = 0
-    """Unix seconds; without a snapshot, the start."""
+    """In Unix seconds. Before the first save, this is the startup time."""
     saved_at: int = 0
-    """The same moment by the steady clock, in seconds. Save points go by it."""
+    """The same time on the steady clock, in seconds. Save points use this one."""
     last_save_seconds: int = -1
     last_save_copied: int = 0
-    """What writes copied into the last good snapshot before they changed it, in bytes."""
+    """Bytes that the last successful save wrote early, because their keys were about to change."""
     saves: int = 0
     keys_loaded: int = 0
-    """How many keys the snapshot held that the node started from."""
+    """The number of keys loaded at startup."""
     keys_expired: int = 0
-    """And how many more there were whose time had come."""
+    """The number of expired keys dropped at startup."""
     loading: Loading | None = None
-    """While `Server.loading`."""
     in_progress_since: int | None = None
     """Seconds of the steady clock."""
     save_scheduled: bool = False
-    """A snapshot was asked for that has to wait for the rewrite of the append-only file."""
+    """Whether a BGSAVE is waiting, for example for an AOF rewrite."""
     changes_saved: int = 0
-    """`Keyspace.changes` at the moment of the last good snapshot."""
+    """`Keyspace.changes` at the start of the last successful save."""
 
     @property
     def can_snapshot(self) -> bool:
@@ -64,12 +63,12 @@ class RdbState:
         self._context.gates.loading = False
         self.loading = None
 
-    def note_saved(self, keyspace: Keyspace) -> None:
+    def mark_saved(self, keyspace: Keyspace) -> None:
         """Set the time of the last save to now."""
         self.last_save_time, self.saved_at = keyspace.now_ms // 1000, keyspace.steady_ms // 1000
 
     def is_due(self, rules: tuple[tuple[int, int], ...], changes: int, now: int) -> bool:
-        """Whether a save point (so many changes, so many seconds old) is reached."""
+        """Whether one of the save points, each given as (seconds, changes), is reached."""
         unsaved = changes - self.changes_saved
         waited = now - self.saved_at
         return any(unsaved >= at_least and waited >= seconds for seconds, at_least in rules)

@@ -1,0 +1,12 @@
+"""Replication on primaries and replicas. `replication.py` connects the parts and switches roles.
+
+On a primary, PSYNC arrives in `psync_server.py`. For a full sync, `full_sync_sender.py` starts a
+`diskless_transfer.py` or a `disk_transfer.py`. `replication_stream.py` then sends every write. `replica.py`
+holds the state of one replica.
+
+On a replica, `primary_link.py` manages the connection. It passes the snapshot to `full_sync_receiver.py` and
+the replication stream to `applier.py`.
+
+`failover.py` implements FAILOVER; elections are in `cluster/`. The wire protocol is in `node/replication`.
+The parts take the `ServerContext` and their collaborators. None imports `Server`.
+"""

@@ -1,4 +1,4 @@
-"""FAILOVER: a primary hands its role to one of its replicas, without a cluster to decide about it."""
+"""The FAILOVER command: outside a cluster, a primary swaps roles with one of its replicas."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Address = tuple[str, int]
 
 
 class FailoverState(Enum):
-    """The words are those of INFO."""
+    """The values are the states that INFO reports."""
 
     NONE = "no-failover"
     WAITING = "waiting-for-sync"
@@ -25,7 +25,15 @@ class FailoverState(Enum):
 
 
 class CoordinatedFailover:
-    """At most one at a time.
+    """Runs one FAILOVER at a time.
+
+    How it arises: an operator wants another node to be the primary, without losing a write.
+    What goes wrong without the rule: the new primary starts while the old one still accepts writes, or before
+    it has received the last of them.
+    The rule: pause writes. Once a replica has acknowledged everything, become its replica and ask it to take
+    over, with PSYNC … FAILOVER. Unpause only when it agrees. Writers then get READONLY.
+    Why it ends: ABORT, a refusal or the optional timeout makes this node a writable primary again. With
+    FORCE, the timeout hands over even to a replica that is behind.
 
     How it arises: an operator wants another node to be the primary, and no write to be lost.
     What goes wrong without the rule: the new primary begins while the old one still takes writes, or before
@@ -55,15 +63,15 @@ class CoordinatedFailover:
         self._force = False
 
     def begin(self, target: Address | None, timeout_ms: int | None, *, force: bool) -> None:
-        """Stop writes and wait for a replica, `target` or any, to have everything."""
+        """Pause writes and wait for `target`, or any replica, to catch up."""
         self.state, self._target, self._force = FailoverState.WAITING, target, force
         self._deadline_ms = None if timeout_ms is None else self._context.keyspace.steady_ms + timeout_ms
         self._context.gates.pause.failover_until_ms = UNTIL_IT_ENDS
-        self._notice(f"FAILOVER requested to {_shown(target)}." if target else "FAILOVER requested.")
+        self._notice(f"FAILOVER requested to {_format(target)}." if target else "FAILOVER requested.")
         self.tick()
 
     def check_target(self, target: Address) -> None:
-        """CommandError unless a replica at this address could take over."""
+        """Raise CommandError unless an online replica has this address."""
         replica = self._find(target)
         if replica is None:
             raise CommandError("ERR FAILOVER target HOST and PORT is not a replica.")
@@ -71,12 +79,12 @@ class CoordinatedFailover:
             raise CommandError("ERR FAILOVER target replica is not online.")
 
     def tick(self) -> None:
-        """After an acknowledgement, and a few times a second: go on if a replica has everything."""
+        """Hand over if a replica has caught up. Also called after each acknowledgement."""
         if self.state is not FailoverState.WAITING:
             return
         if self._deadline_ms is not None and self._context.keyspace.steady_ms >= self._deadline_ms:
             if self._force and self._target is not None:
-                self._notice(f"Failover to {_shown(self._target)} time out exceeded, failing over.")
+                self._notice(f"Failover to {_format(self._target)} time out exceeded, failing over.")
                 self._hand_over(self._target)
             else:
                 self.abort("Replica never caught up before timeout")
@@ -86,7 +94,7 @@ class CoordinatedFailover:
         for replica in candidates:
             if replica is not None and replica.is_online and replica.acked_offset >= offset:
                 target = (replica.host, replica.port)
-                self._notice(f"Failover target {_shown(target)} is synced, failing over.")
+                self._notice(f"Failover target {_format(target)} is synced, failing over.")
                 self._hand_over(target)
                 return
 
@@ -99,7 +107,7 @@ class CoordinatedFailover:
         self._follow_primary(*target)
 
     def agreed(self) -> None:
-        """The target is the primary now, and feeds us."""
+        """The target accepted PSYNC, so it is the primary now."""
         if self.state is FailoverState.IN_PROGRESS:
             self._end()
 
@@ -109,9 +117,9 @@ class CoordinatedFailover:
             self.abort("Failover target rejected psync request")
 
     def abort(self, reason: str) -> None:
-        """Be the primary after all, and let clients write again."""
-        told = f" to {_shown(self._target)}" if self._target is not None else ""
-        self._notice(f"Aborting failover{told}: {reason}")
+        """Remain or become the primary, and unpause writes."""
+        destination = f" to {_format(self._target)}" if self._target is not None else ""
+        self._notice(f"Aborting failover{destination}: {reason}")
         if self.state is FailoverState.IN_PROGRESS:
             self._become_primary()
         self._end()
@@ -125,5 +133,5 @@ class CoordinatedFailover:
         self._context.log(Level.NOTICE, text)
 
 
-def _shown(target: Address) -> str:
+def _format(target: Address) -> str:
     return f"{target[0]}:{target[1]}"

@@ -14,9 +14,9 @@ from shoal.cluster.effects import Level
 from shoal.node.persistence.rdb_writer import has_expiring_fields
 from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import (
+    AbortSnapshot,
     CloseSession,
     CloseSnapshot,
-    GiveUpSnapshot,
     SaveForReplicas,
 )
 from shoal.node.server.persistence.aof_state import AofState
@@ -275,7 +275,7 @@ class FullSyncSender:
         elif transfer is self._saving and not self._context.config.save:
             self._saving = None
             self._notice("The last replica that waited for the snapshot is gone: it is given up")
-            self._context.effects.append(GiveUpSnapshot())
+            self._context.effects.append(AbortSnapshot())
 
     def _notice(self, text: str) -> None:
         self._context.log(Level.NOTICE, text)

@@ -1,6 +1,6 @@
-"""Following a primary: the connection, what comes over it, and beginning again when it fails.
+"""A replica's link to its primary: connects, routes the input, acknowledges and reconnects.
 
-What a snapshot does here stands in `full_sync_receiver.py`, what the stream does in `primary_stream.py`.
+A snapshot goes to `full_sync_receiver.py`, and the replication stream to `applier.py`.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ from shoal.node.server.session import Session
 from shoal.node.server.versions import VALKEY_VERSION
 
 FIRST_RETRY_MS = 50
-LAST_RETRY_MS = 1000
-MOST_RETRY_MS = 60_000
-"""For what costs the primary a snapshot."""
+MAX_RETRY_MS = 1000
+MAX_FULL_SYNC_RETRY_MS = 60_000
+"""The longest back-off between forced full syncs, which are expensive for the primary."""
 ACK_PERIOD_MS = 1000
 
 _TIMED_OUT = {
@@ -55,7 +55,7 @@ _TIMED_OUT = {
 
 
 class PrimaryLink:
-    """The primary of this node, from REPLICAOF (or its cluster's word) to the end of following it."""
+    """Follows one primary, over as many successive connections as it takes."""
 
     def __init__(
         self,
@@ -81,65 +81,65 @@ class PrimaryLink:
         """Identifies the current connection, so that events of an older one can be ignored."""
         self.state = LinkState.CONNECT
         self.last_seen_ms: int | None = None
-        """When the link was last known good: the last bytes' arrival, also after it broke. None: never."""
+        """The time of the last input while connected, if any. It survives a disconnection."""
         self.down_since_ms = context.keyspace.steady_ms
         self.incoming: FullSyncReceiver | None = None
         """The full sync in progress."""
         self._applier = ReplicationApplier(context, replay, stream, self, database_index)
-        self._needs_snapshot = False
-        """Whether the stream cannot be gone on with, though the primary could."""
-        self._refusals = 0
-        self._link: PsyncClient | None = None
+        self._needs_full_sync = False
+        """Whether to request a full sync even if the primary could continue."""
+        self._forced_full_syncs = 0
+        self._psync: PsyncClient | None = None
         self._retry_ms = FIRST_RETRY_MS
-        self._heard_ms = context.keyspace.steady_ms
+        self._last_input_ms = context.keyspace.steady_ms
         self._held = bytearray()
-        """What came while a script was busy, or in a pause."""
+        """Input that is held back. See `_must_hold`."""
         self._next_ack_ms = 0
-        self._begins_again_after_script = False
+        self._retries_after_script = False
 
     @property
     def is_connected(self) -> bool:
-        """Whether the stream flows."""
+        """Whether the sync is complete and the replication stream is flowing."""
         return self.state is LinkState.CONNECTED
 
     @property
     def session(self) -> Session:
-        """Who runs the stream's commands."""
+        """The session that runs the primary's commands. CLIENT LIST shows it."""
         return self._applier.cursor.session
 
     @property
     def database_index(self) -> int:
-        """The database the next command of the stream is meant for."""
+        """The database that the primary has selected."""
         return self.session.db.index
 
     @property
     def offset(self) -> int:
-        """The last byte of the stream applied, those not yet passed on included."""
+        """The applied offset, including bytes that have not been forwarded yet."""
         return self._stream.history.offset + self._applier.cursor.committed
 
     def silent_seconds(self, steady_ms: int) -> int:
-        """Whole seconds since the stream's last bytes; -1 while it does not flow."""
-        return (steady_ms - self._heard_ms) // 1000 if self.is_connected else -1
+        """Seconds since the last input, or -1 while not connected."""
+        return (steady_ms - self._last_input_ms) // 1000 if self.is_connected else -1
 
     # --- the connection ----------------------------------------------------------------------------
 
     def connect(self, *, delay_ms: int) -> None:
-        """Ask for a new connection; `opened` or `closed` follows."""
+        """Request a new connection. The runtime then calls `opened` or `closed`."""
         self.link_id = next(self._link_ids)
         self._set_state(LinkState.CONNECTING)
-        self._heard_ms = self._context.keyspace.steady_ms + delay_ms
+        self._last_input_ms = self._context.keyspace.steady_ms + delay_ms
         self._context.effects.append(OpenPrimaryLink(self.link_id, self.host, self.port, delay_ms))
 
     def opened(self) -> None:
-        """The connection stands."""
+        """Start the handshake."""
         config, history = self._context.config, self._stream.history
         self._context.log(Level.NOTICE, f"MASTER <-> REPLICA sync started with {self.host}:{self.port}")
-        self._heard_ms = self._context.keyspace.steady_ms
-        self._link = PsyncClient(
+        self._last_input_ms = self._context.keyspace.steady_ms
+        self._psync = PsyncClient(
             Introduction(
                 listening_port=config.replica_announce_port or config.port,
-                replid=history.replid if not self._needs_snapshot else "?",
-                next_offset=history.offset + 1 if not self._needs_snapshot else -1,
+                replid=history.replid if not self._needs_full_sync else "?",
+                next_offset=history.offset + 1 if not self._needs_full_sync else -1,
                 version=VALKEY_VERSION,
                 announced_ip=config.replica_announce_ip,
                 user=config.masteruser,
@@ -148,22 +148,22 @@ class PrimaryLink:
             )
         )
         self._set_state(LinkState.HANDSHAKE)
-        self._send(self._link.open())
+        self._send(self._psync.open())
 
     def closed(self, reason: str) -> None:
-        """The connection could not be made, or ended."""
+        """Handle a failed or lost connection."""
         if self.incoming is not None:
-            told = "the snapshot ends before it is whole. If the primary gave it up, its log says why"
-            self._context.log(Level.WARNING, f"Internal error in RDB reading: {told}")
+            detail = "the snapshot ends before it is whole. If the primary gave it up, its log says why"
+            self._context.log(Level.WARNING, f"Internal error in RDB reading: {detail}")
         if self.is_connected:
             self._context.log(Level.WARNING, f"Connection with master lost: {reason}")
         else:
             self._context.log(Level.WARNING, f"No link to MASTER {self.host}:{self.port} yet: {reason}")
-        self._begin_again()
+        self._retry()
 
     def received(self, data: bytes) -> None:
-        """Bytes came from the primary."""
-        self._heard_ms = self.session.last_seen_ms = self._context.keyspace.steady_ms
+        """Handle input from the primary."""
+        self._last_input_ms = self.session.last_seen_ms = self._context.keyspace.steady_ms
         if self._held or self._must_hold():
             self._held += data
             self.catch_up()
@@ -171,24 +171,24 @@ class PrimaryLink:
             self._feed(data)
 
     def catch_up(self) -> None:
-        """Take in what was held back, unless it has to wait still."""
+        """Process the held input, if that is allowed now."""
         if self._held and not self._must_hold():
             data = bytes(self._held)
             self._held.clear()
             self._feed(data)
 
     def _feed(self, data: bytes) -> None:
-        assert self._link is not None
+        assert self._psync is not None
         link_id = self.link_id
-        for event in self._link.feed(data):
-            self._take(event)
+        for event in self._psync.feed(data):
+            self._handle(event)
             if self.link_id != link_id:
                 return
         if self.is_connected:
-            self.last_seen_ms = self._heard_ms
+            self.last_seen_ms = self._last_input_ms
 
     def _must_hold(self) -> bool:
-        """Nothing may change under a script, before the data are there, or while an operator says so."""
+        """Input must wait during a suspended script, a load from disk or CLIENT PAUSE."""
         gates = self._context.gates
         is_own_load = self.incoming is not None and self.incoming.blocks_clients
         if gates.is_script_suspended or (gates.loading and not is_own_load):
@@ -197,31 +197,32 @@ class PrimaryLink:
 
     @property
     def held_bytes(self) -> int:
-        """How much of the primary's stream is here and cannot be applied yet."""
+        """Bytes of the replication stream that were received but are held back."""
         return len(self._held) if self.is_connected else 0
 
     def tick(self, steady_ms: int) -> None:
-        """Acknowledge, and give up a primary that fell silent.
+        """Send the periodic acknowledgement, and enforce `repl-timeout`.
 
-        In whole seconds: a snapshot may stop for as long as its primary bears with another of its replicas.
+        Silence is rounded down to seconds, because a shared snapshot may stall for the primary's whole
+        timeout on another replica.
         """
         self.catch_up()
-        if self._begins_again_after_script:
+        if self._retries_after_script:
             return
-        if (steady_ms - self._heard_ms) // 1000 > self._context.config.repl_timeout:
+        if (steady_ms - self._last_input_ms) // 1000 > self._context.config.repl_timeout:
             self.drop(_TIMED_OUT.get(self.state, "Timeout connecting to the MASTER..."))
         elif self.is_connected and steady_ms >= self._next_ack_ms:
             self.acknowledge()
 
     def stop(self) -> None:
-        """Follow no more. What the stream began and did not finish has not happened, a script excepted."""
-        self._begins_again_after_script = False
+        """Close the link for good. A suspended script finishes; an incomplete transaction is dropped."""
+        self._retries_after_script = False
         self._applier.finish_script()
         self._context.effects.append(ClosePrimaryLink(self.link_id))
         self.link_id = 0
-        self._forget_unapplied()
+        self._discard_unapplied()
 
-    def _forget_unapplied(self) -> None:
+    def _discard_unapplied(self) -> None:
         self._held.clear()
         self._applier.reset(self.database_index)
         if self.incoming is not None:
@@ -229,39 +230,39 @@ class PrimaryLink:
             self.incoming = None
 
     def reconnect(self) -> None:
-        """Drop the connection, because an operator says so, and make a new one."""
+        """Handle CLIENT KILL of the primary link."""
         self.drop("the connection to the primary was killed by a client")
 
-    def drop(self, reason: str, *, least_delay_ms: int = 0) -> None:
-        """Give up the connection, which is of no use any more, and make a new one."""
+    def drop(self, reason: str, *, min_delay_ms: int = 0) -> None:
+        """Log `reason`, close the connection and reconnect."""
         self._context.log(Level.WARNING, reason)
         self._context.effects.append(ClosePrimaryLink(self.link_id))
-        self._begin_again(least_delay_ms)
+        self._retry(min_delay_ms)
 
     def force_full_sync(self, reason: str) -> None:
-        """Give up the connection, and ask for all data over the next; the more often, the later."""
-        self._needs_snapshot = True
-        delay_ms = min(LAST_RETRY_MS << self._refusals, MOST_RETRY_MS)
-        self._refusals = min(self._refusals + 1, MOST_RETRY_MS // LAST_RETRY_MS)
-        self.drop(reason, least_delay_ms=delay_ms)
+        """Reconnect and request a full sync, with exponential back-off."""
+        self._needs_full_sync = True
+        delay_ms = min(MAX_RETRY_MS << self._forced_full_syncs, MAX_FULL_SYNC_RETRY_MS)
+        self._forced_full_syncs = min(self._forced_full_syncs + 1, MAX_FULL_SYNC_RETRY_MS // MAX_RETRY_MS)
+        self.drop(reason, min_delay_ms=delay_ms)
 
     def script_ended(self) -> None:
-        """The stream's script that nothing could be given up within is over."""
-        if self._begins_again_after_script:
-            self._begin_again()
+        """Reconnect now if that had to wait for the primary's script."""
+        if self._retries_after_script:
+            self._retry()
 
-    def _begin_again(self, least_delay_ms: int = 0) -> None:
-        """Try anew, soon at first, then less often; a link that worked starts from soon again."""
+    def _retry(self, min_delay_ms: int = 0) -> None:
+        """Reconnect with exponential back-off, which a working link resets."""
         if self._applier.cursor.is_suspended:
-            self._begins_again_after_script = True
+            self._retries_after_script = True
             return
-        self._begins_again_after_script = False
+        self._retries_after_script = False
         if self.is_connected:
             self._retry_ms = FIRST_RETRY_MS
             self.down_since_ms = self._context.keyspace.steady_ms
-        self._forget_unapplied()
-        delay_ms, self._retry_ms = self._retry_ms, min(2 * self._retry_ms, LAST_RETRY_MS)
-        self.connect(delay_ms=max(delay_ms, least_delay_ms))
+        self._discard_unapplied()
+        delay_ms, self._retry_ms = self._retry_ms, min(2 * self._retry_ms, MAX_RETRY_MS)
+        self.connect(delay_ms=max(delay_ms, min_delay_ms))
 
     def _set_state(self, state: LinkState) -> None:
         self.state = state
@@ -270,30 +271,30 @@ class PrimaryLink:
     def _send(self, data: bytes) -> None:
         self._context.effects.append(SendToPrimary(self.link_id, data))
 
-    # --- what the bytes mean -----------------------------------------------------------------------
+    # --- protocol events -----------------------------------------------------------------------------
 
-    def _take(self, event: LinkEvent) -> None:
+    def _handle(self, event: LinkEvent) -> None:
         match event:
             case StreamPart(data):
                 self._applier.apply(data)
             case SendBytes(data):
                 self._send(data)
             case SnapshotBegins(replid, offset):
-                self._begin_snapshot(replid, offset)
+                self._begin_full_sync(replid, offset)
             case SnapshotPart(data):
-                self._take_snapshot_part(data)
+                self._feed_snapshot(data)
             case SnapshotEnds():
-                self._end_snapshot()
+                self._end_full_sync()
             case Continues(replid):
-                self._continue(replid)
+                self._begin_partial_resync(replid)
             case Failed(reason, refused_sync):
                 if refused_sync:
                     self._failover.refused()
-                if self.link_id:  # else we are a primary again
+                if self.link_id:  # otherwise this node is a primary again
                     self.drop(reason)
 
-    def _continue(self, replid: str | None) -> None:
-        """The stream goes on where it broke off, perhaps under the ID of a newly promoted primary."""
+    def _begin_partial_resync(self, replid: str | None) -> None:
+        """Continue at the current offset, possibly under the ID of a newly promoted primary."""
         self._failover.agreed()
         history = self._stream.history
         self._context.log(Level.NOTICE, "Successful partial resynchronization with master.")
@@ -309,33 +310,33 @@ class PrimaryLink:
         self.last_seen_ms = self._context.keyspace.steady_ms
         self.acknowledge()
 
-    def _begin_snapshot(self, replid: str, offset: int) -> None:
+    def _begin_full_sync(self, replid: str, offset: int) -> None:
         self._failover.agreed()
         self._context.log(Level.NOTICE, f"Full resync from master: {replid}:{offset}")
         self._set_state(LinkState.SYNC)
         self.incoming = self._new_receiver(replid, offset)
 
-    def _take_snapshot_part(self, data: bytes) -> None:
+    def _feed_snapshot(self, data: bytes) -> None:
         assert self.incoming is not None
         try:
             self.incoming.feed(data)
         except RdbError as error:
             self.drop(f"Failed trying to load the MASTER synchronization DB: {error}")
 
-    def _end_snapshot(self) -> None:
+    def _end_full_sync(self) -> None:
         assert self.incoming is not None
         try:
             database_index = self.incoming.install()
         except RdbError as error:
             self.drop(f"Failed trying to load the MASTER synchronization DB: {error}")
             return
-        self.incoming, self._needs_snapshot = None, False
+        self.incoming, self._needs_full_sync = None, False
         self.session.db = self._context.keyspace.databases[database_index]
         self._context.log(Level.NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         self._connected()
 
     def acknowledge(self) -> None:
-        """Tell the primary how far we are: each second, and when it asks."""
+        """Send REPLCONF ACK. This happens every second, and on GETACK."""
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
         durable = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()

@@ -1,4 +1,4 @@
-"""One replica as its primary sees it: what it said about itself, how far it is, what it still has to get."""
+"""One replica as its primary sees it: capabilities, progress and liveness."""
 
 from __future__ import annotations
 
@@ -8,29 +8,28 @@ from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.session import Session
 
 MAX_UNSENT_SNAPSHOT_BYTES = 256 * 1024
-"""More of a snapshot is made only while less than this waits for the socket."""
+"""A snapshot or catch-up pauses while the replica's output buffer holds this much."""
 
 KEEP_ALIVE_MS = 1000
 
 _VALKEY_8 = (8, 0, 1)
-"""Earlier versions of Shoal, which read all forms, call themselves 8.0.0."""
+"""Excludes 8.0.0: early Shoal versions announce it, and they read all formats."""
 _FIELDS_EXPIRE_SINCE = (9, 0)
 
 
 class ReplicaState(Enum):
-    """The words are those of INFO."""
+    """The values are the states that INFO reports."""
 
     INTRODUCED = "handshake"
     PREPARING = "wait_bgsave"
     SYNCING = "send_bulk"
     AWAITING_ACK = "wait_ack"
-    """Sent all of a snapshot that ends in a mark. The mark is recognised only if nothing follows it, so the
-    stream waits until the replica has acknowledged."""
+    """A diskless snapshot was sent. Nothing may follow its end mark until the replica acknowledges."""
     ONLINE = "online"
 
 
 class Replica:
-    """A client that said REPLCONF, and after PSYNC or SYNC is fed."""
+    """A client that has sent REPLCONF, PSYNC or SYNC."""
 
     def __init__(self, session: Session, steady_ms: int) -> None:
         self.session = session
@@ -40,23 +39,23 @@ class Replica:
         self.knows_end_mark = False
         self.knows_second_id = False
         self.knows_open_slots = False
-        """Whether it takes SETSLOT from the stream, as Shoal and Valkey 8 do."""
+        """Whether it accepts a propagated SETSLOT, as Shoal and Valkey 8 do."""
         self.valkey_version: tuple[int, ...] = ()
-        """The version it told, as Valkey since 8.0 and Shoal do."""
+        """The version that it announced, as Shoal and Valkey 8.0 and later do."""
         self.reads_redis_8 = False
-        """Whether it said that it reads what Redis 8 writes, although it told a version."""
+        """Whether it reads Redis 8's RDB format despite announcing a Valkey version."""
         self.speaks_psync = True
         self.wants_snapshot_only = False
         self.wants_data = self.wants_functions = True
-        """What its snapshot is to hold: `redis-cli --functions-rdb` wants no data."""
+        """Snapshot filters. For example, `redis-cli --functions-rdb` wants no keys."""
         self.acked_offset = 0
         self.synced_offset = -1
-        """How far its append-only file is durable; -1 if it has none."""
+        """The offset up to which its AOF is fsynced, or -1 without an AOF."""
         self.last_seen_ms = steady_ms
         self.next_offset: int | None = None
-        """The first byte of the stream that waits for it in the backlog; None if nothing does."""
+        """The first offset that the backlog retains for it, if any."""
         self.is_caught_up = False
-        """Whether it has been sent all of the stream so far, so that what comes next goes to it directly."""
+        """Whether new writes are sent to it directly."""
         self.last_catch_up_offset = 0
         """The primary's offset at the previous step of the catch-up."""
         self._keep_alive_due_ms = steady_ms + KEEP_ALIVE_MS
@@ -65,7 +64,7 @@ class Replica:
 
     @property
     def name(self) -> str:
-        """For the log: where it can be reached, if it said so."""
+        """The address for the log, with the listening port if that is known."""
         return f"{self.host}:{self.port}" if self.port else self.session.address
 
     @property
@@ -78,46 +77,43 @@ class Replica:
 
     @property
     def needs_valkey_form(self) -> bool:
-        """Whether hashes whose fields expire are to come in the form of Valkey 9, not in that of Redis 8."""
+        """Whether it needs Valkey 9's encoding of expiring hash fields instead of Redis 8's."""
         return self.valkey_version >= _FIELDS_EXPIRE_SINCE and not self.reads_redis_8
 
     @property
     def reads_expiring_fields(self) -> bool:
-        """Whether it reads any form of such hashes, as far as it has told. Valkey 8 knows none."""
-        knows_none = _VALKEY_8 <= self.valkey_version < _FIELDS_EXPIRE_SINCE
-        return not knows_none or self.reads_redis_8
+        """False for Valkey 8, which supports neither encoding."""
+        is_valkey_8 = _VALKEY_8 <= self.valkey_version < _FIELDS_EXPIRE_SINCE
+        return not is_valkey_8 or self.reads_redis_8
 
     def lag_seconds(self, steady_ms: int) -> int:
-        """Whole seconds since it last acknowledged anything."""
         return max(0, steady_ms - self.last_seen_ms) // 1000
 
     @property
     def has_room(self) -> bool:
-        """Whether little enough waits for its socket that more of its snapshot may be made."""
+        """Whether its output buffer can take another part."""
         return self.session.out_bytes < MAX_UNSENT_SNAPSHOT_BYTES
 
     def await_snapshot(self, steady_ms: int) -> None:
-        """It wants a snapshot, and gets one once others had time to join it."""
         self.state = ReplicaState.PREPARING
         self._keep_alive_due_ms = steady_ms + KEEP_ALIVE_MS
 
     def send_snapshot_part(self, part: bytes) -> None:
-        """The next bytes of its snapshot, now that there is room for them."""
         self.state = ReplicaState.SYNCING
         self.last_seen_ms = self.session.steady_ms
         self.session.send_bytes(part)
 
     def keep_alive(self, steady_ms: int) -> None:
-        """Say that its snapshot is being prepared. Within a snapshot that would be read as data."""
+        """Send an empty line each second until the snapshot starts. Later, it would be read as data."""
         if self.state is ReplicaState.PREPARING and steady_ms >= self._keep_alive_due_ms:
             self._keep_alive_due_ms = steady_ms + KEEP_ALIVE_MS
             self.last_seen_ms = steady_ms
             self.session.send_bytes(b"\n")
 
     def update_last_seen(self, steady_ms: int, *, is_in_transfer: bool) -> None:
-        """It is alive if it says anything or, until it is online, if its socket takes data however slowly.
+        """Count any input as a sign of life. Until the replica is online, so is any progress in reading.
 
-        A replica that got its snapshot as a file is online while it still loads. It sends empty lines then.
+        After a full sync from disk, a replica is online while it still loads. It sends empty lines meanwhile.
         """
         self.last_seen_ms = max(self.last_seen_ms, self.session.last_seen_ms)
         if self.is_online:
@@ -128,7 +124,7 @@ class Replica:
         self._last_unsent = unsent
 
     def exceeds(self, limit: BufferLimit, backlog_size: int, offset: int, steady_ms: int) -> bool:
-        """Whether more waits for it than is allowed; a limit below the backlog's size would be absurd."""
+        """Whether its unsent data, backlog included, exceeds the limit and also the backlog's size."""
         waiting = self.session.out_bytes
         if self.next_offset is not None:
             waiting += offset + 1 - self.next_offset

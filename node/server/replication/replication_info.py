@@ -1,4 +1,4 @@
-"""The `replication` section of INFO: whom this node follows, who follows it, and where the stream is."""
+"""The `replication` section of INFO."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Fields = list[tuple[str, object]]
 
 
 def replication_fields(context: ServerContext, replication: Replication) -> Fields:
-    """Every field, in Redis's order and words."""
+    """Return the fields with Redis's names, in Redis's order."""
     history, primary_link = replication.history, replication.primary_link
     fields: Fields = [("role", "master" if primary_link is None else "slave")]
     if primary_link is not None:

@@ -77,34 +77,34 @@ class Told:
             return 0
         return sum(self.add(database, key, value, None, NO_ACCESS_INFO) for key, value in keys.items())
 
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         assert (database, key) not in self.keys
         self.keys[database, key] = (plain(value), expiry_ms)
         return 1
 
     def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
         if isinstance(value, Stream):
             before = plain(value)
             for _ in value.entries():
                 yield 1
             assert plain(value) == before
-            self.add(database, key, value, expiry_ms, usage)
+            self.add(database, key, value, expiry_ms, access)
             return
         if isinstance(value, HashValue):
             words = list[bytes]()
             for pair in value.pairs():
                 words += pair
                 yield 1
-            self.add(database, key, hash_of(words), expiry_ms, usage)
+            self.add(database, key, hash_of(words), expiry_ms, access)
             return
         assert isinstance(value, ListValue)
         told = ListValue()
         for element in value:
             told.push_right((element,))
             yield 1
-        self.add(database, key, told, expiry_ms, usage)
+        self.add(database, key, told, expiry_ms, access)
 
 
 def act(keyspace: Keyspace, action: tuple) -> None:

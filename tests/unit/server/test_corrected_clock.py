@@ -65,7 +65,7 @@ def test_ages_and_idle_times_are_unaffected(world, moved_ms):
 
 def test_a_save_point_is_reached_when_its_seconds_have_passed(world, moved_ms):
     state, keyspace = world.server.rdb, world.server.keyspace
-    state.note_saved(keyspace)
+    state.mark_saved(keyspace)
     assert world.client()("LASTSAVE") == NOW_S
     world.server.begin_turn(NOW_MS + moved_ms, NOW_MS + 60_000)
     assert [state.is_due(((seconds, 1),), 1, keyspace.steady_ms // 1000) for seconds in (60, 61)] == [

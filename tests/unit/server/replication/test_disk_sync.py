@@ -15,9 +15,9 @@ from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.effects import (
+    AbortSnapshot,
     CloseSession,
     CloseSnapshot,
-    GiveUpSnapshot,
     ReadSnapshot,
     ReplaceSnapshot,
     SaveForReplicas,
@@ -77,7 +77,7 @@ class Primary:
                 match effect:
                     case SaveForReplicas():
                         self.files.save()
-                    case GiveUpSnapshot():
+                    case AbortSnapshot():
                         self.files.abort()
                     case ReadSnapshot():
                         self.files.read(effect)
