@@ -1,0 +1,1 @@
+"""Tests of the cluster state machine and its formats, mostly without processes or real time."""

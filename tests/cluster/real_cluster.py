@@ -17,7 +17,7 @@ DEADLINE_S = 30.0
 
 
 def wait_until(condition: Callable[[], object], what: str, deadline_s: float = DEADLINE_S) -> None:
-    """Poll until `condition` holds. Raises AssertionError naming what never happened."""
+    """Poll until `condition` holds. On timeout, raises AssertionError with `what`."""
     end = time.monotonic() + deadline_s
     while time.monotonic() < end:
         with contextlib.suppress(redis.RedisError):
@@ -62,18 +62,18 @@ class RealNode:
         assert self.process.poll() is None, (self.directory / "log").read_text()
         return self.client.ping()
 
-    def run(self, *words: str | int) -> object:
+    def run(self, *argv: str | int) -> object:
         """The reply to a command, as plain bytes, integers and lists."""
         connection = self.client.connection_pool.get_connection()
         try:
-            connection.send_command(*words)  # type: ignore[no-untyped-call]
+            connection.send_command(*argv)  # type: ignore[no-untyped-call]
             reply: object = connection.read_response()
         finally:
             self.client.connection_pool.release(connection)
         return reply
 
-    def text(self, *words: str | int) -> str:
-        reply = self.run(*words)
+    def text(self, *argv: str | int) -> str:
+        reply = self.run(*argv)
         assert isinstance(reply, bytes)
         return reply.decode()
 
@@ -94,7 +94,7 @@ class RealNode:
 def real_nodes(
     program: Path, directory: Path, options: list[tuple[str, ...]], ports: list[int] | None = None
 ) -> Iterator[list[RealNode]]:
-    """Start one server per entry of `options`; all are ended on the way out."""
+    """Start one server per entry of `options`, and kill them all on exit."""
     ports = ports or [free_port() for _ in options]
     nodes = [
         RealNode(program, directory / str(index), port, extra)

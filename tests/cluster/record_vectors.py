@@ -1,13 +1,13 @@
-"""Record what real servers say on the bus, and the nodes.conf they write.
+"""Record the bus packets and the nodes.conf of real servers.
 
-Run as `python -m tests.cluster.record_vectors [name...]`; needs a C compiler, for `telling_module.c`.
+Run `python -m tests.cluster.record_vectors [name...]`. It needs a C compiler for `bus_module.c`. The
+recordings are committed, so no test runs this script.
 
-Four nodes of one version (three primaries, a replica; one with a hostname, one with a human-readable name)
-live through joining, PUBLISH, a module's message, a manual failover, a crash with an election, a return and a
-FORGET. Each announces the port of a relay as its bus port, so every packet passes here. One packet of each
-shape (type, extensions, role of the sender, flags) is kept in `vectors/<name>.bin`, end to end as on a link,
-and a nodes.conf with open slots in `vectors/<name>.conf`. The recordings are committed: no test needs this
-script.
+Four nodes of one version (three primaries and a replica; one with a hostname, one with a human-readable name)
+go through joining, PUBLISH, a module message, a manual failover, a crash with an election, a restart and a
+FORGET. Each announces a relay's port as its bus port, so all packets pass through this script.
+`vectors/<name>.bin` gets one packet of each shape (type, extensions, sender's role, flags), concatenated as
+on a link. `vectors/<name>.conf` gets a nodes.conf with open slots.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from tests.ports import free_ports
 HERE = Path(__file__).parent
 VECTORS = HERE / "vectors"
 PEERS = {"redis-7.0": REDIS7_SERVER, "redis-8.0": REDIS8_SERVER, "valkey-8.1": VALKEY8_SERVER}
-MOST_PINGS = 10
+MAX_PINGS = 10
 KNOWS_EXTENSIONS = ("redis-8.0", "valkey-8.1")
 
 
@@ -47,7 +47,7 @@ class Recording:
         with self._lock:
             shape = shape_of(packet)
             ordinary = sum(shape[0] == "ordinary Ping" for shape in self.packets)
-            if shape[0] != "ordinary Ping" or ordinary < MOST_PINGS:
+            if shape[0] != "ordinary Ping" or ordinary < MAX_PINGS:
                 self.packets.setdefault(shape, packet)
 
 
@@ -87,7 +87,7 @@ def shape_of_ping(message: Ping) -> tuple[object, ...]:
 
 
 class Relay:
-    """Passes bus connections on to the real port and hands every packet to the recording."""
+    """Forwards bus connections to the real port and records every packet."""
 
     def __init__(self, port: int, target: int, recording: Recording) -> None:
         self.target = target
@@ -124,13 +124,13 @@ class Relay:
 
 
 def record(name: str, directory: Path) -> bool:
-    """Record one version. False if the returning node heard the news before it could be sent an UPDATE."""
+    """Record one version. Returns False if the restarted node caught up without an UPDATE."""
     recording = Recording()
     ports, relays = list(free_ports(4)), list(free_ports(4))
     for port, relay in zip(ports, relays, strict=True):
         Relay(relay, port + 10000, recording)
     module = directory / "module.so"
-    compiler = ["cc", "-shared", "-fPIC", "-o", module, HERE / "telling_module.c"]
+    compiler = ["cc", "-shared", "-fPIC", "-o", module, HERE / "bus_module.c"]
     subprocess.run(compiler, check=True)
     options: list[tuple[str, ...]] = [
         ("--cluster-announce-bus-port", str(relay), "--loadmodule", str(module)) for relay in relays

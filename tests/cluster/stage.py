@@ -1,4 +1,4 @@
-"""One real machine among hand-made peers: say exactly what each peer says, see exactly what comes back."""
+"""One real state machine with scripted peers. A test supplies each message and inspects the effects."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ class Stage:
         started = self.step(ev.Tick())
         for connect in [effect for effect in started if isinstance(effect, fx.Connect)] if connected else []:
             self.step(ev.LinkConnected(connect.link))
-            self.hears(connect.node, self.ping(connect.node, MessageType.PONG))
+            self.receive(connect.node, self.ping(connect.node, MessageType.PONG))
 
     # The dataset
 
@@ -106,7 +106,7 @@ class Stage:
         return self.effects
 
     def wait(self, duration_ms: int) -> list[fx.Effect]:
-        """Let time pass with a tick at each deadline; returns all effects of it."""
+        """Advance the clock, ticking at each deadline. Returns all effects."""
         end_ms, seen = self.now_ms + duration_ms, []
         while (due_ms := self.machine.next_deadline()) <= end_ms:
             self.now_ms = max(due_ms, self.now_ms)
@@ -121,17 +121,17 @@ class Stage:
         assert answers[0].is_error == (answers[0].text.split()[0] == "ERR")
         return answers[0].text
 
-    def hears(self, node: str, message: Message, *, inbound: bool = False) -> list[fx.Effect]:
-        """`node` says something, on our link to it or on its own to us."""
+    def receive(self, node: str, message: Message, *, inbound: bool = False) -> list[fx.Effect]:
+        """Deliver a message from `node`, on our link to it or on an inbound link."""
         known = self.view.nodes.get(node)
         own = known.link.id if known is not None and known.link is not None and not inbound else None
         number = "abcdef".index(node[0]) + 1
         return self.step(ev.MessageReceived(own or -number, message, f"10.0.0.{number}", "10.0.0.9"))
 
-    # What peers say
+    # Messages from peers
 
     def header(self, node: str, **changes: object) -> Header:
-        """What `node` would say of itself in the settled cluster, with changes."""
+        """The header that `node` sends in the stable cluster, with `changes` applied."""
         mine = self.members[node]
         primary = self.members[mine.primary] if mine.primary else mine
         slots = [slot for first, last in primary.slots for slot in range(first, last + 1)]
@@ -162,7 +162,7 @@ class Stage:
         return Ping(kind, self.header(node, **changes), gossip)
 
     def entry(self, node: str, flags: NodeFlag | None = None, ip: str = "") -> GossipEntry:
-        """A line of gossip about `node`."""
+        """A gossip entry about `node`."""
         saved = self.members.get(node)
         address = ip or f"10.0.0.{'abcdef'.index(node[0]) + 1}"
         known = saved.flags if saved is not None else NodeFlag.PRIMARY
@@ -171,25 +171,25 @@ class Stage:
         )
 
     def pongs(self, *nodes: str) -> None:
-        """These nodes answer, whatever they were asked."""
+        """Deliver a PONG from each of these nodes."""
         for node in nodes:
-            self.hears(node, self.ping(node, MessageType.PONG))
+            self.receive(node, self.ping(node, MessageType.PONG))
 
     def fails(self, node: str, by: str) -> list[fx.Effect]:
-        return self.hears(by, Fail(self.header(by), node))
+        return self.receive(by, Fail(self.header(by), node))
 
     def request(self, node: str, epoch: int, flags: MessageFlag = MessageFlag.NONE) -> list[fx.Effect]:
         """`node` asks for a vote."""
         header = self.header(node, current_epoch=epoch, message_flags=flags | MessageFlag.EXT_DATA)
-        return self.hears(node, FailoverAuthRequest(header))
+        return self.receive(node, FailoverAuthRequest(header))
 
     def votes(self, node: str, epoch: int) -> list[fx.Effect]:
-        return self.hears(node, FailoverAuthAck(self.header(node, current_epoch=epoch)))
+        return self.receive(node, FailoverAuthAck(self.header(node, current_epoch=epoch)))
 
-    # What we did
+    # Inspecting the last effects
 
     def sent(self, kind: type[Sent], to: str | None = None) -> list[Sent]:
-        """Messages of one type among the last effects, to anybody or to one node."""
+        """The messages of one type in the last effects, optionally only those to one node."""
         links = {link.id for link in self.view.links.values() if link.node and link.node.id == to}
         return [
             effect.message
@@ -199,13 +199,13 @@ class Stage:
             and (to is None or effect.link in links)
         ]
 
-    def did(self, kind: type[Kind]) -> list[Kind]:
+    def emitted(self, kind: type[Kind]) -> list[Kind]:
         return [effect for effect in self.effects if isinstance(effect, kind)]
 
     def notes(self) -> list[str]:
-        return [note.text for note in self.did(fx.Note)]
+        return [note.text for note in self.emitted(fx.Note)]
 
     def comes_before(self, first: type[fx.Effect], second: type[Message]) -> bool:
-        """Whether an effect of the first kind stands before every message of the second kind."""
+        """Whether an effect of type `first` precedes every message of type `second`."""
         kinds = [type(e.message) if isinstance(e, fx.Send) else type(e) for e in self.effects]
         return first in kinds and second in kinds and kinds.index(first) < kinds.index(second)

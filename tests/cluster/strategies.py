@@ -1,4 +1,4 @@
-"""Random messages of the cluster bus, for tests that hold for every one of them."""
+"""Hypothesis strategies for cluster bus messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""nodes.conf: what real servers write is read, what we write is read by them, what is broken is named."""
+"""nodes.conf: exchanging the file with real servers, and reporting damage."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_a_file_holds_one_line_per_node_and_then_the_epochs() -> None:
 
 
 @pytest.mark.parametrize("tls_cluster", [False, True])
-def test_reading_what_was_written_gives_it_back(tls_cluster: bool) -> None:
+def test_the_file_round_trips(tls_cluster: bool) -> None:
     ports = [
         (node, replace(node, tcp_port=7000 + n, tls_port=7100 + n)) for n, node in enumerate(SAVED.nodes)
     ]
@@ -97,7 +97,7 @@ def test_reading_what_was_written_gives_it_back(tls_cluster: bool) -> None:
     epochs,
     epochs,
 )
-def test_any_set_of_primaries_survives_the_file(
+def test_any_set_of_primaries_round_trips(
     rows: list[tuple[str, str, int, int, int, str | None]], current: int, vote: int
 ) -> None:
     nodes = tuple(
@@ -149,7 +149,7 @@ def test_a_file_that_lost_its_tail_is_always_detected() -> None:
             parse_config(TEXT[:end])
 
 
-def test_empty_lines_at_the_end_do_no_harm() -> None:
+def test_trailing_empty_lines_are_ignored() -> None:
     assert parse_config(TEXT + b"\n\n") == SAVED
 
 
@@ -211,7 +211,7 @@ def test_a_broken_file_is_refused_with_the_line_and_the_reason(
 
 
 @given(st.data())
-def test_no_edit_of_one_byte_raises_anything_but_config_file_error(data: st.DataObject) -> None:
+def test_a_changed_byte_raises_only_nodes_conf_error(data: st.DataObject) -> None:
     edited = bytearray(TEXT)
     edited[data.draw(st.integers(0, len(TEXT) - 1))] = data.draw(st.integers(0, 255))
     try:
@@ -221,7 +221,7 @@ def test_no_edit_of_one_byte_raises_anything_but_config_file_error(data: st.Data
 
 
 def loaded(text: str) -> tuple[SavedConfig, str]:
-    """The state, which a node can start with, and the warnings."""
+    """Parse a file and check its invariants. Returns the state and the warnings."""
     warnings: list[str] = []
     saved = parse_config(text.encode(), warn=warnings.append)
     assert not check(restore_view(saved, 0))
@@ -234,10 +234,10 @@ def test_a_truncated_file_of_a_real_server_is_never_loaded_silently(name: str) -
     assert not loaded(text)[1]
     for end in range(1, len(text)):
         try:
-            said = loaded(text[:end])[1]
+            message = loaded(text[:end])[1]
         except NodesConfError as error:
-            said = str(error)
-        assert "truncated" in said or "no node is marked as myself" in said
+            message = str(error)
+        assert "truncated" in message or "no node is marked as myself" in message
 
 
 def test_a_file_without_its_final_newline_loads() -> None:
@@ -291,7 +291,7 @@ def test_a_file_loads_whatever_was_saved_as_the_announced_address(announced: str
 
 
 @pytest.mark.parametrize("after", ["", f",shard-id={SHARD}"])
-def test_a_file_loads_that_has_a_human_name_with_blanks(after: str) -> None:
+def test_a_human_name_with_spaces_loads(after: str) -> None:
     peer = LINE_2.replace("@11", f"@11,,nodename=Jo's master 2{after}")
     assert loaded(f"{LINE_1}\n{peer}\n{VARS}\n")[0].nodes[1].human_name == "Jo_s_master_2"
 

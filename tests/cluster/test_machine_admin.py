@@ -1,4 +1,4 @@
-"""CLUSTER requests: what each does and the texts clients match."""
+"""CLUSTER subcommands: their effects and their exact replies."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.cluster import events as ev
 from shoal.cluster.messages import MessageType, NodeFlag, Ping
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import A, B, C, D, E, F, Stage, member
-from tests.cluster.world import World, settled
+from tests.cluster.world import ClusterWorld, has_converged
 
 X = "0" * 40
 
@@ -88,14 +88,14 @@ def test_failover_is_refused_while_the_primary_is_down() -> None:
     assert stage.ask(ev.Failover()) == text
 
 
-def test_failover_is_refused_while_the_replica_receives_no_stream_to_catch_up_with() -> None:
+def test_failover_is_refused_while_the_primary_link_is_down() -> None:
     stage = Stage(D)
     stage.step(ev.ReplicationProgress(100, primary_link_up=False))
     text = "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE"
     assert stage.ask(ev.Failover()) == text
 
 
-def test_the_answer_comes_after_the_save() -> None:
+def test_the_reply_comes_after_the_save() -> None:
     stage = Stage(F, (member(F),), keys={})
     stage.ask(ev.AddSlots((1, 2, 3)))
     kinds = [type(effect) for effect in stage.effects]
@@ -103,7 +103,7 @@ def test_the_answer_comes_after_the_save() -> None:
     assert kinds.index(fx.PersistConfig) < kinds.index(fx.AnswerAdmin)
 
 
-def test_bumpepoch_raises_an_epoch_that_is_not_the_greatest_and_only_that() -> None:
+def test_bumpepoch_raises_the_epoch_unless_it_is_already_the_greatest() -> None:
     stage = Stage(B)
     assert stage.ask(ev.BumpEpoch()) == "BUMPED 6"
     assert stage.ask(ev.BumpEpoch()) == "STILL 6"
@@ -116,7 +116,7 @@ def test_added_slots_are_announced_at_once() -> None:
     assert [message.kind for message in stage.sent(Ping, to=C)] == [MessageType.PONG]
 
 
-def test_flushslots_lets_all_slots_go() -> None:
+def test_flushslots_unassigns_all_slots() -> None:
     stage = Stage(B, keys={}, members=(member(A, epoch=1), member(B, epoch=2)))
     assert stage.ask(ev.FlushSlots()) == "OK"
     assert not stage.view.myself.slot_count
@@ -128,10 +128,10 @@ def test_flushslots_lets_all_slots_go() -> None:
 def test_a_forgotten_node_is_not_learnt_again_by_gossip_for_a_minute() -> None:
     stage = Stage(B)
     assert stage.ask(ev.Forget(D)) == "OK"
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(D),)))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(D),)))
     assert D not in stage.view.nodes
     stage.now_ms += 60_000
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(D),)))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(D),)))
     assert D in stage.view.nodes
 
 
@@ -142,7 +142,7 @@ def test_forgetting_a_node_twice_is_fine() -> None:
 
 
 def test_one_forget_is_enough_for_the_whole_cluster() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(2000)
     gone = hosts[5]
@@ -153,23 +153,23 @@ def test_one_forget_is_enough_for_the_whole_cluster() -> None:
     assert all(gone.id not in host.view.nodes for host in hosts[:5])
 
 
-def test_a_peer_is_told_of_a_forgotten_node_once_unless_it_still_speaks_of_it() -> None:
+def test_forget_is_sent_to_a_peer_again_only_if_it_still_gossips_about_the_node() -> None:
     stage = Stage(B)
     stage.now_ms += 200
     stage.ask(ev.Forget(D))
-    (told,) = stage.sent(Ping, to=C)
-    assert [forgotten.node for forgotten in told.extensions.forgotten] == [D]
-    stage.hears(C, stage.ping(C))
+    (ping,) = stage.sent(Ping, to=C)
+    assert [forgotten.node for forgotten in ping.extensions.forgotten] == [D]
+    stage.receive(C, stage.ping(C))
     assert not stage.sent(Ping)[0].extensions.forgotten
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(D),)))
-    stage.hears(C, stage.ping(C))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(D),)))
+    stage.receive(C, stage.ping(C))
     assert stage.sent(Ping)[0].extensions.forgotten
 
 
 # RESET
 
 
-def test_a_soft_reset_forgets_everybody_and_keeps_the_identity() -> None:
+def test_a_soft_reset_forgets_all_nodes_and_keeps_the_id() -> None:
     stage = Stage(D, keys={})
     assert stage.ask(ev.Reset()) == "OK"
     assert list(stage.view.nodes) == [D]
@@ -189,7 +189,7 @@ def test_a_hard_reset_makes_a_new_node() -> None:
 
 
 def test_a_slot_moves_from_one_primary_to_another() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     source, target = hosts[0], hosts[1]
     source.write(0)
@@ -201,34 +201,34 @@ def test_a_slot_moves_from_one_primary_to_another() -> None:
     assert target.ask(ev.SetSlotNode(0, target.id)) == "OK"
     assert source.ask(ev.SetSlotNode(0, target.id)) == "OK"
     assert target.view.myself.config_epoch > max(before, source.view.myself.config_epoch)
-    world.until(lambda: all(settled(host, hosts) for host in hosts), limit_ms=2000)
+    world.until(lambda: all(has_converged(host, hosts) for host in hosts), limit_ms=2000)
     assert not source.view.migrating and not target.view.importing
 
 
-def test_the_source_answers_for_a_slot_until_it_hears_that_the_target_has_it() -> None:
+def test_the_source_keeps_a_slot_until_the_target_claims_it() -> None:
     stage = Stage(B, keys={})
     assert stage.ask(ev.SetSlotNode(5461, C)) == "OK"
     assert stage.view.slot_owner[5461] is stage.view.myself
     assert stage.view.migrating == {5461: stage.view.nodes[C]}
-    stage.hears(C, stage.ping(C, slots=slots_to_bitmap([5461, *range(10923, 16384)])))
+    stage.receive(C, stage.ping(C, slots=slots_to_bitmap([5461, *range(10923, 16384)])))
     assert stage.view.slot_owner[5461] is stage.view.nodes[C]
     assert not stage.view.migrating
 
 
 def test_the_rest_of_the_cluster_learns_of_a_moved_slot_from_the_target_alone() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     target, source = hosts[1], hosts[0]
     target.ask(ev.SetSlotImporting(0, source.id))
     target.ask(ev.SetSlotNode(0, target.id))
-    world.until(lambda: all(settled(host, hosts) for host in hosts), limit_ms=1000)
+    world.until(lambda: all(has_converged(host, hosts) for host in hosts), limit_ms=1000)
 
 
 def test_giving_the_last_slot_away_makes_a_replica() -> None:
     stage = Stage(B, keys={})
     stage.ask(ev.DelSlots(tuple(range(5462, 10923))))
     assert stage.ask(ev.SetSlotNode(5461, C)) == "OK"
-    stage.hears(C, stage.ping(C, slots=slots_to_bitmap([5461, *range(10923, 16384)])))
+    stage.receive(C, stage.ping(C, slots=slots_to_bitmap([5461, *range(10923, 16384)])))
     assert stage.view.myself.primary is stage.view.nodes[C]
 
 
@@ -246,11 +246,11 @@ def test_stable_closes_an_open_slot() -> None:
 def test_a_replica_can_be_sent_to_another_primary() -> None:
     stage = Stage(D)
     assert stage.ask(ev.Replicate(B)) == "OK"
-    assert stage.did(fx.FollowPrimary) == [fx.FollowPrimary(B, "10.0.0.2", 7000)]
+    assert stage.emitted(fx.FollowPrimary) == [fx.FollowPrimary(B, "10.0.0.2", 7000)]
     assert stage.view.myself.shard_id == B
 
 
 def test_a_nofailover_replica_announces_it() -> None:
     stage = Stage(D, replica_no_failover=True)
-    stage.hears(C, stage.ping(C))
+    stage.receive(C, stage.ping(C))
     assert stage.sent(Ping)[0].header.flags & NodeFlag.NOFAILOVER

@@ -1,4 +1,4 @@
-"""When a node may serve, coming back empty, replicas that move, and crashes at any point."""
+"""The cluster state, empty restarts, replica migration, and crashes between effects."""
 
 from __future__ import annotations
 
@@ -9,34 +9,34 @@ from shoal.cluster import events as ev
 from shoal.cluster.messages import FailoverAuthAck, NodeFlag
 from shoal.cluster.view import SavedConfig
 from tests.cluster.stage import A, B, C, D, E, F, Stage, member
-from tests.cluster.world import World, settled
+from tests.cluster.world import ClusterWorld, has_converged
 
 
-def test_with_full_coverage_required_one_unserved_slot_stops_everybody() -> None:
-    world = World()
+def test_one_uncovered_slot_fails_the_cluster_if_full_coverage_is_required() -> None:
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     hosts[0].ask(ev.DelSlots((0,)))
     assert not hosts[0].view.state_ok
 
 
-def test_without_full_coverage_an_unserved_slot_stops_nobody() -> None:
-    world = World()
+def test_an_uncovered_slot_is_tolerated_if_full_coverage_is_not_required() -> None:
+    world = ClusterWorld()
     hosts = world.cluster(3, 1, require_full_coverage=False)
     hosts[0].ask(ev.DelSlots((0,)))
     assert hosts[0].view.state_ok
 
 
-def test_the_owner_of_slots_having_failed_stops_the_cluster() -> None:
+def test_a_failed_slot_owner_fails_the_cluster() -> None:
     stage = Stage(D)
     stage.pongs(A, B, C, E)
     assert stage.view.state_ok
     stage.fails(C, by=B)
-    assert stage.did(fx.ClusterStateChanged) == [fx.ClusterStateChanged(ok=False)]
+    assert stage.emitted(fx.ClusterStateChanged) == [fx.ClusterStateChanged(ok=False)]
     assert "Cluster state changed: fail" in stage.notes()
 
 
 def test_a_primary_back_from_a_minority_waits_before_it_serves() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1, replica_no_failover=True)
     world.run(1000)
     world.partition([hosts[0]], hosts[1:])
@@ -58,17 +58,17 @@ def test_a_primary_that_restarts_with_slots_waits_two_seconds() -> None:
     assert stage.view.state_ok
 
 
-def test_a_primary_that_restarts_is_cautious_whatever_it_hears_first() -> None:
+def test_a_restarted_primary_waits_regardless_of_its_first_event() -> None:
     stage = Stage(B, first=ev.ReplicationProgress(0))
     stage.pongs(A, C, D, E)
     assert not stage.view.state_ok
 
 
-# Coming back empty
+# Empty restarts
 
 
-def test_a_primary_that_comes_back_empty_does_not_cost_the_data_its_replica_has() -> None:
-    world = World()
+def test_a_primary_that_restarts_empty_does_not_wipe_its_replica() -> None:
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     primary, replica = hosts[0], hosts[3]
     primary.write(0)
@@ -85,8 +85,8 @@ def test_a_primary_that_comes_back_empty_does_not_cost_the_data_its_replica_has(
 def test_an_empty_primary_is_silent_while_it_waits() -> None:
     stage = Stage(A, keys={})
     assert stage.view.awaiting_failover and not stage.view.state_ok
-    stage.hears(B, stage.ping(B))
-    assert not stage.did(fx.Send)
+    stage.receive(B, stage.ping(B))
+    assert not stage.emitted(fx.Send)
 
 
 def test_an_empty_primary_does_not_vote_while_it_waits() -> None:
@@ -101,11 +101,11 @@ def test_an_empty_primary_serves_if_nobody_replaced_it_in_time() -> None:
     stage.wait(4999)
     assert stage.view.awaiting_failover
     stage.wait(1)
-    assert not stage.view.awaiting_failover and {c.node for c in stage.did(fx.Connect)} == {B, C, D, E}
+    assert not stage.view.awaiting_failover and {c.node for c in stage.emitted(fx.Connect)} == {B, C, D, E}
 
 
 def test_a_whole_cluster_that_restarts_empty_does_not_wait() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(1000)
     for host in hosts:
@@ -113,7 +113,7 @@ def test_a_whole_cluster_that_restarts_empty_does_not_wait() -> None:
     for host in hosts:
         world.restart(host, keep_data=False)
     world.until(lambda: all(host.view.state_ok for host in hosts), limit_ms=3000)
-    assert all(settled(host, hosts) for host in hosts)
+    assert all(has_converged(host, hosts) for host in hosts)
 
 
 def test_an_empty_primary_without_replicas_does_not_wait() -> None:
@@ -125,7 +125,7 @@ def test_an_empty_primary_without_replicas_does_not_wait() -> None:
 
 
 def test_a_spare_replica_moves_to_a_primary_that_lost_its_last() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 2)
     world.run(1000)
     for replica in hosts[3:5]:
@@ -136,11 +136,11 @@ def test_a_spare_replica_moves_to_a_primary_that_lost_its_last() -> None:
 
 
 def test_the_last_replica_of_a_primary_stays_even_without_a_barrier() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1, migration_barrier=0)
     world.crash(hosts[3])
     world.run(12_000)
-    assert [len(host.did(fx.FollowPrimary)) for host in hosts[4:]] == [1, 1]
+    assert [len(host.emitted(fx.FollowPrimary)) for host in hosts[4:]] == [1, 1]
 
 
 def test_a_primary_that_never_had_replicas_attracts_none() -> None:
@@ -152,16 +152,16 @@ def test_a_primary_that_never_had_replicas_attracts_none() -> None:
     assert stage.view.myself.primary is stage.view.nodes[A]
 
 
-def test_a_promoted_replica_may_be_sent_another() -> None:
+def test_a_promoted_replica_is_a_target_for_replica_migration() -> None:
     stage = Stage(B)
-    stage.hears(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
     assert stage.view.nodes[D].migrate_to
 
 
 # Crashes
 
 
-def test_no_epoch_or_vote_told_to_anybody_is_lost_by_a_crash_at_any_effect() -> None:
+def test_a_crash_after_any_effect_loses_no_announced_epoch_or_vote() -> None:
     """Replay a vote and a promotion, crash after each effect in turn, and compare disk with wire."""
     for disk, trail in (_vote(), _promotion()):
         for effect, saved in trail:
@@ -194,9 +194,9 @@ def _promotion() -> tuple[SavedConfig, list[tuple[fx.Effect, SavedConfig]]]:
     return before, trail
 
 
-def test_a_world_of_random_faults_comes_to_rest_with_one_owner_per_slot() -> None:
+def test_the_cluster_converges_after_random_crashes() -> None:
     for seed in range(3):
-        world = World(seed=seed)
+        world = ClusterWorld(seed=seed)
         hosts = world.cluster(3, 1)
         for _ in range(6):
             victim = world.rng.choice(hosts)
@@ -205,7 +205,7 @@ def test_a_world_of_random_faults_comes_to_rest_with_one_owner_per_slot() -> Non
             world.restart(victim)
             world.run(world.rng.randrange(200, 2000))
         world.run(30_000)
-        assert all(host.view.state_ok and settled(host, hosts) for host in hosts)
+        assert all(host.view.state_ok and has_converged(host, hosts) for host in hosts)
         assert len({host.view.myself.config_epoch for host in world.primaries()}) == 3
 
 

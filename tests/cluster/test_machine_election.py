@@ -1,4 +1,4 @@
-"""Failover by election: who stands, who votes, who wins."""
+"""Elections: which replicas run, which primaries vote, and who wins."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from shoal.cluster.messages import Extensions, Fail, FailoverAuthAck, FailoverAu
 from shoal.cluster.slots import SLOT_COUNT
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, TIMEOUT_MS, A, B, C, D, E, F, Stage, member
-from tests.cluster.world import World, settled
+from tests.cluster.world import ClusterWorld, has_converged
 
 
 def voter(**options: object) -> Stage:
-    """Primary B, holding A to have failed."""
+    """Primary B, which has marked A as FAIL."""
     stage = Stage(B, **options)  # type: ignore[arg-type]
     stage.fails(A, by=C)
     return stage
 
 
 def candidate(**options: object) -> Stage:
-    """Replica D, in touch with its primary A until just now."""
+    """Replica D, which was connected to its primary A until now."""
     stage = Stage(D, **options)  # type: ignore[arg-type]
     stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
     return stage
 
 
-def lonely_candidate() -> Stage:
+def sole_candidate() -> Stage:
     """Replica D, the only one of A."""
     return candidate(members=(member(A, epoch=1), member(B, epoch=2), member(C, epoch=3), member(D, A)))
 
@@ -64,7 +64,7 @@ def test_a_voter_refuses_an_epoch_older_than_its_own() -> None:
     assert not stage.sent(FailoverAuthAck)
 
 
-def test_a_voter_refuses_while_it_does_not_hold_the_primary_to_have_failed() -> None:
+def test_a_voter_refuses_unless_it_has_marked_the_primary_failed() -> None:
     stage = Stage(B)
     stage.request(D, epoch=6)
     assert not stage.sent(FailoverAuthAck)
@@ -77,7 +77,7 @@ def test_a_voter_grants_a_manual_failover_although_the_primary_is_up() -> None:
     assert stage.sent(FailoverAuthAck, to=D)
 
 
-def test_a_voter_does_not_vote_again_about_a_primary_within_twice_the_node_timeout() -> None:
+def test_a_voter_votes_on_a_primary_only_once_in_two_node_timeouts() -> None:
     stage = voter()
     stage.request(D, epoch=6)
     stage.now_ms += 2 * TIMEOUT_MS - 1
@@ -90,7 +90,7 @@ def test_a_voter_does_not_vote_again_about_a_primary_within_twice_the_node_timeo
 
 def test_a_voter_refuses_a_claim_on_slots_that_moved_on_with_a_greater_epoch() -> None:
     stage = voter()
-    stage.hears(C, stage.ping(C, config_epoch=5, slots=stage.header(A).slots))
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=stage.header(A).slots))
     stage.request(D, epoch=6)
     assert not stage.sent(FailoverAuthAck)
 
@@ -119,32 +119,32 @@ def test_a_request_from_a_primary_is_refused() -> None:
 # The candidate
 
 
-def test_a_replica_with_no_living_sibling_asks_at_once() -> None:
-    stage = lonely_candidate()
+def test_a_replica_without_reachable_siblings_requests_votes_at_once() -> None:
+    stage = sole_candidate()
     stage.fails(A, by=B)
     assert len(stage.sent(FailoverAuthRequest)) == 3
     assert stage.view.current_epoch == 6
 
 
 def test_the_new_epoch_is_on_disk_before_a_vote_is_asked_for() -> None:
-    stage = lonely_candidate()
+    stage = sole_candidate()
     stage.fails(A, by=B)
     assert stage.comes_before(fx.PersistConfig, FailoverAuthRequest)
 
 
-def test_the_verdict_reaches_each_voter_before_the_request() -> None:
-    stage = lonely_candidate()
+def test_the_fail_message_reaches_each_voter_before_the_request() -> None:
+    stage = sole_candidate()
     stage.fails(A, by=B)
     for node in (B, C):
         link = stage.view.nodes[node].link
         assert link is not None
-        kinds = [type(e.message) for e in stage.did(fx.Send) if e.link == link.id]
+        kinds = [type(e.message) for e in stage.emitted(fx.Send) if e.link == link.id]
         assert kinds.index(Fail) < kinds.index(FailoverAuthRequest)
 
 
 def test_a_replica_waits_a_second_for_each_sibling_with_more_data() -> None:
     stage = candidate()
-    stage.hears(E, stage.ping(E, replication_offset=500))
+    stage.receive(E, stage.ping(E, replication_offset=500))
     stage.fails(A, by=B)
     stage.wait(999)
     assert not stage.sent(FailoverAuthRequest)
@@ -152,9 +152,9 @@ def test_a_replica_waits_a_second_for_each_sibling_with_more_data() -> None:
     assert stage.sent(FailoverAuthRequest)
 
 
-def test_the_replica_with_the_most_data_waits_only_for_the_news_to_spread() -> None:
+def test_the_replica_with_the_most_data_waits_only_the_base_delay() -> None:
     stage = candidate()
-    stage.hears(E, stage.ping(E, replication_offset=50))
+    stage.receive(E, stage.ping(E, replication_offset=50))
     stage.fails(A, by=B)
     assert not stage.sent(FailoverAuthRequest)
     stage.wait(2 * TIMEOUT_MS // 30 + 2)
@@ -168,24 +168,24 @@ def test_a_failed_shard_before_ours_goes_first() -> None:
     stage.fails(A, by=C)
     stage.fails(B, by=C)
     assert not stage.sent(FailoverAuthRequest)
-    stage.hears(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
     assert stage.sent(FailoverAuthRequest)
 
 
-def test_a_majority_of_votes_wins_and_the_win_is_on_disk_before_it_is_told() -> None:
-    stage = lonely_candidate()
+def test_a_majority_wins_and_the_win_is_saved_before_it_is_announced() -> None:
+    stage = sole_candidate()
     stage.fails(A, by=B)
     stage.votes(B, epoch=6)
-    assert not stage.did(fx.BecomePrimary)
+    assert not stage.emitted(fx.BecomePrimary)
     stage.votes(C, epoch=6)
-    assert stage.did(fx.BecomePrimary) and stage.comes_before(fx.PersistConfig, Ping)
+    assert stage.emitted(fx.BecomePrimary) and stage.comes_before(fx.PersistConfig, Ping)
     assert stage.view.myself.config_epoch == 6
     assert stage.view.myself.slot_count == 5461
     assert stage.view.state_ok
 
 
 def test_the_winner_of_an_epoch_votes_for_nobody_else_in_it() -> None:
-    """Two planned failovers at once would both win."""
+    """Otherwise two concurrent manual failovers could both win."""
     members = (member(A, epoch=1), member(B, epoch=2), member(C, epoch=3), member(D, A), member(E, B))
     stage = candidate(members=members)
     stage.fails(A, by=B)
@@ -196,7 +196,7 @@ def test_the_winner_of_an_epoch_votes_for_nobody_else_in_it() -> None:
 
 
 def test_one_voter_counts_once() -> None:
-    stage = lonely_candidate()
+    stage = sole_candidate()
     stage.fails(A, by=B)
     stage.votes(B, epoch=6)
     stage.votes(B, epoch=6)
@@ -204,7 +204,7 @@ def test_one_voter_counts_once() -> None:
 
 
 def test_a_vote_of_an_older_epoch_does_not_count() -> None:
-    stage = lonely_candidate()
+    stage = sole_candidate()
     stage.fails(A, by=B)
     stage.votes(B, epoch=5)
     stage.votes(C, epoch=5)
@@ -220,8 +220,8 @@ def test_votes_of_replicas_do_not_count() -> None:
     assert stage.view.myself.is_replica
 
 
-def test_an_attempt_without_a_majority_expires_and_is_repeated_with_a_fresh_epoch() -> None:
-    stage = lonely_candidate()
+def test_an_election_without_a_majority_is_retried_in_a_new_epoch() -> None:
+    stage = sole_candidate()
     stage.fails(A, by=B)
     stage.step(ev.ReplicationProgress(100, False, stage.now_ms + 3 * TIMEOUT_MS))
     for _ in range(39):
@@ -234,7 +234,7 @@ def test_an_attempt_without_a_majority_expires_and_is_repeated_with_a_fresh_epoc
 
 
 def test_votes_after_the_attempt_expired_do_not_count() -> None:
-    stage = lonely_candidate()
+    stage = sole_candidate()
     stage.fails(A, by=B)
     stage.now_ms += 2 * TIMEOUT_MS
     stage.votes(B, epoch=6)
@@ -242,7 +242,7 @@ def test_votes_after_the_attempt_expired_do_not_count() -> None:
     assert stage.view.myself.is_replica
 
 
-def test_a_replica_out_of_touch_for_too_long_does_not_stand() -> None:
+def test_a_replica_disconnected_for_too_long_starts_no_election() -> None:
     stage = candidate(replica_validity_factor=1)
     stage.step(ev.ReplicationProgress(100, False, stage.now_ms - 20_000))
     stage.fails(A, by=B)
@@ -250,7 +250,7 @@ def test_a_replica_out_of_touch_for_too_long_does_not_stand() -> None:
     assert not stage.sent(FailoverAuthRequest)
 
 
-def test_a_validity_factor_of_zero_lets_any_replica_stand() -> None:
+def test_a_validity_factor_of_zero_lets_any_replica_start_an_election() -> None:
     stage = candidate(replica_validity_factor=0)
     stage.step(ev.ReplicationProgress(100, False, None))
     stage.fails(A, by=B)
@@ -258,14 +258,14 @@ def test_a_validity_factor_of_zero_lets_any_replica_stand() -> None:
     assert stage.sent(FailoverAuthRequest)
 
 
-def test_a_replica_told_not_to_fail_over_does_not_stand() -> None:
+def test_a_nofailover_replica_starts_no_election() -> None:
     stage = candidate(replica_no_failover=True)
     stage.fails(A, by=B)
     stage.wait(5000)
     assert not stage.sent(FailoverAuthRequest)
 
 
-def test_a_replica_of_a_primary_without_slots_does_not_stand() -> None:
+def test_a_replica_of_a_primary_without_slots_starts_no_election() -> None:
     bare = member(F)
     stage = Stage(D, (*STANDARD[:3], bare, member(D, bare.id)))
     stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
@@ -274,22 +274,22 @@ def test_a_replica_of_a_primary_without_slots_does_not_stand() -> None:
     assert not stage.sent(FailoverAuthRequest)
 
 
-# All together
+# Whole clusters
 
 
-def test_a_killed_primary_is_replaced_within_the_node_timeout_and_a_moment() -> None:
-    world = World()
+def test_a_killed_primary_is_replaced_just_after_the_node_timeout() -> None:
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(3000)
     world.crash(hosts[0])
     took = world.until(lambda: hosts[3].view.myself.is_primary and hosts[3].view.state_ok)
     assert took <= TIMEOUT_MS + 50
     world.run(100)
-    assert all(host.view.state_ok and settled(host, hosts[1:]) for host in hosts[1:])
+    assert all(host.view.state_ok and has_converged(host, hosts[1:]) for host in hosts[1:])
 
 
 def test_of_two_replicas_the_one_with_more_data_is_promoted() -> None:
-    world = World(seed=3)
+    world = ClusterWorld(seed=3)
     hosts = world.cluster(3, 2)
     behind, ahead = hosts[3], hosts[4]
     world.run(2000)
@@ -303,9 +303,9 @@ def test_of_two_replicas_the_one_with_more_data_is_promoted() -> None:
     assert behind.view.myself.primary is not None and behind.view.myself.primary.id == ahead.id
 
 
-def test_two_primaries_failing_together_are_both_replaced_in_one_go() -> None:
+def test_two_primaries_that_fail_together_are_replaced_without_a_retry() -> None:
     for seed in range(5):
-        world = World(seed=seed)
+        world = ClusterWorld(seed=seed)
         hosts = world.cluster(5, 1)
         world.run(2000)
         world.crash(hosts[0])
@@ -316,7 +316,7 @@ def test_two_primaries_failing_together_are_both_replaced_in_one_go() -> None:
 
 
 def test_a_returning_primary_becomes_a_replica_of_its_successor() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(1000)
     world.crash(hosts[0])
@@ -325,17 +325,17 @@ def test_a_returning_primary_becomes_a_replica_of_its_successor() -> None:
     world.restart(hosts[0])
     world.until(lambda: hosts[0].follows == hosts[3].id, limit_ms=500)
     world.run(1000)
-    assert all(settled(host, hosts) for host in hosts)
+    assert all(has_converged(host, hosts) for host in hosts)
     assert hosts[3].view.myself.slot_count + sum(h.view.myself.slot_count for h in hosts[1:3]) == SLOT_COUNT
 
 
-def test_a_slot_that_its_owner_stopped_claiming_blocks_votes_for_one_node_timeout() -> None:
+def test_an_unclaimed_slot_blocks_votes_for_one_node_timeout() -> None:
     stage = voter()
 
     def grants(slot: int) -> bool:
-        stage.hears(C, stage.ping(C, slots=slots_to_bitmap(range(10923, 16383))))
+        stage.receive(C, stage.ping(C, slots=slots_to_bitmap(range(10923, 16383))))
         slots = slots_to_bitmap([*range(5461), slot])
-        stage.hears(D, FailoverAuthRequest(stage.header(D, current_epoch=6, slots=slots)))
+        stage.receive(D, FailoverAuthRequest(stage.header(D, current_epoch=6, slots=slots)))
         return bool(stage.sent(FailoverAuthAck))
 
     assert not grants(16383)
@@ -344,11 +344,11 @@ def test_a_slot_that_its_owner_stopped_claiming_blocks_votes_for_one_node_timeou
     assert grants(16383)
 
 
-def test_a_replica_whose_primary_joins_another_shard_does_not_stand_without_that_shards_data() -> None:
+def test_a_replica_moved_to_another_shard_cannot_take_over_without_its_data() -> None:
     stage = Stage(D, (*STANDARD[:3], member(F), member(D, F)))
     stage.step(ev.ReplicationProgress(500, True, stage.now_ms))
     stage.members[F] = member(F, B)
-    stage.hears(F, replace(stage.ping(F), extensions=Extensions(shard_id=B)))
+    stage.receive(F, replace(stage.ping(F), extensions=Extensions(shard_id=B)))
     assert stage.view.myself.primary is stage.view.nodes[B]
     assert stage.view.myself.shard_id == B
     assert "don't have my master's data" in stage.ask(ev.Failover(ev.FailoverMode.FORCE))

@@ -1,4 +1,4 @@
-"""Failure detection: PFAIL is an observation, FAIL a verdict."""
+"""Failure detection: one node sets PFAIL, and a majority sets FAIL."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.messages import Fail, MessageType, NodeFlag, Ping
 from tests.cluster.stage import TIMEOUT_MS, A, B, C, D, E, F, Stage
-from tests.cluster.world import World
+from tests.cluster.world import ClusterWorld
 
 
 def silence(stage: Stage, *others: str) -> None:
@@ -36,48 +36,48 @@ def test_a_lost_link_is_opened_again_at_once() -> None:
     link = stage.view.nodes[A].link
     assert link is not None
     stage.step(ev.LinkClosed(link.id))
-    assert [connect.node for connect in stage.did(fx.Connect)] == [A]
+    assert [connect.node for connect in stage.emitted(fx.Connect)] == [A]
 
 
-def test_a_refused_link_is_tried_again_with_the_next_cron() -> None:
+def test_a_refused_link_is_retried_in_the_next_tick() -> None:
     stage = Stage(B, connected=False)
     link = stage.view.nodes[A].link
     assert link is not None
     stage.step(ev.LinkClosed(link.id))
-    assert not stage.did(fx.Connect)
+    assert not stage.emitted(fx.Connect)
     stage.wait(100)
-    assert [connect.node for connect in stage.did(fx.Connect)] == [A]
+    assert [connect.node for connect in stage.emitted(fx.Connect)] == [A]
 
 
-def test_any_packet_from_a_node_is_a_life_sign() -> None:
+def test_any_packet_from_a_node_is_a_sign_of_life() -> None:
     stage = Stage(B)
     silence(stage, C, D, E)
-    stage.hears(A, stage.ping(A), inbound=True)
+    stage.receive(A, stage.ping(A), inbound=True)
     stage.wait(1)
     assert not stage.view.nodes[A].pfail
 
 
-def test_a_voting_primary_puts_a_fresh_suspicion_before_the_other_voters_at_once() -> None:
+def test_a_voter_reports_a_new_pfail_to_the_other_voters_at_once() -> None:
     stage = Stage(B)
     silence(stage, C, D, E)
     stage.wait(1)
-    told = [message for message in stage.sent(Ping, to=C) if message.kind is MessageType.PING]
-    assert any(entry.node == A and entry.flags & NodeFlag.PFAIL for entry in told[-1].gossip)
+    pings = [message for message in stage.sent(Ping, to=C) if message.kind is MessageType.PING]
+    assert any(entry.node == A and entry.flags & NodeFlag.PFAIL for entry in pings[-1].gossip)
 
 
-def test_a_majority_of_voting_primaries_makes_a_suspicion_a_verdict() -> None:
+def test_a_majority_of_voters_turns_pfail_into_fail() -> None:
     stage = Stage(B)
     silence(stage, C, D, E)
     stage.wait(1)
     assert not stage.view.nodes[A].fail
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
     assert stage.view.nodes[A].fail and not stage.view.nodes[A].pfail
     assert any("quorum reached" in note for note in stage.notes())
     assert {message.node for message in stage.sent(Fail)} == {A}
     assert len(stage.sent(Fail)) == 3
 
 
-def test_nobody_is_suspected_within_a_tenth_of_a_second_however_short_the_timeout() -> None:
+def test_the_node_timeout_is_at_least_100_ms() -> None:
     stage = Stage(B)
     stage.machine.settings.node_timeout_ms = 1
     node = stage.view.nodes[A]
@@ -88,10 +88,10 @@ def test_nobody_is_suspected_within_a_tenth_of_a_second_however_short_the_timeou
     assert node.pfail
 
 
-def test_what_others_suspect_alone_is_no_verdict() -> None:
+def test_reports_alone_do_not_mark_a_node_failed() -> None:
     stage = Stage(B)
     for _ in range(3):
-        stage.hears(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
+        stage.receive(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
     assert not stage.view.nodes[A].is_failing
 
 
@@ -100,13 +100,13 @@ def test_reports_of_replicas_do_not_count() -> None:
     silence(stage, C, D, E)
     stage.wait(1)
     for replica in (D, E):
-        stage.hears(replica, stage.ping(replica, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
+        stage.receive(replica, stage.ping(replica, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
     assert not stage.view.nodes[A].fail
 
 
 def test_reports_expire_after_twice_the_node_timeout() -> None:
     stage = Stage(B)
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
     stage.now_ms += 2 * TIMEOUT_MS
     stage.pongs(A, C, D, E)
     silence(stage, C, D, E)
@@ -114,34 +114,34 @@ def test_reports_expire_after_twice_the_node_timeout() -> None:
     assert stage.view.nodes[A].pfail and not stage.view.nodes[A].fail
 
 
-def test_a_report_is_withdrawn_by_a_line_without_the_flag() -> None:
+def test_a_gossip_entry_without_the_flag_withdraws_a_report() -> None:
     stage = Stage(B)
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
-    stage.hears(C, stage.ping(C, gossip=(stage.entry(A),)))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(A),)))
     assert not stage.view.nodes[A].fail_reports
 
 
-def test_a_verdict_of_another_node_is_obeyed_at_once() -> None:
+def test_a_fail_message_is_accepted_at_once() -> None:
     stage = Stage(B)
     stage.fails(A, by=D)
     assert stage.view.nodes[A].fail
     assert any(note.startswith(f"FAIL message received from {D}") for note in stage.notes())
 
 
-def test_a_verdict_from_an_unknown_node_is_ignored() -> None:
+def test_a_fail_message_from_an_unknown_node_is_ignored() -> None:
     stage = Stage(B)
     stage.members[F] = stage.members[C]
-    stage.hears(F, Fail(stage.header(C, sender=F), A))
+    stage.receive(F, Fail(stage.header(C, sender=F), A))
     assert not stage.view.nodes[A].fail
 
 
-def test_a_verdict_about_myself_is_ignored() -> None:
+def test_a_fail_message_about_myself_is_ignored() -> None:
     stage = Stage(B)
     stage.fails(B, by=C)
     assert not stage.view.myself.is_failing
 
 
-def test_an_answer_ends_a_suspicion() -> None:
+def test_a_pong_clears_pfail() -> None:
     stage = Stage(B)
     silence(stage, C, D, E)
     stage.wait(1)
@@ -152,7 +152,7 @@ def test_an_answer_ends_a_suspicion() -> None:
     assert not stage.view.nodes[A].is_failing
 
 
-def test_a_failed_replica_is_cleared_by_its_first_answer() -> None:
+def test_a_failed_replica_is_cleared_by_its_first_pong() -> None:
     stage = Stage(B)
     stage.fails(D, by=C)
     stage.pongs(D)
@@ -171,10 +171,10 @@ def test_a_failed_voting_primary_is_cleared_only_after_twice_the_node_timeout() 
     assert not stage.view.nodes[A].fail
 
 
-def test_a_pong_on_the_peers_own_link_is_no_answer() -> None:
+def test_a_pong_on_an_inbound_link_does_not_clear_fail() -> None:
     stage = Stage(B)
     stage.fails(D, by=C)
-    stage.hears(D, stage.ping(D, MessageType.PONG), inbound=True)
+    stage.receive(D, stage.ping(D, MessageType.PONG), inbound=True)
     assert stage.view.nodes[D].fail
 
 
@@ -194,8 +194,8 @@ def test_a_link_that_delivers_nothing_is_replaced() -> None:
     assert first is not None and stage.view.nodes[A].link is not first
 
 
-def test_the_only_voter_judges_alone() -> None:
-    world = World()
+def test_a_single_voter_is_its_own_majority() -> None:
+    world = ClusterWorld()
     primary, replica = world.cluster(1, 1)
     world.run(1000)
     world.crash(replica)
@@ -203,7 +203,7 @@ def test_the_only_voter_judges_alone() -> None:
 
 
 def test_a_frozen_primary_is_replaced_within_one_and_a_half_node_timeouts() -> None:
-    world = World()
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(3000)
     world.freeze(hosts[0])
@@ -211,8 +211,8 @@ def test_a_frozen_primary_is_replaced_within_one_and_a_half_node_timeouts() -> N
     assert took <= TIMEOUT_MS * 3 // 2 + 200
 
 
-def test_a_minority_brings_nobody_down() -> None:
-    world = World()
+def test_a_minority_cannot_mark_nodes_failed() -> None:
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(1000)
     minority, majority = [hosts[0], hosts[3]], [hosts[1], hosts[2], hosts[4], hosts[5]]
@@ -222,8 +222,8 @@ def test_a_minority_brings_nobody_down() -> None:
     assert not hosts[0].view.state_ok and not hosts[3].view.myself.is_primary
 
 
-def test_a_primary_of_the_minority_stops_serving_before_its_replica_replaces_it() -> None:
-    world = World()
+def test_a_primary_in_a_minority_stops_serving_before_it_is_replaced() -> None:
+    world = ClusterWorld()
     hosts = world.cluster(3, 1)
     world.run(1000)
     world.partition([hosts[0]], hosts[1:])

@@ -6,15 +6,15 @@ from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.messages import Message, MessageType, Ping
 from tests.cluster.stage import STANDARD, A, F, Stage, member
-from tests.cluster.world import Host, World
+from tests.cluster.world import ClusterWorld, Host
 
 
 def meeting() -> Stage:
-    """A was told to meet F, and F has answered."""
+    """A has sent MEET to F, and F has replied."""
     stage = Stage(A)
     stage.members = {node.id: node for node in (*STANDARD, member(F))}
     assert stage.ask(ev.Meet("10.0.0.6", 7000)) == "OK"
-    link = stage.did(fx.Connect)[0].link
+    link = stage.emitted(fx.Connect)[0].link
     stage.step(ev.LinkConnected(link))
     assert meets(stage) == 1
     answer = stage.ping(F, MessageType.PONG)
@@ -27,8 +27,8 @@ def meets(stage: Stage) -> int:
     return [ping.kind for ping in stage.sent(Ping)].count(MessageType.MEET)
 
 
-def live(stage: Stage, duration_ms: int) -> int:
-    """Let time pass while everybody answers; returns how many MEETs were sent."""
+def count_meets(stage: Stage, duration_ms: int) -> int:
+    """Advance the clock while all nodes reply. Returns the number of MEETs sent."""
     count = 0
     for _ in range(duration_ms // 100):
         stage.wait(100)
@@ -37,27 +37,27 @@ def live(stage: Stage, duration_ms: int) -> int:
     return count
 
 
-def test_a_node_that_shows_no_sign_of_knowing_us_is_met_again_and_again() -> None:
+def test_meet_is_repeated_until_a_node_shows_that_it_knows_us() -> None:
     stage = meeting()
-    assert live(stage, 1900) == 0
-    assert live(stage, 4000) == 2
+    assert count_meets(stage, 1900) == 0
+    assert count_meets(stage, 4000) == 2
 
 
-def test_a_node_that_tells_us_of_itself_unasked_is_not_met_again() -> None:
+def test_an_unsolicited_pong_stops_the_meets() -> None:
     stage = meeting()
-    stage.hears(F, stage.ping(F, MessageType.PONG), inbound=True)
-    assert live(stage, 5000) == 0
+    stage.receive(F, stage.ping(F, MessageType.PONG), inbound=True)
+    assert count_meets(stage, 5000) == 0
 
 
-def test_a_stranger_trying_to_meet_us_shows_no_sign_of_knowing_us() -> None:
+def test_a_ping_during_the_handshake_does_not_stop_the_meets() -> None:
     stage = meeting()
-    stage.hears(F, stage.ping(F, MessageType.MEET), inbound=True)
-    stage.hears(F, stage.ping(F, MessageType.PING), inbound=True)
-    assert live(stage, 2200) == 1
+    stage.receive(F, stage.ping(F, MessageType.MEET), inbound=True)
+    stage.receive(F, stage.ping(F, MessageType.PING), inbound=True)
+    assert count_meets(stage, 2200) == 1
 
 
 def test_a_node_that_gave_up_on_us_still_becomes_a_member() -> None:
-    world = World()
+    world = ClusterWorld()
     first, second = world.host(), world.host()
 
     def answers_are_lost(source: Host, target: Host, message: Message) -> bool:

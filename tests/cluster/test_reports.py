@@ -1,4 +1,4 @@
-"""What a node reports has the shape, order and texts of Redis 7.0."""
+"""The CLUSTER reports match Redis 7.0 in shape, order and text."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def test_slots_name_the_preferred_endpoint(
 
 
 @pytest.mark.parametrize("trouble", ["failed", "without data"])
-def test_slots_leave_out_a_replica_nobody_should_read_from(trouble: str) -> None:
+def test_slots_omit_failed_and_empty_replicas(trouble: str) -> None:
     view = three_nodes()
     if trouble == "failed":
         view.nodes[REPLICA].fail = True
@@ -173,7 +173,7 @@ def test_a_replaced_primary_stays_in_its_shard() -> None:
     ]
 
 
-def test_the_two_links_of_a_node_are_side_by_side() -> None:
+def test_the_two_links_of_a_node_are_adjacent() -> None:
     view = three_nodes()
     for link, node in ((-1, PEER), (1, REPLICA), (2, PEER), (-2, REPLICA)):
         view.links[link] = Link(link, view.nodes[node], 1000, connected=True)
@@ -221,7 +221,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealNode]:
 
 
 def view_of(real: RealNode) -> ClusterView:
-    """The real node's state, through the file it writes; only offsets are not in there."""
+    """Rebuild the real node's view from its nodes.conf, adding the offsets from CLUSTER SHARDS."""
     real.run("CLUSTER", "SAVECONFIG")
     view = restore_view(parse_config(real.config_file.read_bytes()), 0)
     view.state_ok = "cluster_state:ok" in real.text("CLUSTER", "INFO")

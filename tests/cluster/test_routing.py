@@ -1,6 +1,6 @@
-"""The redirection decision, step by step and in its order.
+"""Routing decisions, in the order of their checks.
 
-Node names: `me` is this node, `peer` another primary. `{a}` and `{b}` are keys of two slots.
+`me` is this node and `peer` is another primary. Keys tagged `{a}` and `{b}` are in different slots.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ SLOT = key_slot(A)
 
 @dataclass
 class Case:
-    """One row: the request, what makes the situation, and the verdict."""
+    """A request, the state of the cluster, and the expected decision."""
 
     keys: tuple[bytes, ...]
     expected: Callable[[ClusterView], Decision]
@@ -95,20 +95,20 @@ CASES = {
     "no keys": Case((), serve),
     "no keys, cluster down": Case((), serve, down=True),
     "no keys, slot elsewhere": Case((), serve, owner="peer"),
-    # 1. The first key's slot has no owner.
+    # The first key's slot has no owner.
     "unbound": Case((UNBOUND,), refuse(Refusal.UNBOUND)),
     "unbound before cross slot": Case((UNBOUND, A), refuse(Refusal.UNBOUND)),
     "unbound before down": Case((UNBOUND,), refuse(Refusal.UNBOUND), down=True),
     "unbound although importing and asking": Case(
         (A,), refuse(Refusal.UNBOUND), owner="nobody", importing=True, request=ASKING
     ),
-    # 2. Keys of different slots.
+    # Keys of different slots.
     "cross slot": Case((A, B), refuse(Refusal.CROSS_SLOT)),
     "cross slot, second unbound": Case((A, UNBOUND), refuse(Refusal.CROSS_SLOT)),
     "cross slot before moved": Case((A, B), refuse(Refusal.CROSS_SLOT), owner="peer"),
     "cross slot before down": Case((A, B), refuse(Refusal.CROSS_SLOT), down=True),
     "cross slot before ask": Case((A, B), refuse(Refusal.CROSS_SLOT), migrating=True),
-    # 5. The cluster is down.
+    # The cluster is down.
     "down": Case((A,), refuse(Refusal.DOWN), down=True),
     "down before moved": Case((A,), refuse(Refusal.DOWN), owner="peer", down=True),
     "down before ask": Case((A,), refuse(Refusal.DOWN), migrating=True, down=True),
@@ -122,12 +122,12 @@ CASES = {
     "down, shard channel refused": Case(
         (A,), refuse(Refusal.DOWN), down=True, pubsub_when_down=False, request=SHARD_PUBSUB
     ),
-    # 6. MIGRATE works where it is sent while the slot is open.
+    # MIGRATE runs on either end of an open slot.
     "MIGRATE out of an open slot": Case((A,), serve, migrating=True, request=MIGRATE),
     "MIGRATE of half a set": Case((A, A2), serve, migrating=True, here=(A,), request=MIGRATE),
     "MIGRATE in an importing slot": Case((A,), serve, owner="peer", importing=True, request=MIGRATE),
     "MIGRATE of a foreign stable slot": Case((A,), moved("p"), owner="peer", request=MIGRATE),
-    # 7. Migrating away.
+    # Migrating.
     "migrating, key here": Case((A,), serve, migrating=True, here=(A,)),
     "migrating, key gone": Case((A,), ask, migrating=True),
     "migrating, key gone, write": Case((A,), ask, migrating=True, request=WRITE),
@@ -137,7 +137,7 @@ CASES = {
     "migrating, shard channel stays": Case((A,), serve, migrating=True, request=SHARD_PUBSUB),
     "migrating, although asking": Case((A,), ask, migrating=True, request=ASKING),
     "migrating a slot that is not mine": Case((A,), moved("p"), owner="peer", migrating=True),
-    # 8. Importing, for a client that was sent by ASK.
+    # Importing, after an ASK redirection.
     "importing and asking, key here": Case(
         (A,), serve, owner="peer", importing=True, here=(A,), request=ASKING
     ),
@@ -158,7 +158,7 @@ CASES = {
     ),
     "importing without asking": Case((A,), moved("p"), owner="peer", importing=True, here=(A,)),
     "asking for a stable slot": Case((A,), moved("p"), owner="peer", request=ASKING),
-    # 9. Reads at a replica.
+    # Reads on a replica.
     "replica, readonly": Case((A,), serve, owner="peer", replica_of="peer", request=READONLY),
     "replica, not readonly": Case((A,), moved("p"), owner="peer", replica_of="peer"),
     "replica, readonly, write": Case(
@@ -175,14 +175,14 @@ CASES = {
         (A,), moved("p"), owner="peer", replica_of="peer", migrating=True
     ),
     "primary, readonly": Case((A,), moved("p"), owner="peer", request=READONLY),
-    # 10. Somebody else's, or mine.
+    # Stable slots.
     "moved": Case((A,), moved("p"), owner="peer"),
     "mine": Case((A, A2), serve),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_decision(name: str) -> None:
+def test_a_command_is_served_redirected_or_refused(name: str) -> None:
     case = CASES[name]
     view = cluster(case)
     settings = ClusterSettings(
@@ -255,7 +255,7 @@ def test_tls_clients_are_sent_to_the_tls_port_where_there_is_one() -> None:
         ),
     ],
 )
-def test_a_blocked_client_waits_only_where_its_key_can_come(
+def test_a_blocked_client_keeps_waiting_only_on_a_node_that_serves_its_key(
     case: Case, expected: Callable[[ClusterView], Decision]
 ) -> None:
     view = cluster(case)

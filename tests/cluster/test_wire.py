@@ -1,4 +1,4 @@
-"""The bus codec: it gives back what it was given, and nothing hostile gets past it."""
+"""The bus codec: messages round-trip, and malformed packets are rejected."""
 
 from __future__ import annotations
 
@@ -54,19 +54,19 @@ def patched(packet: bytes, offset: int, data: bytes) -> bytes:
 
 
 def resized(packet: bytes, tail: bytes) -> bytes:
-    """The packet with another tail and a length field that says so."""
+    """Append `tail` and update the length field."""
     longer = bytearray(packet + tail)
     pack_into(">I", longer, 4, len(longer))
     return bytes(longer)
 
 
 @given(messages)
-def test_decoding_what_was_encoded_gives_the_message_back(message: Message) -> None:
+def test_messages_round_trip(message: Message) -> None:
     assert decode(encode(message)) == message
 
 
 @given(publishes | modules)
-def test_a_publish_or_module_without_a_header_goes_behind_the_light_one(message: Publish | Module) -> None:
+def test_a_message_without_a_header_uses_the_light_header(message: Publish | Module) -> None:
     light = replace(message, header=None)
     packet = encode(light)
     assert len(packet) == len(encode(message)) - 2256 + 16
@@ -88,7 +88,7 @@ def test_packets_have_the_lengths_of_the_protocol(message: Message, length: int)
     assert len(encode(message)) == length
 
 
-def test_fields_stand_where_the_protocol_puts_them() -> None:
+def test_fields_are_at_the_offsets_of_the_protocol() -> None:
     packet = encode(replace(PING, extensions=Extensions()))
     assert packet[:16] == b"RCmb" + pack(">IHHHH", 2256 + 104, 1, 7000, 0, 1)
     assert packet[16:40] == pack(">QQQ", 7, 3, 1000)
@@ -150,7 +150,7 @@ def test_an_extension_with_an_impossible_length_is_refused(length: int) -> None:
     [(4, b"s" * 40), (4, b"10.0.0.1".ljust(16, b"\0")), (5, b"2001:db8::1".ljust(16, b"\0")), (77, b"")],
     ids=["Redis 8 secret", "Valkey IPv4", "Valkey IPv6", "unknown"],
 )
-def test_an_extension_of_an_unknown_or_ambiguous_type_is_stepped_over(kind: int, body: bytes) -> None:
+def test_unknown_and_ambiguous_extensions_are_skipped(kind: int, body: bytes) -> None:
     packet = bytearray(resized(encode(PING), pack(">IHH", 8 + len(body), kind, 0) + body))
     pack_into(">H", packet, 2214, 3)
     assert decode(bytes(packet)) == PING
@@ -181,7 +181,7 @@ def test_an_extension_of_an_unknown_or_ambiguous_type_is_stepped_over(kind: int,
         "tab",
     ],
 )
-def test_a_field_that_could_do_harm_is_refused(offset: int, data: bytes) -> None:
+def test_an_unsafe_field_is_refused(offset: int, data: bytes) -> None:
     with pytest.raises(MalformedPacket):
         decode(patched(encode(PING), offset, data))
 
@@ -207,7 +207,7 @@ def test_unknown_flag_bits_are_ignored() -> None:
     assert decode(packet) == PING
 
 
-def test_only_publish_and_module_come_behind_a_light_header() -> None:
+def test_only_publish_and_module_may_use_the_light_header() -> None:
     light_module = b"RCmb" + pack(">IHHHH", 16 + 13 + 3, 1, 0, 9 | 0x8000, 0) + pack(">QIB", 1, 3, 0) + b"abc"
     assert decode(light_module) == Module(None, 1, 0, b"abc")
     for kind in (0, 3, 5, 7, 200):

@@ -47,12 +47,11 @@ def extensions_of(packet: bytes) -> Iterator[tuple[int, int, int]]:
 
 
 def foreign_extensions(packet: bytes) -> list[tuple[int, int]]:
-    """(type, length) of those that are stepped over on purpose: types 4 and up."""
+    """(type, length) of each extension that Shoal skips: types 4 and up."""
     return [(kind, length) for kind, _, length in extensions_of(packet) if kind > 3]
 
 
 def without_foreign_extensions(packet: bytes) -> bytes:
-    """The packet as it would be without them."""
     if not foreign_extensions(packet):
         return packet
     own = [(first, length) for kind, first, length in extensions_of(packet) if kind <= 3]
@@ -105,7 +104,7 @@ def headers(name: str) -> list[Header]:
     ]
 
 
-def test_the_extensions_that_are_stepped_over_mean_what_their_type_and_length_say() -> None:
+def test_skipped_extensions_have_the_expected_types_and_lengths() -> None:
     """Type 4 is a secret of 40 characters to Redis 8, and an address, shorter than that, to Valkey 8.1."""
     found = {
         name: {each for packet in recorded(name) for each in foreign_extensions(packet)} for name in NAMES
@@ -114,7 +113,7 @@ def test_the_extensions_that_are_stepped_over_mean_what_their_type_and_length_sa
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_recorded_headers_say_what_the_recorder_set_up(name: str) -> None:
+def test_recorded_headers_match_the_recorded_cluster(name: str) -> None:
     owned = {h.sender: len(list(bitmap_to_slots(h.slots))) for h in headers(name) if h.replica_of is None}
     assert set(owned.values()) <= {0, 5461, 5462}
     assert any(h.flags & NodeFlag.REPLICA and h.replica_of in owned for h in headers(name))
@@ -123,7 +122,7 @@ def test_recorded_headers_say_what_the_recorder_set_up(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_recorded_extensions_say_what_the_recorder_set_up(name: str) -> None:
+def test_recorded_extensions_match_the_recorded_cluster(name: str) -> None:
     extensions = [m.extensions for m in map(decode, recorded(name)) if isinstance(m, Ping)]
     assert {e.hostname for e in extensions} == {None, "first.shoal.example"}
     if name == "redis-7.0":

@@ -34,9 +34,9 @@ Sent = TypeVar("Sent", bound=Message)
 
 @dataclass(eq=False)
 class Host:
-    """One node: its machine while it runs, and what outlives the process."""
+    """One node: its state machine, and the disk and data that survive a restart."""
 
-    world: World
+    world: ClusterWorld
     ip: str
     settings: ClusterSettings
     machine: ClusterMachine
@@ -70,20 +70,22 @@ class Host:
         """The other node as this one knows it."""
         return self.view.nodes[other.id]
 
-    def did(self, kind: type[Kind]) -> list[Kind]:
+    def emitted(self, kind: type[Kind]) -> list[Kind]:
         """The effects of one kind so far, in order."""
         return [effect for effect in self.log if isinstance(effect, kind)]
 
     def sent(self, kind: type[Sent]) -> list[Sent]:
-        return [effect.message for effect in self.did(fx.Send) if isinstance(effect.message, kind)]
+        return [effect.message for effect in self.emitted(fx.Send) if isinstance(effect.message, kind)]
 
     def notes(self) -> list[str]:
-        return [note.text for note in self.did(fx.Note)]
+        return [note.text for note in self.emitted(fx.Note)]
 
     def ask(self, request: ev.AdminRequest) -> str:
         """Make an administrative request and return the answer."""
         self.world.step(self, request)
-        answer = self.log[-1] if isinstance(self.log[-1], fx.AnswerAdmin) else self.did(fx.AnswerAdmin)[-1]
+        answer = (
+            self.log[-1] if isinstance(self.log[-1], fx.AnswerAdmin) else self.emitted(fx.AnswerAdmin)[-1]
+        )
         return answer.text
 
     def write(self, slot: int) -> None:
@@ -92,8 +94,8 @@ class Host:
         self.offset += 10
 
 
-class World:
-    """The hosts, the wires between them, and the clock."""
+class ClusterWorld:
+    """The hosts, the network and the clock."""
 
     def __init__(self, seed: int = 1, node_timeout_ms: int = 1000) -> None:
         self.rng = Random(seed)
@@ -102,6 +104,7 @@ class World:
         self.hosts: list[Host] = []
         self.cut: set[frozenset[str]] = set()
         self.drop: Callable[[Host, Host, Message], bool] = lambda source, target, message: False
+        self.on_step: Callable[[Host, ev.Event, list[fx.Effect]], None] = lambda host, event, effects: None
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = count()
         self._inbound_ids = count(1)
@@ -124,9 +127,7 @@ class World:
         return ClusterMachine(settings, Random(self.rng.getrandbits(64)), host, saved, self.now_ms)
 
     def cluster(self, primaries: int = 3, replicas: int = 1, **settings: object) -> list[Host]:
-        """A settled cluster, made as `redis-cli --cluster create` makes one: primaries first, then replicas
-        in the order of their primaries.
-        """
+        """Create a stable cluster as redis-cli does. Returns the primaries, then their replicas."""
         hosts = [self.host(**settings) for _ in range(primaries * (1 + replicas))]
         for index, host in enumerate(hosts[:primaries]):
             first, end = index * SLOT_COUNT // primaries, (index + 1) * SLOT_COUNT // primaries
@@ -139,7 +140,7 @@ class World:
         for index, host in enumerate(hosts[primaries:]):
             primary = hosts[index // replicas]
             assert host.ask(ev.Replicate(primary.id)) == "OK"
-        self.until(lambda: all(host.view.state_ok and settled(host, hosts) for host in hosts))
+        self.until(lambda: all(host.view.state_ok and has_converged(host, hosts) for host in hosts))
         return hosts
 
     # Time
@@ -172,15 +173,15 @@ class World:
     # Steps
 
     def step(self, host: Host, event: ev.Event) -> None:
-        """Step a host's machine and carry the effects out."""
+        """Step a host's machine and perform the effects."""
         if not host.alive:
             return
         self._progress(host)
-        changes = host.machine.step(event, self.now_ms)
+        changes = self._step_machine(host, event)
         if fx.TopologyChanged() in changes or fx.PersistConfig(fsync=True) in changes:
             problems = check(host.view)
             assert not problems, (host.ip, event, problems)
-        self._carry_out(host, changes)
+        self._perform(host, changes)
         self._schedule_tick(host)
 
     def _progress(self, host: Host) -> None:
@@ -190,7 +191,12 @@ class World:
                 host.offset, host.keys = source.offset, dict(source.keys)
             host.primary_seen_ms = self.now_ms
         facts = ev.ReplicationProgress(host.offset, source is not None, host.primary_seen_ms)
-        self._carry_out(host, host.machine.step(facts, self.now_ms))
+        self._perform(host, self._step_machine(host, facts))
+
+    def _step_machine(self, host: Host, event: ev.Event) -> list[fx.Effect]:
+        effects = host.machine.step(event, self.now_ms)
+        self.on_step(host, event, effects)
+        return effects
 
     def _schedule_tick(self, host: Host) -> None:
         due_ms = max(host.machine.next_deadline(), self.now_ms + 1)
@@ -206,7 +212,7 @@ class World:
 
         self.at(due_ms - self.now_ms, tick)
 
-    def _carry_out(self, host: Host, effects: Iterable[fx.Effect]) -> None:
+    def _perform(self, host: Host, effects: Iterable[fx.Effect]) -> None:
         for effect in effects:
             host.log.append(effect)
             match effect:
@@ -233,7 +239,7 @@ class World:
                     host.paused_until_ms = 0
 
     def _replicate(self, host: Host, requests: Iterable[ev.SetSlot]) -> None:
-        """The replication stream, as far as it tells of open slots."""
+        """Deliver SETSLOT commands to the host's replicas."""
         for replica in self.hosts:
             if replica.follows == host.id and replica.alive and not self.is_cut(host, replica):
                 for request in requests:
@@ -287,7 +293,7 @@ class World:
         return frozenset((a.ip, b.ip)) in self.cut
 
     def partition(self, *groups: Iterable[Host]) -> None:
-        """Drop everything between hosts of different groups, without a word to either."""
+        """Silently drop all traffic between hosts in different groups."""
         sides = [list(group) for group in groups]
         for index, side in enumerate(sides):
             for other in sides[index + 1 :]:
@@ -327,7 +333,7 @@ def knows_all(host: Host) -> bool:
     return all(node.connected and not node.handshake for node in host.view.nodes.values())
 
 
-def settled(host: Host, hosts: Iterable[Host]) -> bool:
+def has_converged(host: Host, hosts: Iterable[Host]) -> bool:
     """Whether this host sees every host's role, slots and epoch as that host itself does."""
     for other in hosts:
         seen, own = host.view.nodes.get(other.id), other.view.myself

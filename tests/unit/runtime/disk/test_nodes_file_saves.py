@@ -111,7 +111,7 @@ def test_without_room_for_a_vote_none_is_sent_and_the_node_speaks_as_before(tmp_
     node = NodeOnStage(tmp_path, stage)
     stage.fails(A, by=C)
     node.fill_disk()
-    said = node.carry_out(stage.request(D, epoch=6) + stage.hears(C, stage.ping(C)))
+    said = node.carry_out(stage.request(D, epoch=6) + stage.receive(C, stage.ping(C)))
     assert not [message for message in said if isinstance(message, FailoverAuthAck)]
     (answer,) = [message for message in said if isinstance(message, Ping)]
     assert answer.header.current_epoch == 5, "6 is not on disk"
@@ -119,7 +119,7 @@ def test_without_room_for_a_vote_none_is_sent_and_the_node_speaks_as_before(tmp_
     assert node.logfile.read_text().count("No space left on device") == 1
     node.carry_out([])
     assert "lastVoteEpoch 6" in node.saved, "so it cannot vote in that epoch again"
-    (answer,) = node.carry_out(stage.hears(C, stage.ping(C)))
+    (answer,) = node.carry_out(stage.receive(C, stage.ping(C)))
     assert isinstance(answer, Ping) and answer.header.current_epoch == 6
 
 
@@ -144,7 +144,7 @@ def test_who_wins_an_election_and_cannot_save_that_takes_over_once_it_can(tmp_pa
         assert message.header.config_epoch == 1
     node.carry_out([])
     assert server.is_primary
-    (answer,) = node.carry_out(stage.hears(C, stage.ping(C, MessageType.PING)))
+    (answer,) = node.carry_out(stage.receive(C, stage.ping(C, MessageType.PING)))
     assert answer.header is not None and answer.header.config_epoch == 6
 
 
@@ -152,7 +152,7 @@ def test_changes_that_nobody_counts_on_are_saved_later_and_nothing_is_held_back(
     stage = Stage(B)
     node = NodeOnStage(tmp_path, stage)
     node.fill_disk()
-    said = node.carry_out([*stage.fails(A, by=C), *stage.hears(C, stage.ping(C))])
+    said = node.carry_out([*stage.fails(A, by=C), *stage.receive(C, stage.ping(C))])
     assert [message for message in said if isinstance(message, Ping)]
     node.carry_out([])
     assert "fail" in node.saved
