@@ -1,4 +1,4 @@
-"""Real server processes for the commands to work on, ended by pid when a test is done."""
+"""Fixtures that start real servers for the commands, and kill them after the test."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SERVERS = [pytest.param(REDIS7_SERVER, id="redis7"), pytest.param(SHOAL_SERVER, 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What a run of `shoal` left behind."""
+    """The exit status and output of one run of `shoal`."""
 
     status: int
     out: str
@@ -50,7 +50,7 @@ class Outcome:
 
 
 def shoal(*arguments: object, input: str = "") -> Outcome:
-    """Run the command line within this process, which spares starting another."""
+    """Run `shoal` in this process, which is faster than starting another."""
     out, err, stdin = io.StringIO(), io.StringIO(), sys.stdin
     sys.stdin = io.StringIO(input)
     try:
@@ -62,7 +62,7 @@ def shoal(*arguments: object, input: str = "") -> Outcome:
 
 
 def shoal_process(*arguments: object, input: str = "", env: dict[str, str] | None = None) -> Outcome:
-    """Run the command line as a user would."""
+    """Run `shoal` as a subprocess."""
     done = subprocess.run(
         shoal_command(*arguments),
         input=input,
@@ -98,15 +98,15 @@ class Nodes:
     processes: dict[int, subprocess.Popen[bytes]] = field(default_factory=dict)
 
     def start(self, count: int, *directives: str) -> list[str]:
-        """Addresses of `count` fresh nodes that answer already."""
+        """Start `count` new nodes, wait until they reply, and return their addresses."""
         return self._start(count, lambda port: self.root / str(port), directives)
 
     def start_from_files(self, count: int) -> list[str]:
-        """As `start`, each node with a configuration file, `node.conf`, which it can rewrite."""
+        """Like `start`, but each node has a configuration file, `node.conf`, for CONFIG REWRITE."""
         return self._start(count, lambda port: self.root / str(port), (), with_files=True)
 
     def move(self) -> list[str]:
-        """End every node and start it again, with all it knows, at another address."""
+        """Kill every node and restart it from its directory on another port."""
         homes = [self.root / str(port) for port in self.processes]
         for port in self.processes:
             self.kill(port)
@@ -198,12 +198,12 @@ def cluster(nodes: Nodes) -> list[str]:
 
 def client(address: str, **options: Any) -> redis.Redis:
     host, _, port = address.rpartition(":")
-    # No driver information: finding it out anew takes each client longer than all the rest of a command.
+    # Looking up the driver information takes longer than the command itself.
     return redis.Redis(host, int(port), decode_responses=True, socket_timeout=10, driver_info=None, **options)
 
 
 def ask(address: str, *command: object) -> Any:
-    """One command to one node, no redirection followed."""
+    """Send one command to one node, without following redirections."""
     with client(address) as connection:
         return connection.execute_command(*command)
 

@@ -1,4 +1,4 @@
-"""A server on loopback that gives one answer to everything."""
+"""A mock server on loopback that sends one fixed reply."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.ports import HOST
 
 
 @contextmanager
-def server_that_says(answer: bytes, *, endless: bool = False, port: int = 0) -> Iterator[str]:
-    """A server that answers everything it is sent with the same bytes, once per command or for ever."""
+def mock_server(answer: bytes, *, endless: bool = False, port: int = 0) -> Iterator[str]:
+    """Reply to every command with `answer`: once, or in a loop if `endless`."""
     with socket.create_server((HOST, port)) as listener:
         listener.settimeout(0.1)
         over = threading.Event()

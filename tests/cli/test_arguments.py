@@ -1,4 +1,4 @@
-"""The command line understands its own names and those of redis-cli."""
+"""Argument parsing, including redis-cli's option names."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_options_are_known_with_and_without_the_prefix_of_redis_cli(prefix: str)
     assert added.replica and added.primary_id == "x"
 
 
-def test_values_become_what_they_mean() -> None:
+def test_addresses_weights_and_ranges_are_parsed() -> None:
     options = build_parser().parse_args(["rebalance", SEED, "--weight", "a=1.5", "b=0", "--weight", "c=2"])
     assert options.seeds == (Address("127.0.0.1", 7000),)
     assert options.weight == [("a", Fraction(3, 2)), ("b", Fraction(0)), ("c", Fraction(2))]
@@ -46,7 +46,7 @@ def test_values_become_what_they_mean() -> None:
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ["check", "nonsense"],
         ["reshard", SEED, "--slots", "0"],
@@ -61,9 +61,9 @@ def test_values_become_what_they_mean() -> None:
         [],
     ],
 )
-def test_a_senseless_command_line_exits_with_two(words: list[str]) -> None:
+def test_invalid_arguments_exit_with_status_two(argv: list[str]) -> None:
     with pytest.raises(SystemExit) as ended:
-        build_parser().parse_args(words)
+        build_parser().parse_args(argv)
     assert ended.value.code == 2
 
 
@@ -93,7 +93,7 @@ def test_every_command_explains_itself_with_an_example(command: str) -> None:
     assert f"examples:\n  shoal {command}" in helped.out
 
 
-def test_a_server_that_is_not_there_is_one_line_and_status_one() -> None:
+def test_an_unreachable_server_gives_one_error_line_and_status_one() -> None:
     tried = shoal_process("check", "127.0.0.1:1")
     assert tried.status == 1
     assert tried.err.startswith("[ERR] cannot connect to 127.0.0.1:1")
@@ -101,7 +101,7 @@ def test_a_server_that_is_not_there_is_one_line_and_status_one() -> None:
 
 
 _HELP_OPTION = re.compile(r"^ {17}(--cluster-[a-z-]+)(?: (.+))?$")
-_WORDS_OF = {
+_ARGUMENTS_OF = {
     "create": [SEED, SEED],
     "add-node": [SEED, SEED],
     "del-node": [SEED, "a" * 40],
@@ -114,8 +114,8 @@ _VALUES = {"--cluster-from": SEED, "--cluster-weight": "a=1", "--cluster-from-us
 
 
 def listed_options(program: Path) -> dict[str, list[list[str]]]:
-    """By subcommand of `--cluster help`, its options, each with a value if it takes one."""
-    told = subprocess.run(
+    """Map each subcommand in `--cluster help` to its options, with sample values."""
+    result = subprocess.run(
         [str(program), "--cluster", "help"],
         capture_output=True,
         text=True,
@@ -123,7 +123,7 @@ def listed_options(program: Path) -> dict[str, list[list[str]]]:
         check=False,
     )
     found: dict[str, list[list[str]]] = {}
-    for line in told.stdout.splitlines():
+    for line in result.stdout.splitlines():
         if option := _HELP_OPTION.match(line):
             name, value = option.groups()
             found[list(found)[-1]].append([name, *([_VALUES.get(name, "5")] if value else [])])
@@ -138,22 +138,22 @@ def listed_options(program: Path) -> dict[str, list[list[str]]]:
     [pytest.param(REDIS7_CLI, marks=needs(REDIS7_CLI)), pytest.param(VALKEY8_CLI, marks=needs(VALKEY8_CLI))],
     ids=["redis7", "valkey8"],
 )
-def test_whatever_the_help_of_redis_cli_lists_is_understood(program: Path) -> None:
+def test_every_option_in_the_help_of_redis_cli_is_accepted(program: Path) -> None:
     listed = listed_options(program)
     assert len(listed) == 13
     parse = build_parser().parse_args
     for command, options in listed.items():
-        words = _WORDS_OF.get(command, [SEED])
+        argv = _ARGUMENTS_OF.get(command, [SEED])
         required = ["--from", SEED] if command == "import" else []
-        parse([command, *words, *required])
+        parse([command, *argv, *required])
         for option in options:
-            given = [*option, *words] if command == "call" else [*words, *required, *option]
+            given = [*option, *argv] if command == "call" else [*argv, *required, *option]
             parse([command, *given])
             parse([command, *[word.replace("--cluster-", "--") for word in given]])
 
 
 @pytest.mark.parametrize("command", ["check", "info", "fix", "rebalance", "reshard", "import"])
-def test_host_and_port_may_be_two_words(command: str) -> None:
+def test_host_and_port_may_be_separate_arguments(command: str) -> None:
     extra = ["--from", SEED] if command == "import" else []
     parsed = build_parser().parse_args([command, "127.0.0.1", "7000", *extra])
     assert parsed.seeds == (Address("127.0.0.1", 7000),)
@@ -167,7 +167,7 @@ def test_help_is_a_command_too() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "meant"),
+    ("argv", "meant"),
     [
         (["chekc", SEED], "did you mean check?"),
         (["CHECK", SEED], "did you mean check?"),
@@ -177,18 +177,18 @@ def test_help_is_a_command_too() -> None:
         (["reshard", SEED, "--solts", "2"], "did you mean --slots?"),
     ],
 )
-def test_a_misspelt_word_is_answered_with_the_one_that_was_meant(words: list[str], meant: str) -> None:
-    tried = shoal_process(*words)
+def test_a_misspelled_command_or_option_gets_a_suggestion(argv: list[str], meant: str) -> None:
+    tried = shoal_process(*argv)
     assert (tried.status, tried.out) == (2, "")
     assert tried.err.splitlines()[-1].endswith(meant)
 
 
-def test_the_version_is_told_in_every_usual_way() -> None:
-    told = [shoal_process(word) for word in ("--version", "version")]
+def test_all_ways_to_ask_for_the_version_agree() -> None:
+    result = [shoal_process(word) for word in ("--version", "version")]
     command = [sys.executable, "-m", "shoal", "version"]
     by_module = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=True)
-    assert {each.out for each in told} == {by_module.stdout} == {f"shoal {__version__}\n"}
+    assert {each.out for each in result} == {by_module.stdout} == {f"shoal {__version__}\n"}
 
 
-def test_slots_are_read_with_blanks_between_them() -> None:
+def test_ranges_may_contain_spaces() -> None:
     assert build_parser().parse_args(["reshard", SEED, "--ranges", "0 - 3, 7"]).ranges == [(0, 3), (7, 7)]

@@ -1,4 +1,4 @@
-"""check-rdb and check-aof: on what real servers and ours write, whole and damaged, beside redis-check-*."""
+"""check-rdb and check-aof on valid and damaged files of all servers, compared with redis-check-*."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.processes.nodes import SHOAL, Node, running_node, wait_until
 
 CHECK_AOF = REDIS7_SERVER.with_name("redis-check-aof")
 CHECK_NEWER_AOF = REDIS8_SERVER.with_name("redis-check-aof")
-"""Reads what any of these servers writes; the other only what Redis 7.0 may."""
+"""Reads the files of all these servers. CHECK_AOF reads only the formats of Redis 7.0."""
 PROGRAMS = {
     "redis 7": (str(REDIS7_SERVER),),
     "redis 8": (str(REDIS8_SERVER),),
@@ -50,7 +50,7 @@ TYPES = {"string": 2 + SHORT_STRINGS, "list": 1, "set": 1, "hash": 1, "zset": 1,
 
 @pytest.fixture(scope="module", params=PROGRAMS)
 def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """What a server left behind: a snapshot, and an append-only file of a base and an increment."""
+    """A server's directory with a snapshot, and an AOF with a base and an incremental file."""
     folder = tmp_path_factory.mktemp("server")
     with running_node(folder, "--appendonly", "yes", command=PROGRAMS[request.param]) as node:
         fill(node)
@@ -78,7 +78,7 @@ def redis_check(program: Path, path: Path) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def test_a_whole_snapshot(directory: Path) -> None:
+def test_a_valid_snapshot_is_summarized(directory: Path) -> None:
     done = shoal("check-rdb", directory / "dump.rdb", "--json")
     found = done.document
     assert done.status == 0
@@ -90,11 +90,11 @@ def test_a_whole_snapshot(directory: Path) -> None:
     )
     assert (found["expires"], found["expired"]) == (1, 0)
     assert found["size"] == found["whole_until"] == (directory / "dump.rdb").stat().st_size
-    told = shoal("check-rdb", directory / "dump.rdb").lines
-    assert any("The snapshot is whole" in line for line in told)
+    result = shoal("check-rdb", directory / "dump.rdb").lines
+    assert any("The snapshot is whole" in line for line in result)
 
 
-def test_a_whole_append_only_file(directory: Path) -> None:
+def test_a_valid_aof_is_summarized(directory: Path) -> None:
     done = shoal("check-aof", manifest(directory), "--json")
     assert done.status == 0, done
     base, last = done.document["files"]
@@ -105,7 +105,7 @@ def test_a_whole_append_only_file(directory: Path) -> None:
     assert "All AOF files and manifest are valid" in shoal("check-aof", manifest(directory)).lines[-1]
 
 
-def test_ours_are_accepted_by_the_tools_of_redis(tmp_path: Path) -> None:
+def test_redis_check_tools_accept_our_files(tmp_path: Path) -> None:
     with running_node(tmp_path, "--appendonly", "yes") as node:
         fill(node)
         node.ask("SAVE")
@@ -117,7 +117,7 @@ def test_ours_are_accepted_by_the_tools_of_redis(tmp_path: Path) -> None:
         assert "All AOF files and manifest are valid" in text
 
 
-def test_a_damaged_snapshot_is_refused_with_the_place(directory: Path, tmp_path: Path) -> None:
+def test_a_damaged_snapshot_is_reported_with_the_offset(directory: Path, tmp_path: Path) -> None:
     data = (directory / "dump.rdb").read_bytes()
     damaged = tmp_path / "dump.rdb"
     for body in (data[:-20], data[:-1], data[:50] + b"\xff" + data[51:], data + b"more", b"", b"no snapshot"):
@@ -132,7 +132,7 @@ def test_a_damaged_snapshot_is_refused_with_the_place(directory: Path, tmp_path:
 @pytest.mark.parametrize(
     "damage", [b"*3\r\n$3\r\nSET", b"*1\r\n$5\r\nMULTI\r\n*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b"!!!"]
 )
-def test_the_last_file_is_cut_behind_its_last_whole_command(
+def test_fix_truncates_the_last_file_after_its_last_complete_command(
     directory: Path, tmp_path: Path, damage: bytes
 ) -> None:
     folder = copied(directory, tmp_path)
@@ -152,7 +152,7 @@ def test_the_last_file_is_cut_behind_its_last_whole_command(
     assert len(list(folder.iterdir())) == 3
 
 
-def test_an_earlier_file_is_never_cut(directory: Path, tmp_path: Path) -> None:
+def test_an_earlier_file_is_never_truncated(directory: Path, tmp_path: Path) -> None:
     folder = copied(directory, tmp_path)
     (base,) = folder.glob("*.base.rdb")
     base.write_bytes(base.read_bytes() + b"*1\r\n$4\r\nPI")
@@ -171,7 +171,7 @@ def copied(directory: Path, target: Path) -> Path:
     return folder
 
 
-def test_what_is_not_there_and_what_is_no_manifest(tmp_path: Path) -> None:
+def test_a_missing_file_and_an_invalid_manifest_are_reported(tmp_path: Path) -> None:
     assert "No such file" in shoal("check-rdb", tmp_path / "nothing").err
     broken = tmp_path / "x.manifest"
     broken.write_text("file a seq 1 type q\n")
@@ -184,7 +184,7 @@ def test_what_is_not_there_and_what_is_no_manifest(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["# A cache\nport 6379\n", "port 6379\n", "# no newline", "* a list\n"])
-def test_a_file_that_is_no_append_only_file_is_never_cut(tmp_path: Path, text: str) -> None:
+def test_a_file_that_is_not_an_aof_is_never_truncated(tmp_path: Path, text: str) -> None:
     other = tmp_path / "redis.conf"
     other.write_text(text)
     done = shoal("check-aof", "--fix", "--yes", other)

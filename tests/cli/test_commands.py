@@ -26,7 +26,7 @@ _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def redis_cli(subcommand: str, *arguments: str) -> tuple[int, list[str]]:
-    """Exit status and lines of `redis-cli --cluster`, colours taken off."""
+    """Run `redis-cli --cluster`. Returns the exit status and the lines without colours."""
     command = [str(REDIS7_CLI), "--cluster", subcommand, *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
     return done.returncode, _COLOUR.sub("", done.stdout).splitlines()
@@ -86,7 +86,7 @@ def test_create_if_needed_makes_a_cluster_once(nodes: Nodes) -> None:
     assert [node_id(address) for address in addresses] == ids
 
 
-def test_create_if_needed_reunites_nodes_that_all_came_back_elsewhere(nodes: Nodes) -> None:
+def test_create_if_needed_reconnects_nodes_after_all_addresses_changed(nodes: Nodes) -> None:
     addresses = nodes.start(3)
     assert shoal("create", *addresses, "--yes").status == 0
     ids = [node_id(address) for address in addresses]
@@ -119,7 +119,7 @@ def test_check_shows_open_slots_as_ranges_on_a_terminal_and_names_the_remedy(clu
     assert "The following slots are open: [7-9],[20]." in printer.warnings
 
 
-def test_check_says_line_by_line_what_redis_cli_says(cluster: list[str]) -> None:
+def test_check_prints_the_same_lines_as_redis_cli(cluster: list[str]) -> None:
     def compare(expected_status: int, *options: str) -> list[str]:
         ours = shoal("check", cluster[0], *options)
         status, theirs = redis_cli("check", cluster[0], *options)
@@ -141,7 +141,7 @@ def test_check_says_line_by_line_what_redis_cli_says(cluster: list[str]) -> None
     assert "[ERR] Not all 16384 slots are covered by nodes." in lines
 
 
-def test_check_as_json_names_the_trouble(cluster: list[str]) -> None:
+def test_check_json_lists_uncovered_slots(cluster: list[str]) -> None:
     sound = shoal("check", cluster[1], "--json")
     assert sound.status == 0
     assert sound.document["ok"] and sound.document["sound"]
@@ -163,14 +163,14 @@ def test_a_killed_primary_is_reported_with_the_slots_it_leaves_uncovered(
     assert "   not covered: [10923-16383]" in found.lines
 
 
-def test_info_says_ok_only_of_a_whole_cluster(cluster: list[str], nodes: Nodes) -> None:
+def test_info_fails_if_a_primary_is_unreachable(cluster: list[str], nodes: Nodes) -> None:
     ask(cluster[0], "SET", "{06S}", "x")
     nodes.kill(int(cluster[2].rpartition(":")[2]))
-    told = shoal("info", cluster[0])
-    assert (told.status, "[OK]" in told.out) == (1, False)
-    assert f"[ERR] Node did not answer: {cluster[2]}" in told.out
-    assert "[ERR] Slots without an owner that answers: [10923-16383]" in told.lines
-    assert "1 keys in 2 masters." in told.lines
+    result = shoal("info", cluster[0])
+    assert (result.status, "[OK]" in result.out) == (1, False)
+    assert f"[ERR] Node did not answer: {cluster[2]}" in result.out
+    assert "[ERR] Slots without an owner that answers: [10923-16383]" in result.lines
+    assert "1 keys in 2 masters." in result.lines
     document = shoal("info", cluster[0], "--json").document
     assert (document["ok"], document["uncovered"], document["keys"]) == (False, [[10923, 16383]], 1)
     assert len(document["unreachable"]) == 1
@@ -187,7 +187,7 @@ def test_info_counts_keys_as_redis_cli_does(cluster: list[str]) -> None:
     assert "[OK] 5 keys in 3 masters." in ours.lines
 
 
-def test_call_reaches_every_node_and_an_error_of_one_is_status_one(cluster: list[str]) -> None:
+def test_call_reaches_every_node_and_fails_if_one_replies_with_an_error(cluster: list[str]) -> None:
     called = shoal("call", cluster[0], "config", "get", "port", "--cluster-only-masters")
     assert called.status == 0
     for address in cluster:

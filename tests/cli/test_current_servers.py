@@ -1,4 +1,4 @@
-"""The commands of `shoal` on clusters of current servers, whose data have forms of their own."""
+"""`shoal` with the latest Redis and Valkey, which have their own data formats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""import, backup and set-timeout on real processes, and what redis-cli makes of the same."""
+"""import, backup and set-timeout on real processes, compared with redis-cli."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def fill(outside: str) -> None:
 
 
 def read_everything(addresses: list[str]) -> dict[str, str]:
-    """The strings of a cluster, each asked for where it must be."""
+    """Read all strings in a cluster, each from the node that holds it."""
     found: dict[str, str] = {}
     for address in addresses:
         for key in ask(address, "KEYS", "*"):
@@ -81,14 +81,14 @@ def test_import_moves_every_key_to_the_owner_of_its_slot(made: Started) -> None:
 def test_import_copies_and_a_second_time_finds_the_keys_equal(made: Started) -> None:
     addresses, outside = made
     fill(outside)
-    words = ("import", addresses[0], "--cluster-from", outside, "--cluster-copy", "--pipeline", 50)
-    assert shoal(*words).status == 0
+    argv = ("import", addresses[0], "--cluster-from", outside, "--cluster-copy", "--pipeline", 50)
+    assert shoal(*argv).status == 0
     assert ask(outside, "DBSIZE") == 302
-    again = shoal(*words, "--json")
+    again = shoal(*argv, "--json")
     assert (again.status, again.document["imported_keys"], again.document["conflicts"]) == (0, 302, [])
 
 
-def test_import_leaves_a_key_with_another_value_alone_unless_told_to_replace(
+def test_import_overwrites_a_different_value_only_with_replace(
     made: Started,
 ) -> None:
     addresses, outside = made
@@ -146,9 +146,9 @@ def test_passwords_of_source_and_cluster_may_differ(nodes: Nodes) -> None:
     assert shoal("create", *addresses, "--yes", "-a", "inside").status == 0
     with client(outside, password="outside") as connection:
         connection.set("key", "value")
-    words = ("import", addresses[0], "--from", outside, "-a", "inside")
-    assert shoal(*words).status == 1
-    done = shoal(*words, "--from-user", "default", "--from-pass", "outside")
+    argv = ("import", addresses[0], "--from", outside, "-a", "inside")
+    assert shoal(*argv).status == 1
+    done = shoal(*argv, "--from-user", "default", "--from-pass", "outside")
     assert done.status == 0, done
     with client(owner_of(addresses, "key"), password="inside") as connection:
         assert connection.get("key") == "value"
@@ -209,7 +209,7 @@ def test_the_node_timeout_is_set_everywhere(server_program: Path, tmp_path: Path
     )
 
 
-def test_a_node_without_a_configuration_file_is_told_of(made: Started) -> None:
+def test_set_timeout_reports_a_node_without_a_configuration_file(made: Started) -> None:
     addresses, _ = made
     done = shoal("set-timeout", addresses[0], "5000")
     assert done.status == 1

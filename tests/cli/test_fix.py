@@ -1,4 +1,4 @@
-"""What fix tells before it acts, what it refuses, and how it tells whether two values are the same."""
+"""`shoal fix`: its plan, its refusals, and keys that exist on two nodes."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ def twin(cluster: list[str]) -> Twin:
     return Twin(cluster, [node_id(address) for address in cluster])
 
 
-def test_a_dry_run_tells_the_plan_and_changes_nothing(twin: Twin) -> None:
+def test_a_dry_run_prints_the_plan_and_changes_nothing(twin: Twin) -> None:
     twin.put(0, SLOT, range(3))
     twin.mark(0, SLOT, "MIGRATING", 1)
     twin.mark(1, SLOT, "IMPORTING", 0)
     for number in range(3):
         twin.node(number, "CLUSTER DELSLOTS", 9)
     before = twin.state()
-    told = shoal("fix", twin.addresses[0], "--dry-run")
-    assert told.status == 1
-    assert "Slot [9]: no owner and no keys" in told.lines
-    assert f"   finish the move from {twin.addresses[0]} to {twin.addresses[1]}" in told.lines
+    result = shoal("fix", twin.addresses[0], "--dry-run")
+    assert result.status == 1
+    assert "Slot [9]: no owner and no keys" in result.lines
+    assert f"   finish the move from {twin.addresses[0]} to {twin.addresses[1]}" in result.lines
     document = shoal("fix", twin.addresses[0], "--dry-run", "--json").document
     assert [repair["slot"] for repair in document["repairs"]] == [9, SLOT]
     assert document["repairs"][1]["owner"] == twin.ids[1]
@@ -45,8 +45,8 @@ def test_a_dry_run_tells_the_plan_and_changes_nothing(twin: Twin) -> None:
     assert twin.state().owners[SLOT] == [1]
 
 
-def test_two_owners_are_left_to_settle_it_among_themselves(twin: Twin) -> None:
-    """As a primary does that comes back after its replica has taken over."""
+def test_fix_lets_two_owners_resolve_their_conflict_by_gossip(twin: Twin) -> None:
+    """The same happens when a primary returns after its replica has taken over."""
     slot = 16383
     twin.put(2, slot, range(3))
     twin.node(0, "CLUSTER DELSLOTS", slot)
@@ -56,7 +56,7 @@ def test_two_owners_are_left_to_settle_it_among_themselves(twin: Twin) -> None:
     assert twin.state().owners[slot] == [2]
 
 
-def test_slots_of_a_primary_that_is_gone_are_given_away_only_when_told(twin: Twin, nodes: Nodes) -> None:
+def test_slots_of_an_unreachable_primary_are_reassigned_only_on_request(twin: Twin, nodes: Nodes) -> None:
     nodes.kill(int(twin.addresses[2].rpartition(":")[2]))
     refused = shoal("fix", twin.addresses[0], "--yes")
     assert refused.status == 1
@@ -74,8 +74,8 @@ def has_all_slots(address: str) -> bool:
     return "cluster_slots_assigned:16384" in ask(address, "CLUSTER", "INFO")
 
 
-def test_a_node_that_takes_another_for_the_owner_is_told(twin: Twin) -> None:
-    """Gossip might tell it too, but not if the one it takes for the owner has the greater epoch, as here."""
+def test_a_node_with_the_wrong_owner_is_corrected(twin: Twin) -> None:
+    """Gossip cannot correct it, because the wrong owner has the greater epoch."""
     twin.mark(2, SLOT, "NODE", 1)
     fixed = shoal("fix", twin.addresses[0], "--yes")
     assert fixed.status == 0, fixed
@@ -132,7 +132,7 @@ def test_a_key_with_two_values_is_left_on_both_nodes_and_named(twin: Twin, other
     assert key not in twin.state().keys[1]
 
 
-def test_a_cluster_whose_making_was_cut_short_is_completed(nodes: Nodes) -> None:
+def test_fix_completes_an_interrupted_create(nodes: Nodes) -> None:
     addresses = nodes.start(3)
     for address in addresses[1:]:
         ask(address, "CLUSTER MEET", *addresses[0].split(":"))
@@ -145,6 +145,6 @@ def test_a_cluster_whose_making_was_cut_short_is_completed(nodes: Nodes) -> None
     assert sorted(counts) == [5461, 5461, 5462]
 
 
-def test_a_folder_is_never_left_by_the_name_of_a_snapshot() -> None:
+def test_a_snapshot_name_cannot_escape_the_backup_directory() -> None:
     line = parse_cluster_nodes(f"{'a' * 40} :1@1 myself,master - 0 0 1 connected")[0]
     assert "/" not in snapshot_name(LiveNode(line, Address("../../etc", 1), 0, (line,)))

@@ -1,4 +1,4 @@
-"""fix while a node is down that was an end of open slots, replaced by its replica or by nobody."""
+"""`shoal fix` after the source or target of open slots has failed, with or without a successor."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def port(address: str) -> int:
 
 
 def half_move(source: str, target: str, replicas: int = 1) -> None:
-    """Open the slots and send half of the keys over, as an interrupted reshard leaves them."""
+    """Open the slots and move half of the keys, like an interrupted reshard."""
     fill(source, KEYS)
     ids = node_id(source), node_id(target)
     for slot in SLOTS:
@@ -47,7 +47,7 @@ def half_move(source: str, target: str, replicas: int = 1) -> None:
 
 
 def take_over(replica: str, others: Sequence[str]) -> None:
-    """Make a replica the primary though its own is gone, and wait until the others know."""
+    """Promote a replica with TAKEOVER, and wait until the other nodes know."""
     ask(replica, "CLUSTER FAILOVER", "TAKEOVER")
     taken = f"{node_id(replica)} "
     for address in others:
@@ -65,9 +65,7 @@ def require_whole(seed: str, owner: str) -> None:
     assert read(owner, KEYS)
 
 
-def test_slots_whose_source_died_and_was_replaced_are_mended_while_it_is_down(
-    shards: list[str], nodes: Nodes
-) -> None:
+def test_open_slots_are_repaired_after_their_source_is_failed_over(shards: list[str], nodes: Nodes) -> None:
     source, target, third, successor = shards[:4]
     half_move(source, target)
     nodes.kill(port(source))
@@ -79,9 +77,7 @@ def test_slots_whose_source_died_and_was_replaced_are_mended_while_it_is_down(
     require_whole(third, owners[0])
 
 
-def test_a_move_whose_target_died_and_was_replaced_goes_on_to_the_successor(
-    shards: list[str], nodes: Nodes
-) -> None:
+def test_a_move_continues_to_the_successor_of_its_dead_target(shards: list[str], nodes: Nodes) -> None:
     source, target, third, _, successor = shards[:5]
     half_move(source, target)
     nodes.kill(port(target))
@@ -91,7 +87,7 @@ def test_a_move_whose_target_died_and_was_replaced_goes_on_to_the_successor(
     require_whole(third, successor)
 
 
-def test_a_move_whose_target_became_a_replica_is_mended_at_the_first_run(shards: list[str]) -> None:
+def test_a_move_whose_target_became_a_replica_is_repaired_in_one_run(shards: list[str]) -> None:
     source, target, third, _, successor = shards[:5]
     half_move(source, target)
     ask(successor, "CLUSTER FAILOVER")
@@ -102,9 +98,7 @@ def test_a_move_whose_target_became_a_replica_is_mended_at_the_first_run(shards:
     require_whole(third, successor)
 
 
-def test_slots_stay_open_whose_keys_only_a_dead_node_has_and_all_others_are_mended(
-    cluster: list[str], nodes: Nodes
-) -> None:
+def test_only_slots_with_keys_on_a_dead_node_stay_open(cluster: list[str], nodes: Nodes) -> None:
     (target,) = nodes.start(1)
     assert shoal("add-node", target, cluster[0]).status == 0
     source, third = cluster[:2]

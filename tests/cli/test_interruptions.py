@@ -1,4 +1,4 @@
-"""A tool that is killed in the middle of its work: the same command, or fix, goes on, and no key is lost."""
+"""After the tool is killed, the same command or `shoal fix` completes the work without losing a key."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ KEYS = keys_in_slots(SLOTS, 150)
 
 
 def kill_when(command: Sequence[str], address: str, keys: int) -> None:
-    """SIGKILL a command once a node holds so many keys."""
+    """Run a command, and SIGKILL it once the node holds `keys` keys."""
     running = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         eventually(lambda: ask(address, "DBSIZE") >= keys or running.poll() is not None, "keys arrive")
@@ -37,7 +37,7 @@ def kill_when(command: Sequence[str], address: str, keys: int) -> None:
 
 
 def require_sound(cluster: list[str]) -> None:
-    """One owner for each slot, none open, every key there and with its slot's owner."""
+    """Assert that every slot is closed and has one owner, which holds all its keys."""
     checked = shoal_process("check", cluster[1], "--search-multiple-owners")
     assert checked.status == 0, checked
     assert sum(ask(address, "DBSIZE") for address in cluster) == len(KEYS)
@@ -47,9 +47,9 @@ def require_sound(cluster: list[str]) -> None:
 def test_a_reshard_killed_anywhere_is_finished_by_the_same_command(cluster: list[str], moved: int) -> None:
     fill(cluster[0], KEYS)
     ranges = f"{SLOTS.start}-{SLOTS.stop - 1}"
-    words = ("reshard", cluster[0], "--to", cluster[1], "--ranges", ranges, "--pipeline", 2, "--yes")
-    kill_when(shoal_command(*words), cluster[1], moved)
-    again = shoal_process(*words)
+    argv = ("reshard", cluster[0], "--to", cluster[1], "--ranges", ranges, "--pipeline", 2, "--yes")
+    kill_when(shoal_command(*argv), cluster[1], moved)
+    again = shoal_process(*argv)
     assert again.status == 0, again
     require_sound(cluster)
     assert read(cluster[1], KEYS)
@@ -76,7 +76,7 @@ def test_fix_finishes_a_reshard_that_was_killed(cluster: list[str], tool: str) -
 
 
 def test_fix_killed_in_the_middle_is_finished_by_fix(cluster: list[str]) -> None:
-    """Keys of a slot without owner are on two nodes, and the gathering is cut short."""
+    """An unowned slot has keys on two nodes, and fix is killed while gathering them."""
     keys = keys_in_slots(range(100, 101), 3000)
     fill(cluster[0], keys[:1600])
     Twin(cluster, [node_id(address) for address in cluster]).put_all(1, 100, keys[1600:])
@@ -89,16 +89,16 @@ def test_fix_killed_in_the_middle_is_finished_by_fix(cluster: list[str]) -> None
     assert shoal_process("check", cluster[1], "--search-multiple-owners").status == 0
 
 
-def test_the_command_that_goes_on_after_ctrl_c_can_be_pasted(cluster: list[str]) -> None:
-    """On a terminal of 80 columns, which must not break its line."""
+def test_the_resume_command_printed_after_ctrl_c_can_be_pasted(cluster: list[str]) -> None:
+    """The command must stay on one line on an 80-column terminal."""
     fill(cluster[0], KEYS)
-    words = ("reshard", cluster[0], "--to", cluster[1], "--ranges", "0-11", "--pipeline", 1, "--yes")
+    argv = ("reshard", cluster[0], "--to", cluster[1], "--ranges", "0-11", "--pipeline", 1, "--yes")
     ours, theirs = os.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
-    running = subprocess.Popen(shoal_command(*words), stdin=theirs, stdout=theirs, stderr=theirs)
+    running = subprocess.Popen(shoal_command(*argv), stdin=theirs, stdout=theirs, stderr=theirs)
     os.close(theirs)
     shown, interrupted = b"", False
-    with suppress(OSError):  # which is how a terminal says that nobody is left at its other end
+    with suppress(OSError):  # a pty raises this once its other end is closed
         while data := os.read(ours, 65536):
             shown += data
             if b" keys/s" in shown and not interrupted:

@@ -1,4 +1,4 @@
-"""up, down and status: a cluster from nothing, back from its directory, and never a process left behind."""
+"""up, down and status: creating and restarting a local cluster without leaking processes."""
 
 from __future__ import annotations
 
@@ -35,23 +35,23 @@ pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER)]
 
 
 class Bench:
-    """`shoal up` and its kin for one directory, one port and one server program."""
+    """Runs up, down and status with one directory, port and server program."""
 
     def __init__(self, server: Path, directory: Path) -> None:
         self.server = server
         self.directory = directory
         self.port = free_ports(6)[0]
 
-    def words(self, command: str, *arguments: object) -> list[object]:
+    def argv(self, command: str, *arguments: object) -> list[object]:
         server = ["--server", self.server] if command == "up" else []
         return [command, "--dir", self.directory, "--port", self.port, *server, *arguments]
 
     def run(self, command: str, *arguments: object) -> Outcome:
-        return shoal_process(*self.words(command, *arguments))
+        return shoal_process(*self.argv(command, *arguments))
 
     def start_in_foreground(self, *arguments: object) -> subprocess.Popen[str]:
         return subprocess.Popen(
-            shoal_command(*self.words("up", "--json", *arguments)),
+            shoal_command(*self.argv("up", "--json", *arguments)),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -83,7 +83,7 @@ def read_document(process: subprocess.Popen[str]) -> dict[str, Any]:
     raise AssertionError(f"no document: {text} {process.stderr and process.stderr.read()}")
 
 
-def test_a_cluster_in_the_background_is_ready_shown_and_stopped(bench: Bench) -> None:
+def test_a_detached_cluster_starts_shows_its_status_and_stops(bench: Bench) -> None:
     started = bench.run("up", "--detach", "--json")
     assert started.status == 0, started
     ready = started.document
@@ -106,9 +106,9 @@ def test_a_cluster_in_the_background_is_ready_shown_and_stopped(bench: Bench) ->
     assert {node["state"] for node in gone.document["nodes"]} == {"down"}
 
 
-def test_a_background_cluster_outlives_a_reader_of_its_report_that_has_gone(bench: Bench) -> None:
+def test_a_detached_cluster_survives_a_closed_output_pipe(bench: Bench) -> None:
     started = subprocess.Popen(
-        shoal_command(*bench.words("up", "--detach")), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+        shoal_command(*bench.argv("up", "--detach")), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     )
     assert started.stdout is not None
     started.stdout.close()
@@ -127,7 +127,7 @@ def test_a_node_that_takes_long_to_save_is_not_killed(
     for number in range(30):
         assert ask(bench.address(0), "SET", f"key:{number}", number)
     ask(bench.address(0), "CONFIG", "SET", "rdb-key-save-delay", 50_000)
-    stopped = shoal(*bench.words("down"))
+    stopped = shoal(*bench.argv("down"))
     assert (stopped.out, stopped.err) == ("[OK] Stopped 1 nodes.\n", "")
     assert bench.run("up", *options).status == 0
     assert ask(bench.address(0), "DBSIZE") == 30
@@ -157,7 +157,7 @@ def test_data_and_roles_survive_a_restart_from_the_same_directory(bench: Bench) 
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_a_foreground_cluster_stops_all_nodes_when_told(bench: Bench, number: signal.Signals) -> None:
+def test_a_signal_stops_all_nodes_of_a_foreground_cluster(bench: Bench, number: signal.Signals) -> None:
     process = bench.start_in_foreground("--primaries", 1, "--replicas", 1)
     try:
         ready = read_document(process)
@@ -184,9 +184,9 @@ def test_a_signal_before_the_cluster_is_ready_leaves_nothing_behind(bench: Bench
     assert bench.run("down").status == 0
 
 
-def test_a_node_that_ends_is_reported_and_the_others_run_on(bench: Bench) -> None:
+def test_an_exited_node_is_reported_and_the_others_keep_running(bench: Bench) -> None:
     process = subprocess.Popen(
-        shoal_command(*bench.words("up", "--primaries", 2, "--replicas", 0)),
+        shoal_command(*bench.argv("up", "--primaries", 2, "--replicas", 0)),
         stdout=subprocess.PIPE,
         text=True,
     )
@@ -238,9 +238,9 @@ def test_a_missing_server_is_named(bench: Bench) -> None:
 
 def test_without_a_record_down_and_status_say_what_to_do(bench: Bench) -> None:
     for command in ("down", "status"):
-        told = bench.run(command)
-        assert told.status == 1
-        assert "start one with shoal up" in told.err
+        result = bench.run(command)
+        assert result.status == 1
+        assert "start one with shoal up" in result.err
     bench.directory.mkdir()
     record = bench.directory / "cluster.json"
     record.write_text("{")
@@ -249,11 +249,11 @@ def test_without_a_record_down_and_status_say_what_to_do(bench: Bench) -> None:
 
 
 def test_the_default_directory_follows_xdg_state_home(tmp_path: Path) -> None:
-    told = shoal_process("status", "--port", 7123, env={"XDG_STATE_HOME": str(tmp_path)})
-    assert f"no cluster in {tmp_path}/shoal/7123" in told.err
+    result = shoal_process("status", "--port", 7123, env={"XDG_STATE_HOME": str(tmp_path)})
+    assert f"no cluster in {tmp_path}/shoal/7123" in result.err
 
 
-def test_a_pid_that_belongs_to_somebody_else_by_now_is_not_signalled(bench: Bench) -> None:
+def test_a_reused_pid_is_not_signalled(bench: Bench) -> None:
     assert bench.run("up", "--detach", "--primaries", 1, "--replicas", 0).status == 0
     assert bench.run("down").status == 0
     recorded = load_state(bench.directory)
@@ -275,7 +275,7 @@ def node_timeout(bench: Bench, **login: str) -> str:
         return str(connection.config_get(name)[name])
 
 
-def test_what_set_timeout_sets_lasts(bench: Bench) -> None:
+def test_set_timeout_survives_a_restart(bench: Bench) -> None:
     assert bench.run("up", *ALONE).status == 0
     assert node_timeout(bench) == "5000"
     changed = shoal("set-timeout", bench.address(0), "4000")
@@ -288,8 +288,7 @@ def test_what_set_timeout_sets_lasts(bench: Bench) -> None:
     assert node_timeout(bench) == "6000"
 
 
-def test_a_folder_without_configuration_files_is_given_some(bench: Bench) -> None:
-    """Nodes once had none."""
+def test_missing_configuration_files_are_created(bench: Bench) -> None:
     assert bench.run("up", *ALONE).status == 0
     assert bench.run("down").status == 0
     for file in bench.directory.glob("*/server.conf"):
@@ -313,13 +312,13 @@ def test_a_new_cluster_takes_the_password_it_is_given(bench: Bench) -> None:
     assert bench.run("up", "--detach", "-a", password).status == 0
 
 
-def test_a_password_for_the_nodes_alone_is_refused_before_they_start(bench: Bench) -> None:
+def test_requirepass_without_the_password_option_is_refused(bench: Bench) -> None:
     refused = bench.run("up", "--", "--requirepass", "x")
     assert (refused.status, "shoal up -a PASSWORD" in refused.err) == (1, True)
     assert not bench.directory.exists()
 
 
-def test_a_folder_that_cannot_be_written_to_is_named(tmp_path: Path) -> None:
+def test_an_unwritable_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     for folder, problem in (("/proc/shoal", "cannot write to"), (tmp_path / "file", "cannot read")):
         refused = shoal_process("up", "--port", free_ports(6)[0], "--dir", folder)

@@ -1,4 +1,4 @@
-"""Nothing a server says may steer the terminal."""
+"""Report output. Text from a server must not be able to control the terminal."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from shoal.cli.console.output import Printer, escape, text_of
 
 
 @given(st.binary(max_size=200))
-def test_whatever_bytes_a_server_sends_the_line_is_printable(data: bytes) -> None:
+def test_any_bytes_from_a_server_give_a_printable_line(data: bytes) -> None:
     out = io.StringIO()
     Printer(out=out).line(text_of(data))
     line = out.getvalue()

@@ -1,4 +1,4 @@
-"""reshard while something else happens: another tool takes slots, a node dies and is replaced."""
+"""Resharding while another tool moves slots or a node is failed over."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 from tests.cli.conftest import Nodes, Outcome, ask, client, eventually, node_id, shoal
 from tests.cli.test_fix_after_failover import port, shards, take_over
-from tests.cli.test_hostile_server import nodes_reply, server_that_says
+from tests.cli.test_hostile_server import mock_server, nodes_reply
 from tests.cli.test_reshard import fill, keys_in_slots, read
 from tests.cli.twins import nodes_text, own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
@@ -31,27 +31,27 @@ pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, RED
 __all__ = ["shards"]
 
 
-Moments = Mapping[str, Callable[[], None]]
-"""What is to happen, each once, at the moment in which a line begins with these words."""
+Triggers = Mapping[str, Callable[[], None]]
+"""Actions by line prefix. Each runs once, when the tool first prints such a line."""
 
 
-class Interrupted(io.StringIO):
-    """Output that lets something happen while it is written."""
+class TriggeringOutput(io.StringIO):
+    """An output stream that runs triggers."""
 
-    def __init__(self, moments: Moments) -> None:
+    def __init__(self, triggers: Triggers) -> None:
         super().__init__()
-        self._moments = dict(moments)
+        self._triggers = dict(triggers)
 
     def write(self, text: str) -> int:
         written = super().write(text)
-        for words in [words for words in self._moments if text.startswith(words)]:
-            self._moments.pop(words)()
+        for prefix in [prefix for prefix in self._triggers if text.startswith(prefix)]:
+            self._triggers.pop(prefix)()
         return written
 
 
-def shoal_while(moments: Moments, *arguments: object) -> Outcome:
-    """Run the command line, and have something happen when it prints certain words."""
-    out, err = Interrupted(moments), io.StringIO()
+def shoal_while(triggers: Triggers, *arguments: object) -> Outcome:
+    """Run `shoal` in this process, with triggers on its output."""
+    out, err = TriggeringOutput(triggers), io.StringIO()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
         status = main(list(map(str, arguments)))
     return Outcome(status, out.getvalue(), err.getvalue())
@@ -61,13 +61,13 @@ def reshard(source: str, target: str) -> tuple[str, ...]:
     return ("reshard", source, "--to", target, "--ranges", "0-5", "--yes")
 
 
-def test_slots_that_another_tool_has_taken_in_hand_are_left_to_it_and_told(cluster: list[str]) -> None:
+def test_slots_taken_by_another_tool_are_skipped_and_reported(cluster: list[str]) -> None:
     source, target, other = cluster
     ids = {address: node_id(address) for address in cluster}
     keys = keys_in_slots(range(6), 5)
     fill(source, keys)
 
-    def meddle() -> None:
+    def interfere() -> None:
         for slot in (2, 3):
             ask(other, "CLUSTER SETSLOT", slot, "IMPORTING", ids[source])
             ask(source, "CLUSTER SETSLOT", slot, "MIGRATING", ids[other])
@@ -75,7 +75,7 @@ def test_slots_that_another_tool_has_taken_in_hand_are_left_to_it_and_told(clust
         for address in (other, source, target):
             ask(address, "CLUSTER SETSLOT", 3, "NODE", ids[other])
 
-    done = shoal_while({"Moving 6 slots": meddle}, *reshard(source, target))
+    done = shoal_while({"Moving 6 slots": interfere}, *reshard(source, target))
     assert done.status == 1, done
     assert "these were left to them: [2-3]" in done.out
     assert f"   {other} has [3]" in done.lines
@@ -88,8 +88,8 @@ def test_slots_that_another_tool_has_taken_in_hand_are_left_to_it_and_told(clust
     assert sum(ask(address, "DBSIZE") for address in cluster) == len(keys)
 
 
-def test_a_target_never_hears_of_slots_that_are_not_to_be_moved_any_more(cluster: list[str]) -> None:
-    """Valkey 8 takes an import of a slot that its source has given away for one that is to be finished."""
+def test_a_reassigned_slot_is_never_marked_on_the_target(cluster: list[str]) -> None:
+    """Valkey 8 finishes the import of a slot that its source has given away."""
     source, target, other = cluster
     ask(target, "CONFIG SET", "slowlog-log-slower-than", 0)
     ask(target, "CONFIG SET", "slowlog-max-len", 10_000)
@@ -100,26 +100,26 @@ def test_a_target_never_hears_of_slots_that_are_not_to_be_moved_any_more(cluster
 
     done = shoal_while({"Moving 6 slots": give_away}, *reshard(source, target))
     assert done.status == 1, done
-    heard = [entry["command"].decode().upper().split() for entry in client(target).slowlog_get(10_000)]
-    opened = {words[2] for words in heard if words[1:2] == ["SETSLOT"] and "IMPORTING" in words}
+    received = [entry["command"].decode().upper().split() for entry in client(target).slowlog_get(10_000)]
+    opened = {argv[2] for argv in received if argv[1:2] == ["SETSLOT"] and "IMPORTING" in argv}
     assert opened == {"0", "1", "2", "4", "5"}
 
 
 def slots_of(address: str, viewer: str) -> tuple[tuple[int, int], ...]:
-    """What a node has as another one sees it."""
+    """A node's slots in the view of another node."""
     wanted = node_id(address)
     return next(line.ranges for line in parse_cluster_nodes(nodes_text(viewer)) if line.id == wanted)
 
 
 def fail_over(nodes: Nodes, shards: Sequence[str]) -> None:
-    """The first primary dies, and its replica takes over when it has heard which slots the second one has."""
+    """Kill the first primary, and promote its replica once that knows the second primary's slots."""
     source, target, third, successor = shards[:4]
     nodes.kill(port(source))
-    eventually(lambda: slots_of(target, target) == slots_of(target, successor), "the news is out")
+    eventually(lambda: slots_of(target, target) == slots_of(target, successor), "the replica agrees")
     take_over(successor, [target, third])
 
 
-def test_a_reshard_goes_on_from_the_replica_that_replaced_its_source(shards: list[str], nodes: Nodes) -> None:
+def test_a_reshard_resumes_from_the_successor_of_its_source(shards: list[str], nodes: Nodes) -> None:
     source, target, third = shards[:3]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
@@ -132,7 +132,7 @@ def test_a_reshard_goes_on_from_the_replica_that_replaced_its_source(shards: lis
 
 
 @pytest.mark.parametrize("end", [0, 1], ids=["source", "target"])
-def test_a_reshard_goes_on_after_a_planned_failover(shards: list[str], end: int) -> None:
+def test_a_reshard_resumes_after_a_manual_failover(shards: list[str], end: int) -> None:
     source, target, third = shards[:3]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
@@ -140,7 +140,7 @@ def test_a_reshard_goes_on_after_a_planned_failover(shards: list[str], end: int)
     leaving, successor = shards[end], shards[end + 3]
 
     def hand_over() -> None:
-        eventually(lambda: slots_of(target, target) == slots_of(target, successor), "the news is out")
+        eventually(lambda: slots_of(target, target) == slots_of(target, successor), "the replica agrees")
         ask(successor, "CLUSTER FAILOVER")
         eventually(lambda: "master" in own_line(successor), "the replica has taken over")
         eventually(lambda: "slave" in own_line(leaving), "the former primary follows")
@@ -151,7 +151,7 @@ def test_a_reshard_goes_on_after_a_planned_failover(shards: list[str], end: int)
     assert shoal("check", third, "--search-multiple-owners").status == 0
 
 
-def test_a_reshard_goes_on_while_the_node_it_began_at_loads_its_data(shards: list[str], nodes: Nodes) -> None:
+def test_a_reshard_resumes_while_its_seed_is_loading(shards: list[str], nodes: Nodes) -> None:
     source, target = shards[:2]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
@@ -161,16 +161,14 @@ def test_a_reshard_goes_on_while_the_node_it_began_at_loads_its_data(shards: lis
         def restart_the_source() -> None:
             fail_over(nodes, shards)
             answer = b"-LOADING Redis is loading the dataset in memory\r\n"
-            restarted.enter_context(server_that_says(answer, port=port(source)))
+            restarted.enter_context(mock_server(answer, port=port(source)))
 
         done = shoal_while({"Moved slot": restart_the_source}, *reshard(source, target))
     assert done.status == 0, done
     assert read(target, keys)
 
 
-def test_slots_that_another_tool_has_taken_are_left_to_it_after_a_failover_too(
-    shards: list[str], nodes: Nodes
-) -> None:
+def test_slots_taken_by_another_tool_stay_skipped_after_a_failover(shards: list[str], nodes: Nodes) -> None:
     source, target, third, successor = shards[:4]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
@@ -180,8 +178,8 @@ def test_slots_that_another_tool_has_taken_are_left_to_it_after_a_failover_too(
         ask(third, "CLUSTER SETSLOT", 0, "IMPORTING", node_id(source))
         ask(source, "CLUSTER SETSLOT", 0, "MIGRATING", node_id(third))
 
-    moments = {"Moving 6 slots": take_the_first_slot, "Moved slot": lambda: fail_over(nodes, shards)}
-    done = shoal_while(moments, *reshard(source, target))
+    triggers = {"Moving 6 slots": take_the_first_slot, "Moved slot": lambda: fail_over(nodes, shards)}
+    done = shoal_while(triggers, *reshard(source, target))
     assert done.status == 1, done
     assert "these were left to them: [0]" in done.out
     assert "-<-" not in own_line(target)
@@ -189,7 +187,7 @@ def test_slots_that_another_tool_has_taken_are_left_to_it_after_a_failover_too(
 
 
 @pytest.mark.parametrize(("flags", "is_taken"), [("master", True), ("master,fail", False), ("slave", False)])
-def test_marks_that_followed_a_failover_of_the_target_are_nobody_elses(flags: str, is_taken: bool) -> None:
+def test_marks_that_follow_a_failover_are_not_blamed_on_another_tool(flags: str, is_taken: bool) -> None:
     lines = (
         f"{A} h:1@2 myself,master - 0 0 1 connected 0-9 [7->-{C}]",
         f"{B} h:2@3 {flags} - 0 0 2 connected",
@@ -205,7 +203,7 @@ def test_marks_that_followed_a_failover_of_the_target_are_nobody_elses(flags: st
             )
         return guard
 
-    with server_that_says(nodes_reply(*lines)) as address:
+    with mock_server(nodes_reply(*lines)) as address:
         if is_taken:
             assert trio.run(filter_ours, address).taken == {7}
         else:
@@ -217,7 +215,7 @@ A, B, C, D = "a" * 40, "b" * 40, "c" * 40, "d" * 40
 
 
 def view(**slots: str) -> Topology:
-    """A view of primaries, by the slots each says it has."""
+    """Build a topology from the slots that each primary claims."""
     nodes = []
     for name, owned in slots.items():
         lines = tuple(parse_cluster_nodes(f"{name * 40} h:1@2 myself,master - 0 0 1 connected {owned}"))
@@ -225,14 +223,14 @@ def view(**slots: str) -> Topology:
     return Topology(Address("h", 1), tuple(nodes))
 
 
-def test_what_is_left_after_a_failover_goes_from_successor_to_successor() -> None:
+def test_remaining_moves_are_planned_between_the_successors() -> None:
     before = view(a="0-9", b="10-19", c="20-29")
     assert moves_left(before, view(d="0-9", b="10-19", c="20-29"), {B: {1, 2}}) == [Move(D, B, (1, 2))]
     assert moves_left(before, view(a="0-9", d="10-19", c="20-29"), {B: {1, 2}}) == [Move(A, D, (1, 2))]
     assert moves_left(before, view(a="1-9", b="0 10-19", c="20-29"), {B: {0, 1}}) == [Move(A, B, (1,))]
 
 
-def test_nothing_goes_on_while_a_slot_has_no_owner_or_a_target_no_successor() -> None:
+def test_no_moves_resume_while_an_owner_or_a_successor_is_missing() -> None:
     before = view(a="0-9", b="10-19", c="", d="20-29")
     assert moves_left(before, view(b="10-19", d="20-29"), {B: {1}}) is None
     assert moves_left(before, view(a="0-9", b="10-19", d="20-29"), {C: {1}}) is None, "it never had slots"

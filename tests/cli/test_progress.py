@@ -46,17 +46,17 @@ def test_a_pipe_gets_one_line_per_group_of_slots() -> None:
 @needs(REDIS7_SERVER)
 def test_on_a_real_terminal_the_bar_ends_with_everything_done(cluster: list[str]) -> None:
     ask(cluster[0], "SET", "{06S}", "x")
-    words = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-299", "--yes"]
+    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-299", "--yes"]
     ours, theirs = pty.openpty()
     environment = {**os.environ, "TERM": "xterm", "COLUMNS": "150"}
-    with subprocess.Popen(shoal_command(*words), stdout=theirs, env=environment) as process:
+    with subprocess.Popen(shoal_command(*argv), stdout=theirs, env=environment) as process:
         os.close(theirs)
         shown = b""
         try:
             while part := os.read(ours, 65536):
                 shown += part
         except OSError:
-            pass  # how a terminal of Linux says that the last writer has gone
+            pass  # a Linux pty raises this once its last writer is gone
         assert process.wait(DEADLINE_SECONDS) == 0
     os.close(ours)
     assert b"300/300 slots, 1/1 keys" in shown

@@ -1,4 +1,4 @@
-"""Who has lost sight of whom, told from what the nodes of a cluster say."""
+"""Finding disconnected pairs of nodes from their views."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ FIRST, SECOND = Address("node-0", 7000), Address("node-1", 7001)
 
 
 def node(address: Address, me: tuple[str, str], other: tuple[str, str], link: str = "connected") -> LiveNode:
-    """What a node says that knows one other; `me` and `other` are the first digit of an id and an ip."""
+    """A node that knows one peer. `me` and `other` are (id character, IP address) pairs."""
     lines = [
         f"{me[0] * 40} {me[1]}:{address.port}@17000 myself,master - 0 0 1 connected",
         f"{other[0] * 40} {other[1]}:7000@17000 master - 0 0 2 {link}",
@@ -19,7 +19,7 @@ def node(address: Address, me: tuple[str, str], other: tuple[str, str], link: st
     return LiveNode(view[0], address, 0, tuple(view))
 
 
-def test_nodes_that_see_each_other_where_they_are_need_nothing() -> None:
+def test_connected_nodes_need_no_meet() -> None:
     nodes = {
         FIRST: node(FIRST, ("a", "10.0.0.1"), ("b", "10.0.0.2")),
         SECOND: node(SECOND, ("b", "10.0.0.2"), ("a", "10.0.0.1")),
@@ -27,7 +27,7 @@ def test_nodes_that_see_each_other_where_they_are_need_nothing() -> None:
     assert find_disconnected(nodes) == []
 
 
-def test_a_node_seeks_the_one_it_is_not_connected_to() -> None:
+def test_a_node_meets_a_peer_that_it_is_not_connected_to() -> None:
     nodes = {
         FIRST: node(FIRST, ("a", "10.0.0.1"), ("b", "10.0.0.2"), "disconnected"),
         SECOND: node(SECOND, ("b", "10.0.0.2"), ("a", "10.0.0.1")),
@@ -35,7 +35,7 @@ def test_a_node_seeks_the_one_it_is_not_connected_to() -> None:
     assert find_disconnected(nodes) == [(FIRST, SECOND)]
 
 
-def test_a_node_that_is_wrong_about_its_own_address_is_sought() -> None:
+def test_a_node_that_is_wrong_about_its_own_address_is_met() -> None:
     nodes = {
         FIRST: node(FIRST, ("a", "10.0.0.1"), ("b", "10.0.0.9")),
         SECOND: node(SECOND, ("b", "10.0.0.2"), ("a", "10.0.0.1")),

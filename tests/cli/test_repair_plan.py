@@ -1,4 +1,4 @@
-"""Which node gets a slot that is not in order, and who gives up what."""
+"""Repair plans: which node gets a broken slot, and which nodes yield."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def plan(facts: SlotFacts) -> Repair:
 
 
 @given(all_facts)
-def test_after_a_repair_one_node_owns_the_slot_holds_all_its_keys_and_no_mark_is_left(
+def test_a_repair_leaves_one_owner_with_all_keys_and_no_marks(
     facts: SlotFacts,
 ) -> None:
     repair = plan(facts)
@@ -54,7 +54,7 @@ def test_after_a_repair_one_node_owns_the_slot_holds_all_its_keys_and_no_mark_is
 
 
 @given(all_facts)
-def test_a_slot_in_order_is_left_as_it_is(facts: SlotFacts) -> None:
+def test_a_healthy_slot_is_left_alone(facts: SlotFacts) -> None:
     if facts.is_healthy:
         repair = plan(facts)
         assert not (repair.claim or repair.yielding or repair.close or repair.move_from)
@@ -66,17 +66,17 @@ def test_an_interrupted_move_is_finished_even_if_most_keys_are_still_at_the_sour
     assert repair.problem.startswith("keys outside its owner")
 
 
-def test_a_move_goes_on_to_who_has_keys_already_though_its_mark_is_gone() -> None:
+def test_a_move_continues_to_a_target_with_keys_but_no_mark() -> None:
     repair = plan(SlotFacts(7, ("a",), {"a": "b"}, {}, {"a": 9, "b": 1}))
     assert (repair.move_from, repair.owner, repair.yielding) == ("a", "b", ())
 
 
-def test_a_move_whose_ends_differ_goes_to_who_says_it_is_coming() -> None:
+def test_with_mismatched_marks_the_importing_node_gets_the_slot() -> None:
     repair = plan(SlotFacts(7, ("a",), {"a": "b"}, {"c": "a"}, {"a": 1}))
     assert (repair.move_from, repair.owner) == ("a", "c")
 
 
-def test_of_several_that_wait_for_a_slot_the_one_the_owner_names_gets_it_and_the_others_are_closed() -> None:
+def test_of_several_importing_nodes_the_one_in_the_owners_mark_wins() -> None:
     repair = plan(SlotFacts(7, ("a",), {"a": "b"}, {"b": "a", "c": "a"}, {"a": 1}))
     assert (repair.move_from, repair.owner, repair.close) == ("a", "b", ("c",))
 
@@ -95,20 +95,20 @@ def test_a_mark_on_a_node_that_gave_its_slot_away_is_closed() -> None:
     assert (repair.owner, repair.claim, repair.close) == ("b", False, ("a",))
 
 
-def test_who_has_most_keys_gets_the_slot() -> None:
+def test_the_node_with_the_most_keys_gets_the_slot() -> None:
     repair = plan(SlotFacts(7, ("a",), {}, {}, {"a": 2, "b": 3, "c": 1}))
     assert (repair.owner, repair.move_from, repair.yielding) == ("b", "a", ("c",)), "its owner moves it"
     contested = plan(SlotFacts(7, ("a", "d"), {}, {}, {"a": 2, "b": 3, "c": 1}))
     assert (contested.owner, contested.claim, set(contested.yielding)) == ("b", True, {"a", "c", "d"})
 
 
-def test_of_equals_a_claimant_gets_it_and_of_claimants_the_one_with_the_later_epoch() -> None:
+def test_ties_go_to_a_claimant_then_to_the_greater_epoch() -> None:
     assert plan(SlotFacts(7, ("b",), {}, {}, {"a": 2, "b": 2})).owner == "b"
     repair = plan(SlotFacts(7, ("a", "b")))
     assert (repair.owner, repair.claim, repair.yielding) == ("b", True, ("a",))
 
 
-def test_a_slot_without_owner_goes_to_who_has_its_keys_or_else_to_a_spare() -> None:
+def test_an_unowned_slot_goes_to_the_node_with_its_keys_or_to_a_spare() -> None:
     assert plan(SlotFacts(7, keys={"c": 1})).owner == "c"
     assert plan(SlotFacts(7)).owner == "d"
     with pytest.raises(CliError, match="no primary"):
@@ -116,7 +116,7 @@ def test_a_slot_without_owner_goes_to_who_has_its_keys_or_else_to_a_spare() -> N
 
 
 @pytest.mark.parametrize(
-    ("facts", "words"),
+    ("facts", "description"),
     [
         (SlotFacts(7), "no owner and no keys"),
         (SlotFacts(7, keys={"a": 1}), "no owner but keys on one node"),
@@ -127,8 +127,8 @@ def test_a_slot_without_owner_goes_to_who_has_its_keys_or_else_to_a_spare() -> N
         (SlotFacts(7, ("a",), {}, {"b": "a"}), "open, marked only as importing"),
     ],
 )
-def test_a_problem_is_told_in_words(facts: SlotFacts, words: str) -> None:
-    assert describe_problem(facts) == words
+def test_each_problem_has_a_description(facts: SlotFacts, description: str) -> None:
+    assert describe_problem(facts) == description
 
 
 @given(st.sets(st.integers(0, 16383), max_size=60), st.dictionaries(node, st.integers(0, 40), min_size=1))
@@ -141,7 +141,7 @@ def test_spare_slots_make_nodes_as_even_as_they_can(slots: set[int], sizes: dict
         assert after[receiver] <= min(after.values()) + 1
 
 
-def test_a_view_is_mistaken_where_it_differs_from_what_the_owner_alone_claims() -> None:
+def test_a_view_is_mistaken_if_it_contradicts_the_sole_claimant() -> None:
     first, second = "a" * 40, "b" * 40
 
     def sees(myself: str, own: str, other: str) -> LiveNode:
@@ -159,10 +159,8 @@ def test_a_view_is_mistaken_where_it_differs_from_what_the_owner_alone_claims() 
 
 
 @pytest.mark.parametrize(("role", "uninformed"), [("slave", "a" * 40), ("master", None)])
-def test_who_takes_the_new_owner_for_a_replica_is_not_asked_to_hand_over_to_it(
-    role: str, uninformed: str | None
-) -> None:
-    """A primary that is cut off from the others, not from us, while its replica takes over."""
+def test_a_node_that_sees_the_new_owner_as_a_replica_is_uninformed(role: str, uninformed: str | None) -> None:
+    """A primary is partitioned from its peers but not from the tool, and its replica takes over."""
     first, second = "a" * 40, "b" * 40
 
     def sees(myself: str, other: str, role: str) -> LiveNode:

@@ -1,4 +1,4 @@
-"""The reply parser: right about what is well formed, bounded about what is hostile."""
+"""The reply parser: correct for valid input, and bounded for hostile input."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ wire = st.recursive(
 
 
 @given(replies=st.lists(wire, max_size=4), cuts=st.lists(st.integers(1, 7), min_size=1))
-def test_any_cutting_of_the_stream_gives_what_hiredis_gives(replies: list[bytes], cuts: list[int]) -> None:
+def test_any_split_of_the_input_parses_like_hiredis(replies: list[bytes], cuts: list[int]) -> None:
     stream = b"".join(replies)
     oracle = hiredis.Reader()
     oracle.feed(stream)
@@ -73,7 +73,7 @@ def test_a_hostile_reply_is_refused_before_it_costs_anything(hostile: bytes) -> 
 
 
 @given(st.binary(max_size=200))
-def test_no_bytes_raise_anything_but_a_protocol_error(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_malformed_reply_error(data: bytes) -> None:
     try:
         ReplyParser().feed(data)
     except MalformedReplyError as refused:

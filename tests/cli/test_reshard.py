@@ -1,4 +1,4 @@
-"""reshard and rebalance on real processes: no key is lost, what was interrupted can be continued."""
+"""reshard and rebalance on real processes: no key is lost, and an interrupted run can be resumed."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ def fill(address: str, keys: Sequence[str], size: int = 10) -> None:
 
 
 def read(address: str, keys: Sequence[str], size: int = 10) -> bool:
-    """All keys are there with their values."""
+    """Whether the node has all keys with their values."""
     with client(address) as connection, connection.pipeline(transaction=False) as pipeline:
         for key in keys:
             pipeline.get(key)
         return bool(pipeline.execute() == [key * size for key in keys])
 
 
-def test_slots_move_with_all_their_keys_and_everybody_knows_at_the_end(cluster: list[str]) -> None:
+def test_slots_move_with_all_their_keys_and_all_nodes_agree(cluster: list[str]) -> None:
     keys = keys_in_slots(range(20), 10)
     fill(cluster[0], keys)
     moved = shoal("reshard", cluster[2], "--from", cluster[0], "--to", cluster[1], "--slots", 20, "--yes")
@@ -66,41 +66,41 @@ def test_one_slot_with_many_keys_moves_in_batches(cluster: list[str]) -> None:
     assert read(cluster[2], keys)
 
 
-def test_the_same_named_slots_again_are_nothing_to_do(cluster: list[str]) -> None:
-    words = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "3-5,5461", "--yes"]
-    assert "[OK] Moved 3 slots" in shoal(*words).out
-    assert "[OK] Nothing to move" in shoal(*words).out
+def test_repeating_a_reshard_of_named_slots_moves_nothing(cluster: list[str]) -> None:
+    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "3-5,5461", "--yes"]
+    assert "[OK] Moved 3 slots" in shoal(*argv).out
+    assert "[OK] Nothing to move" in shoal(*argv).out
 
 
 def test_without_yes_it_asks_and_no_answer_moves_nothing(cluster: list[str]) -> None:
-    words = ["reshard", cluster[0], "--from", "all", "--to", cluster[1], "--slots", "10"]
-    asked = shoal(*words)
+    argv = ["reshard", cluster[0], "--from", "all", "--to", cluster[1], "--slots", "10"]
+    asked = shoal(*argv)
     assert asked.status == 1
     assert "Ready to move 10 slots." in asked.lines
     assert shoal("check", cluster[0], "--json").document["nodes"][0]["slot_count"] == 5461
-    assert shoal(*words, input="yes\n").status == 0
+    assert shoal(*argv, input="yes\n").status == 0
 
 
-def test_a_key_the_target_already_has_stops_with_advice_and_replace_goes_on(cluster: list[str]) -> None:
+def test_a_conflicting_key_stops_a_reshard_unless_replace_is_given(cluster: list[str]) -> None:
     ask(cluster[0], "SET", "{06S}", "from the source")
     ask(cluster[1], "CLUSTER SETSLOT", 0, "IMPORTING", node_id(cluster[0]))
     with client(cluster[1]) as target:
         target.execute_command("ASKING")
         target.set("{06S}", "stray")
-    words = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0", "--yes"]
-    stopped = shoal(*words)
+    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0", "--yes"]
+    stopped = shoal(*argv)
     assert stopped.status == 1
     assert "--replace" in stopped.err and "BUSYKEY" in stopped.err
-    assert f"to move them: shoal {words[0]} {words[1]} --to {node_id(cluster[1])} --ranges 0" in stopped.err
-    assert shoal(*words, "--replace").status == 0
+    assert f"to move them: shoal {argv[0]} {argv[1]} --to {node_id(cluster[1])} --ranges 0" in stopped.err
+    assert shoal(*argv, "--replace").status == 0
     assert ask(cluster[1], "GET", "{06S}") == "from the source"
 
 
 def test_a_killed_reshard_is_continued_by_running_it_again(cluster: list[str]) -> None:
     keys = keys_in_slots(range(4), 2000)
     fill(cluster[0], keys, size=200)
-    words = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-3", "--pipeline", "1", "--yes"]
-    running = subprocess.Popen(shoal_command(*words), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-3", "--pipeline", "1", "--yes"]
+    running = subprocess.Popen(shoal_command(*argv), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         eventually(lambda: ask(cluster[1], "DBSIZE") > 100, "some keys have moved")
     finally:
@@ -109,12 +109,12 @@ def test_a_killed_reshard_is_continued_by_running_it_again(cluster: list[str]) -
     assert shoal("check", cluster[0]).status == 1
     eventually(
         lambda: ask(cluster[0], "DBSIZE") + ask(cluster[1], "DBSIZE") == len(keys),
-        "what was under way when the command was killed has arrived, and left",
+        "the last MIGRATE of the killed command has finished",
     )
     left = ask(cluster[0], "DBSIZE")
     assert left > 0, "the kill came too late to prove anything"
-    words[words.index("--pipeline") + 1] = "100"
-    again = shoal(*words, "--json")
+    argv[argv.index("--pipeline") + 1] = "100"
+    again = shoal(*argv, "--json")
     assert again.status == 0, again
     assert again.document["moved_keys"] == left
     assert read(cluster[1], keys, size=200)
@@ -123,18 +123,18 @@ def test_a_killed_reshard_is_continued_by_running_it_again(cluster: list[str]) -
 
 def test_an_interrupt_says_how_to_move_the_rest(cluster: list[str]) -> None:
     fill(cluster[0], keys_in_slots(range(4), 2000), size=200)
-    words = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-3", "--pipeline", "1", "--yes"]
+    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-3", "--pipeline", "1", "--yes"]
     running = subprocess.Popen(
-        shoal_command(*words), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+        shoal_command(*argv), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
     )
     try:
         eventually(lambda: ask(cluster[1], "DBSIZE") > 100, "some keys have moved")
         running.send_signal(signal.SIGINT)
-        _, told = running.communicate(timeout=DEADLINE_SECONDS)
+        _, result = running.communicate(timeout=DEADLINE_SECONDS)
     finally:
         running.kill()
     assert running.returncode == 130
-    advice = next(line for line in told.splitlines() if "to move them: shoal " in line)
+    advice = next(line for line in result.splitlines() if "to move them: shoal " in line)
     rest = advice.partition("to move them: shoal ")[2].split()
     assert shoal(*rest).status == 0
     assert shoal("check", cluster[0]).status == 0
@@ -148,14 +148,14 @@ def test_a_slot_left_open_is_continued_first_and_counts(cluster: list[str], mark
         ask(cluster[1], "CLUSTER SETSLOT", 100, "IMPORTING", source)
     if "source" in marks:
         ask(cluster[0], "CLUSTER SETSLOT", 100, "MIGRATING", target)
-    words = ["reshard", cluster[0], "--from", source, "--to", target, "--slots", "2", "--yes", "--json"]
-    moved = shoal(*words)
+    argv = ["reshard", cluster[0], "--from", source, "--to", target, "--slots", "2", "--yes", "--json"]
+    moved = shoal(*argv)
     assert moved.status == 0, moved
     assert [move["slots"] for move in moved.document["moves"]] == [[[100, 100]], [[0, 0]]]
     assert shoal("check", cluster[0]).status == 0
 
 
-def test_a_cluster_with_holes_is_left_alone(cluster: list[str]) -> None:
+def test_a_cluster_with_uncovered_slots_is_refused(cluster: list[str]) -> None:
     for address in cluster:
         ask(address, "CLUSTER DELSLOTS", 9)
     refused = shoal("reshard", cluster[0], "--from", "all", "--to", cluster[1], "--slots", 1, "--yes")
@@ -200,14 +200,14 @@ def test_weight_zero_empties_a_node_which_can_then_leave(cluster: list[str], nod
     assert shoal("check", cluster[0]).status == 0
 
 
-def test_keys_travel_to_a_target_that_wants_a_password(nodes: Nodes) -> None:
+def test_keys_move_to_a_target_that_requires_a_password(nodes: Nodes) -> None:
     addresses = nodes.start(3, "--requirepass", "secret", "--masterauth", "secret")
     assert shoal("create", *addresses, "--yes", "-a", "secret").status == 0
     with client(addresses[0], password="secret") as first:
         first.set("{06S}", "x")
-    words = ["reshard", addresses[0], "--to", addresses[1], "--ranges", "0", "--yes", "-a", "secret"]
-    assert shoal(*words).status == 0
-    assert shoal(*words[:3], addresses[2], *words[4:], "--user", "default").status == 0
+    argv = ["reshard", addresses[0], "--to", addresses[1], "--ranges", "0", "--yes", "-a", "secret"]
+    assert shoal(*argv).status == 0
+    assert shoal(*argv[:3], addresses[2], *argv[4:], "--user", "default").status == 0
     with client(addresses[2], password="secret") as last:
         assert last.get("{06S}") == "x"
 
@@ -222,7 +222,7 @@ def test_a_batch_takes_keys_of_several_slots_up_to_its_size() -> None:
     assert list(take_keys(waiting, 3)) == [(1, [b"a", b"b"]), (2, [b"c"])]
 
 
-def test_batches_grow_while_quick_shrink_when_slow_and_stay_as_told() -> None:
+def test_the_batch_size_adapts_to_the_duration_unless_it_is_fixed() -> None:
     adapting = BatchSize(None)
     before = adapting.keys
     adapting.adapt(before, before, 0.001)
@@ -237,7 +237,7 @@ def test_batches_grow_while_quick_shrink_when_slow_and_stay_as_told() -> None:
     assert fixed.keys == fixed.names == 10
 
 
-def test_where_more_goes_along_than_was_named_few_names_are_enough() -> None:
+def test_few_keys_are_listed_if_the_source_migrates_ahead() -> None:
     size = BatchSize(None)
     size.adapt(size.keys, 300, 0.001)
     assert size.names == BatchSize.FEW < size.keys

@@ -14,7 +14,7 @@ from shoal.cli.local.state import LocalCluster, ProcessIdentity, save_state, sta
 from shoal.cli.network.addresses import Address, Seeds, parse_seeds
 from shoal.cli.network.client import Credentials, connect
 from tests.cli.conftest import shoal, shoal_process
-from tests.cli.mock_server import nodes_reply, server_that_says
+from tests.cli.mock_server import mock_server, nodes_reply
 from tests.ports import HOST, free_port
 
 SOUND = nodes_reply(f"{'a' * 40} :1@1 myself,master - 0 0 1 connected 0-16383")
@@ -34,7 +34,7 @@ def test_urls_and_lists_are_read() -> None:
 
 def test_the_first_node_that_answers_is_asked() -> None:
     silent = f"{HOST}:{free_port()}"
-    with server_that_says(SOUND) as address:
+    with mock_server(SOUND) as address:
         assert shoal_process("check", f"{silent},{address}").status == 0
         assert shoal_process("check", silent, address).status == 0
     tried = shoal_process("check", f"{silent},{silent}")
@@ -43,16 +43,16 @@ def test_the_first_node_that_answers_is_asked() -> None:
 
 
 def record(root: Path, port: int) -> None:
-    """What `shoal up` records of a running cluster; this process stands for its node."""
+    """Record a running cluster as `shoal up` does, with this process as its node."""
     own = ProcessIdentity(os.getpid(), start_of(os.getpid()) or "")
     save_state(root / "shoal" / str(port), LocalCluster(HOST, (port,), 1, 0, formed=True, processes=(own,)))
 
 
-def test_without_an_address_it_is_the_cluster_of_this_machine(tmp_path: Path) -> None:
+def test_the_default_seed_is_the_local_cluster(tmp_path: Path) -> None:
     here = {"XDG_STATE_HOME": str(tmp_path)}
     none = shoal_process("check", env=here)
     assert (none.status, "add the address of any node" in none.err) == (1, True)
-    with server_that_says(SOUND) as address:
+    with mock_server(SOUND) as address:
         port = int(address.rpartition(":")[2])
         record(tmp_path, port)
         found = shoal_process("check", env=here)
@@ -64,7 +64,7 @@ def test_without_an_address_it_is_the_cluster_of_this_machine(tmp_path: Path) ->
 
 
 class NoNames(trio.abc.HostnameResolver):
-    """Knows no host, and asks nobody."""
+    """A resolver that fails every lookup without using the network."""
 
     async def getaddrinfo(self, *arguments: object) -> list[object]:  # type: ignore[override]
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -76,7 +76,7 @@ class NoNames(trio.abc.HostnameResolver):
 @pytest.mark.parametrize(
     ("host", "reason"), [("nosuchhost", "Name or service not known"), ("a..b", "not a host name")]
 )
-async def test_a_name_that_does_not_exist_is_told_in_the_words_of_the_system(host: str, reason: str) -> None:
+async def test_an_unknown_host_is_reported_with_the_resolvers_error(host: str, reason: str) -> None:
     trio.socket.set_custom_hostname_resolver(NoNames() if host == "nosuchhost" else None)
     try:
         with pytest.raises(ConnectionLostError) as refused:

@@ -1,7 +1,7 @@
-"""The same broken cluster twice: `redis-cli --cluster` mends one, `shoal` the other, and they are compared.
+"""Break two clusters identically, repair one with `redis-cli --cluster` and one with `shoal`, and compare.
 
-What must be equal: the exit status and verdicts of check, then after fix who owns each slot, which marks are
-left, where every key is, and the exit status. Where we do better than redis-cli the situation says so.
+`check` must give the same verdicts and exit status. `fix` must leave the same owners, marks, key locations
+and exit status. Each situation declares where Shoal does better than redis-cli.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 @dataclass(frozen=True)
 class Situation:
-    """How a cluster is broken, and what is known to come out differently."""
+    """A way to break a cluster, with the expected differences between the tools."""
 
     name: str
     arrange: Callable[[Twin], None]
@@ -159,9 +159,9 @@ def twins(server_program: Path, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 
 def redis_cli(command: str, twin: Twin, *options: str) -> Outcome:
-    words = [option.replace("--", "--cluster-", 1) for option in options]
+    argv = [option.replace("--", "--cluster-", 1) for option in options]
     done = subprocess.run(
-        [str(REDIS7_CLI), "--cluster", command, twin.addresses[0], *words],
+        [str(REDIS7_CLI), "--cluster", command, twin.addresses[0], *argv],
         input="yes\n" * 8, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False,
     )  # fmt: skip
     return Outcome(done.returncode, _COLOUR.sub("", done.stdout), done.stderr)
@@ -176,7 +176,7 @@ def verdicts(outcome: Outcome, twin: Twin) -> list[str]:
 
 
 @pytest.mark.parametrize("situation", SITUATIONS, ids=lambda situation: situation.name)
-def test_check_says_and_fix_does_what_redis_cli_does(twins: tuple[Twin, Twin], situation: Situation) -> None:
+def test_check_and_fix_match_redis_cli(twins: tuple[Twin, Twin], situation: Situation) -> None:
     theirs, ours = twins
     for twin in twins:
         twin.tidy()
@@ -204,10 +204,10 @@ def test_check_says_and_fix_does_what_redis_cli_does(twins: tuple[Twin, Twin], s
 
 
 def compare(result: State, reference: State, *, anyone_may_own: bool) -> None:
-    """That redis-cli has lost a key is no difference.
+    """Compare two states, ignoring keys that redis-cli lost.
 
-    To whom most keys are it gives the slot first, and fetches the others then; the former owner deletes its
-    own if it hears of that in between.
+    redis-cli assigns the slot to the node with the most keys before it fetches the rest. If the old owner
+    learns of that in between, it deletes its keys.
     """
     assert result.marks == reference.marks
     left = reference.all_keys
@@ -223,7 +223,7 @@ def compare(result: State, reference: State, *, anyone_may_own: bool) -> None:
 
 
 def test_rebalance_leaves_each_node_as_many_slots_as_redis_cli_does(twins: tuple[Twin, Twin]) -> None:
-    """Who gets what rounding leaves over depends on the order of node ids, which differs."""
+    """The slots left over by rounding depend on the order of node ids, which differs."""
     theirs, ours = twins
     for twin in twins:
         twin.tidy()

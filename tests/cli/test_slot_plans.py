@@ -1,4 +1,4 @@
-"""Plans: whatever goes in, slots are neither lost nor doubled, and no better placement was within reach."""
+"""Slot plans never lose or duplicate a slot, and spread each shard across hosts."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_new_cluster_uses_every_node_once_and_covers_every_slot_once(
 
 
 @given(addresses.filter(lambda nodes: len(nodes) >= 2))
-def test_no_exchange_of_two_replicas_would_part_more_nodes_of_one_host(nodes: list[Address]) -> None:
+def test_no_swap_of_two_replicas_improves_the_placement(nodes: list[Address]) -> None:
     shards = plan_cluster(nodes, 1)
     cost = sum(shard.shared_hosts for shard in shards)
     for left, right in permutations(range(len(shards)), 2):
@@ -93,7 +93,7 @@ def test_with_enough_even_hosts_no_shard_shares_one(hosts: int, per_host: int, r
         assert not any(shard.shared_hosts for shard in plan_cluster(nodes, replicas))
 
 
-def test_a_twice_named_node_is_refused() -> None:
+def test_a_duplicate_address_is_refused() -> None:
     with pytest.raises(CliError, match="twice"):
         plan_cluster([Address("h", 1), Address("h", 1)], 0)
 
@@ -146,9 +146,7 @@ def test_a_named_slot_without_owner_is_an_error() -> None:
 
 
 @given(owners(), st.data())
-def test_a_rebalance_gives_each_its_share_moves_least_and_is_then_done(
-    slots: dict[str, list[int]], data: st.DataObject
-) -> None:
+def test_a_rebalance_is_fair_minimal_and_idempotent(slots: dict[str, list[int]], data: st.DataObject) -> None:
     weights = {name: data.draw(st.fractions(0, 10), label=name) for name in slots}
     if not any(weights.values()):
         return
@@ -159,7 +157,7 @@ def test_a_rebalance_gives_each_its_share_moves_least_and_is_then_done(
     givers = {move.source for move in moves}
     for name, own in result.items():
         share = int(SLOT_COUNT * weights[name] / total)
-        assert name not in givers or len(own) == share, "who gives keeps its share rounded down"
+        assert name not in givers or len(own) == share, "a source keeps its share rounded down"
         assert abs(len(own) - share) < len(slots)
     assert not takers & givers, "nobody both gives and takes"
     assert plan_rebalance({name: sorted(own) for name, own in result.items()}, weights, 0.0) == []

@@ -7,14 +7,14 @@ import subprocess
 import pytest
 
 from tests.cli.conftest import Outcome, shoal_command, shoal_process
-from tests.cli.mock_server import nodes_reply, server_that_says
+from tests.cli.mock_server import mock_server, nodes_reply
 from tests.patience import DEADLINE_SECONDS
 
 SOUND = nodes_reply(f"{'a' * 40} :1@1 myself,master - 0 0 1 connected 0-16383")
 
 
 def redirected(redirection: str, *arguments: str) -> Outcome:
-    """Run the command with the streams as a shell connects them."""
+    """Run `shoal` with a shell redirection."""
     done = subprocess.run(
         ["sh", "-c", f'exec "$@" {redirection}', "sh", *shoal_command(*arguments)],
         capture_output=True,
@@ -26,33 +26,31 @@ def redirected(redirection: str, *arguments: str) -> Outcome:
 
 
 @pytest.mark.parametrize("arguments", [(), ("--json",)])
-def test_a_full_disk_under_the_report_is_named(arguments: tuple[str, ...]) -> None:
-    with server_that_says(SOUND) as address:
+def test_a_full_disk_on_standard_output_is_reported(arguments: tuple[str, ...]) -> None:
+    with mock_server(SOUND) as address:
         tried = redirected("> /dev/full", "check", address, *arguments)
     assert tried == Outcome(1, "", "[ERR] cannot print the report: No space left on device\n")
 
 
 @pytest.mark.parametrize("redirection", [">&-", "<&-", "2>&-", "<&- >&- 2>&-"])
-def test_a_closed_stream_is_as_good_as_one_that_nobody_reads(redirection: str) -> None:
-    with server_that_says(SOUND) as address:
+def test_closed_streams_are_ignored(redirection: str) -> None:
+    with mock_server(SOUND) as address:
         tried = redirected(redirection, "check", address)
     assert (tried.status, tried.err) == (0, "")
 
 
-def test_a_reader_that_has_seen_enough_is_no_reason_to_complain() -> None:
-    with server_that_says(SOUND) as address:
+def test_a_broken_pipe_is_not_reported() -> None:
+    with mock_server(SOUND) as address:
         tried = redirected("| true", "check", address)
     assert (tried.out, tried.err) == ("", "")
 
 
 @pytest.mark.parametrize("encoding", ["latin-1", "ascii"])
 def test_a_character_that_the_terminal_lacks_is_escaped(encoding: str) -> None:
-    with server_that_says("$3\r\n€\r\n".encode()) as address:
+    with mock_server("$3\r\n€\r\n".encode()) as address:
         tried = shoal_process("check", address, env={"PYTHONIOENCODING": encoding})
     assert (tried.status, tried.err.count("\n")) == (1, 1)
-    with server_that_says(
-        nodes_reply(f"{'a' * 40} €:1@1 myself,master - 0 0 1 connected 0-16383")
-    ) as address:
+    with mock_server(nodes_reply(f"{'a' * 40} €:1@1 myself,master - 0 0 1 connected 0-16383")) as address:
         tried = shoal_process("call", address, "ECHO", "€", env={"PYTHONIOENCODING": encoding})
     assert "\\u20ac" in tried.out
 

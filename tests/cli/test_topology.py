@@ -1,4 +1,4 @@
-"""CLUSTER NODES as nodes write it, and as a hostile one might."""
+"""Parsing valid and hostile CLUSTER NODES replies, and checking the combined views."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def view_of(*texts: str) -> Topology:
 
 
 def seen_by_b(text: str) -> str:
-    """The same picture as drawn by node B."""
+    """The same reply as node B would send it."""
     return text.replace("myself,", "").replace(" master - 0 1 2", " myself,master - 0 1 2")
 
 
@@ -64,14 +64,14 @@ def test_nonsense_is_refused_with_a_topology_error(broken: str) -> None:
 
 
 @given(st.text(max_size=300) | st.text(alphabet=SAMPLE, max_size=600))
-def test_no_text_raises_anything_else(text: str) -> None:
+def test_arbitrary_text_raises_only_topology_error(text: str) -> None:
     try:
         assert parse_cluster_nodes(text)
     except TopologyError as refused:
         assert str(refused)
 
 
-def test_both_marks_of_an_open_slot_are_one_move_and_a_lone_mark_is_told_apart() -> None:
+def test_open_slots_record_which_ends_are_marked() -> None:
     source = f"{A} h:1@2 myself,master - 0 0 1 connected 0-16383 [7->-{B}] [8->-{B}]\n"
     target = f"{B} h:2@3 myself,master - 0 0 2 connected [7-<-{A}]\n"
     seven, eight = find_open_slots(view_of(source, target))
@@ -91,7 +91,7 @@ def test_the_checks_see_disagreement_holes_and_double_owners() -> None:
     assert not doubled.sound
 
 
-def test_nodes_agree_when_slots_and_roles_do_whatever_handshake_still_lingers() -> None:
+def test_a_pending_handshake_does_not_prevent_agreement() -> None:
     a = parse_cluster_nodes(
         f"{A} h:1@2 myself,master - 0 0 1 connected 0-16383\n{B} h:2@3 slave {A} 0 1 2 connected"
     )
@@ -106,7 +106,7 @@ def test_nodes_agree_when_slots_and_roles_do_whatever_handshake_still_lingers() 
     assert find_stale_views({first: a, second: parse_cluster_nodes(b + lingering)}) == []
 
 
-def test_a_node_is_found_by_id_or_address_and_an_unknown_name_lists_what_there_is() -> None:
+def test_a_node_is_found_by_id_address_or_port() -> None:
     view = view_of(SAMPLE, seen_by_b(SAMPLE))
     assert view.find(B.upper()).id == view.find("127.0.0.1:7001").id == B
     assert view.find("7001").id == B, "a port that only one node has"

@@ -1,4 +1,4 @@
-"""Equal values are recognised whatever server holds them, and different ones too."""
+"""Values are compared correctly across different servers."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
 @pytest.mark.parametrize(
     "program", [pytest.param(path, id=name, marks=needs(path)) for name, path in SERVERS.items()]
 )
-def test_a_second_import_finds_equal_values_equal_and_names_those_that_changed(
+def test_a_second_import_reports_only_the_changed_values(
     cluster: list[str], program: Path, tmp_path: Path
 ) -> None:
     for address in cluster:
@@ -71,11 +71,11 @@ def test_a_second_import_finds_equal_values_equal_and_names_those_that_changed(
         for commands in WRITES.values():
             for command in commands:
                 ask(outside, *command)
-        words = ("import", cluster[0], "--from", outside, "--copy", "--json")
-        assert shoal(*words).status == 0
-        again = shoal(*words)
+        argv = ("import", cluster[0], "--from", outside, "--copy", "--json")
+        assert shoal(*argv).status == 0
+        again = shoal(*argv)
         assert (again.status, again.document["conflicts"]) == (0, [])
         for key, command in CHANGES.items():
             ask(cluster[key_slot(key.encode()) * 3 // 16384], *command)
-        changed = shoal(*words)
+        changed = shoal(*argv)
         assert (changed.status, sorted(changed.document["conflicts"])) == (1, sorted(CHANGES))

@@ -1,4 +1,4 @@
-"""Two clusters brought into the same state by the same commands, one for each tool that is to mend it."""
+"""Two identical clusters, one for redis-cli to repair and one for `shoal`."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 PRIMARIES = 3
 FIRST_SLOT = 100
 TOUCHED = range(FIRST_SLOT, FIRST_SLOT + 8)
-"""The slots situations play with; the first primary owns them in good order."""
+"""The slots that tests may break. Normally the first primary owns them."""
 
 
 @dataclass(frozen=True)
 class State:
-    """What of a cluster two tools must agree about: nodes are numbers in the order they were started."""
+    """The state that both tools must produce. Nodes are numbered in start order."""
 
     owners: dict[int, list[int]]
     marks: list[tuple[int, int, str]]
@@ -54,7 +54,7 @@ class Twin:
         self.node(number, "CLUSTER SETSLOT", slot, "STABLE")
 
     def put(self, number: int, slot: int, keys: Sequence[int], value: str = "value") -> None:
-        """Keys of a slot on any node, owner or not, which is left as it was marked."""
+        """Write keys to any node, even one that does not own the slot. Its marks end up unchanged."""
         with client(self.addresses[number]) as node:
             for key in keys:
                 write = ("SET", f"{tag(slot)}{key}", value)
@@ -83,7 +83,7 @@ class Twin:
         return 0 if slot in TOUCHED else slot * PRIMARIES // SLOT_COUNT
 
     def state(self) -> State:
-        """Owners by each node's own word, marks, and keys of the touched slots wherever they are."""
+        """Read each node's own claims, marks and keys."""
         owners: dict[int, list[int]] = {}
         marks: list[tuple[int, int, str]] = []
         keys: dict[int, dict[str, str]] = {}
@@ -101,9 +101,9 @@ class Twin:
         return State(owners, marks, keys)
 
     def tidy(self) -> None:
-        """Good order again, no keys anywhere.
+        """Restore the original slot map and delete all keys.
 
-        The owner comes last and takes the greatest epoch, so that nobody's late claim beats its own.
+        The owner goes last and takes the greatest epoch, so that no late claim beats its own.
         """
         for number, address in reversed(list(enumerate(self.addresses))):
             with client(address) as node, node.pipeline(transaction=True) as steps:
@@ -121,14 +121,14 @@ class Twin:
         eventually(self.has_settled, "all nodes agree")
 
     def agrees(self) -> bool:
-        """All nodes tell the same owners."""
-        return self._tell_the_same(lambda line: (line.id, line.ranges))
+        """Whether all nodes report the same owners."""
+        return self._agree_on(lambda line: (line.id, line.ranges))
 
     def has_settled(self) -> bool:
-        """They also tell the same epochs: no claim is on its way any more."""
-        return self._tell_the_same(lambda line: (line.id, line.ranges, line.config_epoch))
+        """Whether all nodes also report the same epochs, so that no claim is in transit."""
+        return self._agree_on(lambda line: (line.id, line.ranges, line.config_epoch))
 
-    def _tell_the_same(self, facts: Callable[[NodeEntry], tuple[Any, ...]]) -> bool:
+    def _agree_on(self, facts: Callable[[NodeEntry], tuple[Any, ...]]) -> bool:
         views = {
             tuple(sorted(facts(line) for line in parse_cluster_nodes(text) if line.ranges))
             for text in map(nodes_text, self.addresses)
