@@ -1,4 +1,4 @@
-"""A real redis-server or valkey-server for one test module, and data that brings out all its encodings."""
+"""Runs a real redis-server or valkey-server, and fills it with data in every encoding."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.ports import free_port
 
 @contextmanager
 def real_server(program: Path, directory: Path, *options: str) -> Iterator[redis.Redis]:
-    """A client of a server that runs in `directory`, and loads the `dump.rdb` it finds there."""
+    """Start a server in `directory`, where it loads any `dump.rdb`, and yield a client."""
     port = free_port()
     command = [program, "--port", str(port), "--bind", "127.0.0.1", "--dir", directory, "--save", ""]
     command += ["--enable-debug-command", "yes", "--loglevel", "warning", *options]
@@ -42,9 +42,9 @@ def _answers(client: redis.Redis) -> bool:
 
 
 def fill(client: redis.Redis) -> None:
-    """One key or more of every type, encoding and size class, some with a time to live, in two databases.
+    """Create keys of every type, encoding and size class in two databases, some with a TTL.
 
-    Scores are such that all servers digest them alike: 17 digits or the fewest that do, they look the same.
+    The scores format the same with 17 digits as with the fewest, so all servers compute the same digest.
     """
     for number in (0, -1, 127, -128, 32767, -32769, 2147483647, -2147483649, 9223372036854775807):
         client.set(f"string:int:{number}", number)
@@ -82,7 +82,7 @@ def fill(client: redis.Redis) -> None:
 
 
 def fill_streams(client: redis.Redis) -> None:
-    """Streams of one node and of many, with gaps, with groups, and with nothing in them."""
+    """Create streams with one node, many nodes, gaps, groups and no entries."""
     for number in range(1, 350):
         client.xadd(
             "stream:many", {"field": number, "other": "x" * (number % 90)}, id=f"{number}-{number % 3}"

@@ -1,4 +1,4 @@
-"""Values and keyspaces to test with, and plain forms to compare them by."""
+"""Sample values and keyspaces, and plain representations for comparing them."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ values: st.SearchStrategy[Value] = st.one_of(
 
 
 def plain(value: Value) -> object:
-    """Something to compare two values by: type and content, not the order of a hash or a set."""
+    """Return a comparable representation that ignores the order of hashes and sets."""
     if isinstance(value, bytes | bytearray):
         return bytes(value)
     if isinstance(value, ListValue):
@@ -130,7 +130,7 @@ def plain_keyspace(keyspace: Keyspace) -> Plain:
 
 
 def save(keyspace: Keyspace, *, checksum: bool = True, compress: bool = False) -> bytes:
-    """A keyspace as one RDB file."""
+    """Encode a keyspace as an RDB file."""
     writer = RdbWriter(checksum=checksum, compress=compress)
     writer.header({b"redis-ver": b"7.0.15", b"redis-bits": b"64"})
     for (index, key), (_, expiry_ms) in plain_keyspace(keyspace).items():
@@ -142,7 +142,7 @@ def save(keyspace: Keyspace, *, checksum: bool = True, compress: bool = False) -
 
 
 def load(data: bytes, *, chunk: int = 1 << 20) -> Keyspace:
-    """The keyspace of one RDB file, fed in pieces of `chunk` bytes."""
+    """Load an RDB file in pieces of `chunk` bytes."""
     keyspace = Keyspace(16)
     keyspace.now_ms = NOW_MS
     reader, loader = RdbReader(), RdbLoader(keyspace)

@@ -1,4 +1,4 @@
-"""The slot walk: whatever is written meanwhile, it tells the data as they were when it began."""
+"""A snapshot holds the dataset as it was at the start, whatever is written meanwhile."""
 
 from collections.abc import Iterator, Mapping
 from unittest.mock import patch
@@ -47,7 +47,7 @@ actions = st.one_of(
     st.tuples(st.just("flush"), st.integers(0, 1)),
     st.tuples(st.just("swap")),
 )
-beginnings = st.tuples(
+setups = st.tuples(
     st.lists(
         st.one_of(
             st.tuples(st.sampled_from(["set", "push", "append"]), keys),
@@ -58,14 +58,14 @@ beginnings = st.tuples(
     ),
     st.lists(actions, max_size=5),
 )
-"""Keys of every kind, then anything."""
+"""Keys of every type, then arbitrary actions."""
 
 programs = st.lists(st.tuples(st.integers(0, 4), actions), min_size=3, max_size=20)
-"""How many steps the walk takes, then an action."""
+"""Pairs of a number of iterator steps and an action."""
 
 
-class Told:
-    """A sink that notes what it is told and lets no key come twice."""
+class RecordingSink:
+    """Records the keys that it receives, and fails on a duplicate."""
 
     def __init__(self) -> None:
         self.keys: Plain = {}
@@ -93,22 +93,22 @@ class Told:
             self.add(database, key, value, expiry_ms, access)
             return
         if isinstance(value, HashValue):
-            words = list[bytes]()
+            items = list[bytes]()
             for pair in value.pairs():
-                words += pair
+                items += pair
                 yield 1
-            self.add(database, key, hash_of(words), expiry_ms, access)
+            self.add(database, key, hash_of(items), expiry_ms, access)
             return
         assert isinstance(value, ListValue)
-        told = ListValue()
+        copy = ListValue()
         for element in value:
-            told.push_right((element,))
+            copy.push_right((element,))
             yield 1
-        self.add(database, key, told, expiry_ms, access)
+        self.add(database, key, copy, expiry_ms, access)
 
 
 def act(keyspace: Keyspace, action: tuple) -> None:
-    """One command as the commands would do it: `for_change`, alter, `changed`."""
+    """Perform an action as a command would: `for_change`, modify, `changed`."""
     name, *arguments = action
     if name == "time":
         keyspace.now_ms += arguments[0]
@@ -149,7 +149,7 @@ def act(keyspace: Keyspace, action: tuple) -> None:
 
 
 def rename(database: Database, key: bytes, new_key: bytes) -> None:
-    """The very value goes on under another name."""
+    """Move the same value object to another key."""
     table = database.table_for_change(key)
     if table is None or key == new_key:
         return
@@ -161,7 +161,7 @@ def rename(database: Database, key: bytes, new_key: bytes) -> None:
 
 
 def set_field(database: Database, key: bytes, field: bytes) -> None:
-    """Change a hash of two fields, which is packed once there has been another, or one of three."""
+    """Set a field. With two fields the hash may be packed; a third changes its shape."""
     value = database.for_change(key)
     if not isinstance(value, HashValue):
         value = hash_of([b"a", b"1", b"b", b"2"])
@@ -174,7 +174,7 @@ TWO_ENTRIES = NodeLimits(max_entries=2)
 
 
 def append(database: Database, key: bytes) -> None:
-    """A new entry, given to a consumer at once."""
+    """Add a stream entry and deliver it to a consumer."""
     value = database.for_change(key)
     if not isinstance(value, Stream):
         value = Stream()
@@ -188,8 +188,8 @@ def append(database: Database, key: bytes) -> None:
 
 
 @settings(max_examples=300, deadline=None)
-@given(beginnings, programs, st.sampled_from([None, frozenset({key_slot(b"{same}")})]))
-def test_the_walk_tells_the_picture_at_its_start(before, during, slots):
+@given(setups, programs, st.sampled_from([None, frozenset({key_slot(b"{same}")})]))
+def test_a_snapshot_holds_the_dataset_as_of_its_start(before, during, slots):
     keyspace = Keyspace(2)
     keyspace.now_ms = NOW_MS
     for action in (*before[0], *before[1]):
@@ -199,16 +199,16 @@ def test_the_walk_tells_the_picture_at_its_start(before, during, slots):
         for (index, key), content in plain_keyspace(keyspace).items()
         if slots is None or key_slot(key) in slots
     }
-    told = Told()
+    sink = RecordingSink()
     with patch.object(snapshot, "LARGE_VALUE_ELEMENTS", 1):
-        walk = SnapshotIterator(keyspace, told, slots)
+        iterator = SnapshotIterator(keyspace, sink, slots)
         for steps, action in during:
             for _ in range(steps):
-                walk.step(1)
+                iterator.step(1)
             act(keyspace, action)
-        while not walk.step(1):
+        while not iterator.step(1):
             pass
-    assert told.keys == expected
+    assert sink.keys == expected
     assert keyspace.snapshots == []
 
 
@@ -217,22 +217,22 @@ def test_a_step_keeps_to_its_budget_even_in_one_huge_slot(key):
     keyspace = Keyspace(1)
     for number in range(5000):
         keyspace.databases[0].set(key.encode() % number, b"v" if number % 1000 else ListValue([b"v"]))
-    told = Told()
-    walk, before = SnapshotIterator(keyspace, told), 0
-    while len(told.keys) < 4500:
-        walk.step(100)
-        assert 100 <= len(told.keys) - before < 100 + MAX_KEYS_PER_BATCH
-        before = len(told.keys)
+    sink = RecordingSink()
+    iterator, before = SnapshotIterator(keyspace, sink), 0
+    while len(sink.keys) < 4500:
+        iterator.step(100)
+        assert 100 <= len(sink.keys) - before < 100 + MAX_KEYS_PER_BATCH
+        before = len(sink.keys)
 
 
-def test_a_change_amid_a_slot_tells_each_of_its_keys_once():
+def test_changes_in_the_current_slot_write_each_key_once():
     keyspace = Keyspace(2)
     for number in range(10):
         keyspace.databases[0].set(b"{slot}%d" % number, ListValue([b"old"]))
     before = plain_keyspace(keyspace)
-    told = Told()
-    walk = SnapshotIterator(keyspace, told)
-    walk.step(3)
+    sink = RecordingSink()
+    iterator = SnapshotIterator(keyspace, sink)
+    iterator.step(3)
     keyspace.swap(0, 1)
     for number in range(12):
         value = keyspace.databases[1].for_change(b"{slot}%d" % number)
@@ -241,11 +241,11 @@ def test_a_change_amid_a_slot_tells_each_of_its_keys_once():
         keyspace.databases[0].set(b"{slot}%d" % number, b"in the other database")
         keyspace.databases[1].set(b"{slot}%d" % number, b"newer")
         keyspace.databases[1].delete(b"{slot}%d" % number)
-    walk.step(100)
-    assert told.keys == before
+    iterator.step(100)
+    assert sink.keys == before
 
 
-def test_a_large_value_is_told_over_several_steps_with_other_keys_between():
+def test_a_large_value_is_written_in_steps_while_other_keys_change():
     keyspace = Keyspace(1)
     database = keyspace.databases[0]
     database.set(b"{b}small", b"old")
@@ -254,10 +254,10 @@ def test_a_large_value_is_told_over_several_steps_with_other_keys_between():
     writer = RdbWriter()
     writer.header({})
     before = plain_keyspace(keyspace)
-    walk = SnapshotIterator(keyspace, writer)
+    iterator = SnapshotIterator(keyspace, writer)
     assert key_slot(b"{b}large") < key_slot(b"zz")
     steps = 0
-    while not walk.step(1):
+    while not iterator.step(1):
         steps += 1
         if steps == 5:
             database.set(b"zz", b"new")
@@ -271,69 +271,69 @@ def test_a_large_value_is_told_over_several_steps_with_other_keys_between():
     assert plain_keyspace(load(writer.take())) == before
 
 
-def test_keys_that_change_before_their_turn_are_told_with_the_next_slice_but_never_too_many_at_once():
+def test_keys_that_change_early_are_written_in_bounded_batches():
     keyspace, keys = Keyspace(1), [b"key:%d" % number for number in range(2 * MAX_KEYS_AHEAD + 10)]
     for key in keys:
         keyspace.databases[0].set(key, b"old")
-    told = Told()
-    walk = SnapshotIterator(keyspace, told)
+    sink = RecordingSink()
+    iterator = SnapshotIterator(keyspace, sink)
     for count, key in enumerate(keys, 1):
         keyspace.databases[0].set(key, b"new")
-        assert walk.keys_written == count
-        assert walk.copied >= count
-        assert count - len(told.keys) < MAX_KEYS_AHEAD
-    walk.step(0)
-    assert told.keys == {(0, key): (b"old", None) for key in keys}
+        assert iterator.keys_written == count
+        assert iterator.copied >= count
+        assert count - len(sink.keys) < MAX_KEYS_AHEAD
+    iterator.step(0)
+    assert sink.keys == {(0, key): (b"old", None) for key in keys}
 
 
-def test_a_key_with_a_time_to_live_is_told_with_it_though_it_changes_before_its_turn():
+def test_a_key_that_changes_early_keeps_its_old_expiry():
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
     for key in (b"a", b"b"):
         keyspace.databases[0].set(key, b"old")
         keyspace.databases[0].set_expiry(key, NOW_MS + 1000)
-    told = Told()
-    walk = SnapshotIterator(keyspace, told)
+    sink = RecordingSink()
+    iterator = SnapshotIterator(keyspace, sink)
     keyspace.databases[0].set(b"a", b"new")
     keyspace.databases[0].set_expiry(b"b", NOW_MS + 5000)
-    walk.step(1 << 20)
-    assert told.keys == {(0, key): (b"old", NOW_MS + 1000) for key in (b"a", b"b")}
+    iterator.step(1 << 20)
+    assert sink.keys == {(0, key): (b"old", NOW_MS + 1000) for key in (b"a", b"b")}
 
 
-def test_two_walks_at_once_tell_what_each_found():
+def test_concurrent_snapshots_are_independent():
     keyspace = Keyspace(1)
     database = keyspace.databases[0]
     database.set(b"a", b"1")
-    first, second = Told(), Told()
-    first_walk = SnapshotIterator(keyspace, first)
+    first, second = RecordingSink(), RecordingSink()
+    first_iterator = SnapshotIterator(keyspace, first)
     database.set(b"a", b"2")
-    second_walk = SnapshotIterator(keyspace, second)
+    second_iterator = SnapshotIterator(keyspace, second)
     database.set(b"a", b"3")
-    first_walk.step(1 << 20)
-    second_walk.step(1 << 20)
+    first_iterator.step(1 << 20)
+    second_iterator.step(1 << 20)
     assert first.keys == {(0, b"a"): (b"1", None)}
     assert second.keys == {(0, b"a"): (b"2", None)}
 
 
-def test_a_stopped_walk_hears_of_no_more_changes():
+def test_a_stopped_snapshot_ignores_changes():
     keyspace = Keyspace(1)
     keyspace.databases[0].set(b"a", b"1")
-    told = Told()
-    walk = SnapshotIterator(keyspace, told)
-    walk.stop()
+    sink = RecordingSink()
+    iterator = SnapshotIterator(keyspace, sink)
+    iterator.stop()
     keyspace.databases[0].set(b"a", b"2")
-    assert walk.step(1)
-    assert told.keys == {}
+    assert iterator.step(1)
+    assert sink.keys == {}
 
 
-def test_an_expired_key_nobody_touched_is_told_with_its_expiry():
+def test_an_untouched_expired_key_is_written_with_its_expiry():
     keyspace = Keyspace(1)
     keyspace.now_ms, keyspace.expiry_mode = NOW_MS, ExpiryMode.HIDE
     keyspace.databases[0].set(b"a", b"1")
     keyspace.databases[0].set_expiry(b"a", NOW_MS - 1)
-    told = Told()
-    SnapshotIterator(keyspace, told).step(1)
-    assert told.keys == {(0, b"a"): (b"1", NOW_MS - 1)}
+    sink = RecordingSink()
+    SnapshotIterator(keyspace, sink).step(1)
+    assert sink.keys == {(0, b"a"): (b"1", NOW_MS - 1)}
 
 
 def large_values() -> list[Value]:
@@ -371,19 +371,19 @@ def alter(value: Value) -> None:
 @pytest.mark.parametrize("pieces_before", [0, 2])
 @pytest.mark.parametrize("value", large_values(), ids=lambda value: type(value).__name__)
 @pytest.mark.parametrize("change", ["alter", "delete", "replace", "rename and alter"])
-def test_a_change_to_a_large_value_does_not_have_it_told_at_once(
+def test_changing_a_large_value_does_not_write_it_all_at_once(
     value: Value, change: str, pieces_before: int
 ) -> None:
-    """Whether the walk has begun with it or not: that would hold up everybody."""
+    """That would stall the node, whether or not the iterator has started on the value."""
     keyspace = Keyspace(1)
     database = keyspace.databases[0]
     database.set(b"large", copy_value(value))
     before = plain_keyspace(keyspace)
     writer = RdbWriter()
     writer.header({})
-    walk = SnapshotIterator(keyspace, writer)
+    iterator = SnapshotIterator(keyspace, writer)
     for _ in range(pieces_before):
-        walk.step(1)
+        iterator.step(1)
     written = writer.take()
     match change:
         case "alter":
@@ -401,7 +401,7 @@ def test_a_change_to_a_large_value_does_not_have_it_told_at_once(
         alter(altered)
         assert plain(altered) != plain(value)
     assert not (at_once := writer.take())
-    while not walk.step(1):
+    while not iterator.step(1):
         pass
     writer.end()
     assert plain_keyspace(load(written + at_once + writer.take())) == before

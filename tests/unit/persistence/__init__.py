@@ -1,0 +1,1 @@
+"""Tests of the RDB, DUMP and AOF codecs."""

@@ -1,4 +1,4 @@
-"""The manifest: what it says, what it refuses, and the sets of files that a rewrite goes through."""
+"""Parsing and formatting the AOF manifest, and its changes during a rewrite."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ def test_a_rewrite_leaves_a_new_base_the_increments_since_and_a_history() -> Non
     ]
 
 
-def test_numbers_go_on_after_those_in_the_manifest() -> None:
+def test_sequence_numbers_continue_from_the_manifest() -> None:
     manifest = parse_manifest(b"# a comment\nfile a.5.incr.aof seq 5 type i later yes\n")
     assert manifest.files == (ManifestEntry("a.5.incr.aof", 5, FileKind.INCREMENT),)
     assert manifest.with_increment("a").increments[-1].name == "a.6.incr.aof"
 
 
 @pytest.mark.parametrize("name", ["with space.aof", 'with"quote.aof', "with\ttab.aof", "umlaut-\udcfc.aof"])
-def test_a_name_that_is_no_plain_word_stands_in_quotes(name: str) -> None:
+def test_names_with_special_characters_round_trip(name: str) -> None:
     manifest = Manifest().adopting(name)
     assert parse_manifest(manifest.format()) == manifest
 
@@ -61,7 +61,7 @@ def test_a_name_that_is_no_plain_word_stands_in_quotes(name: str) -> None:
         (b"file a seq 2 type i\nfile b seq 2 type i\n", "Found a non-monotonic sequence number", 2),
     ],
 )
-def test_a_manifest_that_makes_no_sense_is_refused_with_its_line(text: bytes, reason: str, line: int) -> None:
+def test_an_invalid_manifest_is_rejected_with_its_line_number(text: bytes, reason: str, line: int) -> None:
     with pytest.raises(ManifestError) as refused:
         parse_manifest(text)
     assert (str(refused.value), refused.value.line) == (reason, line)

@@ -1,4 +1,4 @@
-"""Reading the commands of an append-only file, however its bytes arrive and wherever they are damaged."""
+"""Parsing an AOF that is split, truncated or corrupt."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ commands = st.lists(st.lists(st.binary(max_size=60), min_size=1, max_size=5), ma
 
 
 @given(commands, st.lists(st.integers(0, 400), max_size=6))
-def test_however_the_file_is_cut_the_commands_are_the_same(sent: list[list[bytes]], cuts: list[int]) -> None:
+def test_chunk_boundaries_do_not_affect_the_commands(sent: list[list[bytes]], cuts: list[int]) -> None:
     encoded = [encode_command(argv) for argv in sent]
     data = b"#TS:1700000000\r\n" + b"#another\n".join(encoded)
     reader = AofReader()
@@ -27,7 +27,7 @@ def test_however_the_file_is_cut_the_commands_are_the_same(sent: list[list[bytes
     assert (reader.unfinished_bytes, reader.offset) == (0, len(data))
 
 
-def test_at_every_cut_what_is_whole_is_found_and_the_rest_is_unfinished() -> None:
+def test_truncated_input_yields_only_complete_commands() -> None:
     first, second = encode_command([b"SET", b"a", b"x" * 40]), encode_command([b"DEL", b"a"])
     for size in range(len(first) + len(second)):
         reader = AofReader()

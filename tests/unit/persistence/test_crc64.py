@@ -1,4 +1,4 @@
-"""The checksum against its definition: one bit after the other."""
+"""Compares the checksum with a bitwise reference implementation."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,7 +8,7 @@ from shoal.node.persistence.crc64 import crc64
 POLYNOMIAL = 0x95AC9329AC4BC9B5
 
 
-def by_the_bit(data: bytes, checksum: int = 0) -> int:
+def bitwise_crc(data: bytes, checksum: int = 0) -> int:
     for byte in data:
         checksum ^= byte
         for _ in range(8):
@@ -27,20 +27,20 @@ def test_the_check_value():
 def test_every_short_length_from_any_start():
     data = pseudo_random(1300)
     for size in (*range(20), *range(380, 420), *range(420, 1300, 29)):
-        assert crc64(data[:size], 0x123456789ABCDEF) == by_the_bit(data[:size], 0x123456789ABCDEF)
+        assert crc64(data[:size], 0x123456789ABCDEF) == bitwise_crc(data[:size], 0x123456789ABCDEF)
 
 
 def test_long_data():
     data = pseudo_random((1 << 16) + 1000)
-    assert crc64(data) == by_the_bit(data)
+    assert crc64(data) == bitwise_crc(data)
 
 
 @given(st.binary(max_size=1000), st.integers(1, 8), st.integers(0, 1000))
-def test_a_checksum_goes_on_over_any_division(data, repeat, at):
+def test_a_checksum_can_be_computed_in_parts(data, repeat, at):
     data *= repeat
     assert crc64(data[at:], crc64(data[:at])) == crc64(data)
 
 
 @given(st.binary(max_size=800))
-def test_any_buffer_will_do(data):
+def test_every_buffer_type_is_accepted(data):
     assert crc64(bytearray(data)) == crc64(memoryview(data)) == crc64(data)

@@ -1,4 +1,4 @@
-"""DUMP payloads: there and back, to and from real servers, and damaged ones."""
+"""DUMP payloads: round trips, exchange with real servers, and corruption."""
 
 import pytest
 from hypothesis import given, settings
@@ -30,7 +30,7 @@ def refusal(payload: bytes) -> str:
 
 @settings(deadline=None)
 @given(values)
-def test_a_value_comes_back_from_its_payload(value):
+def test_a_value_round_trips(value):
     assert plain(restore(dump(value))) == plain(value)
 
 
@@ -53,7 +53,7 @@ def test_any_altered_byte_breaks_the_checksum(value, at, difference):
 
 
 @pytest.mark.parametrize("payload", [b"", b"x", b"\x00" * 9, b"\x00" * 10])
-def test_what_is_too_short_or_unsealed_is_refused(payload):
+def test_a_payload_without_a_valid_footer_is_rejected(payload):
     assert refusal(payload) == WRONG_CHECKSUM
 
 
@@ -120,8 +120,8 @@ def real_payloads(tmp_path_factory):
 @needs(REDIS7_SERVER)
 @settings(max_examples=1500, deadline=None)
 @given(data=st.data())
-def test_mutants_of_real_payloads_are_refused_or_hold_together(real_payloads, data):
-    """A changed byte or two, a cut or a doubled piece, under a recomputed checksum."""
+def test_mutated_payloads_are_rejected_or_yield_valid_values(real_payloads, data):
+    """Mutants have changed bytes or are truncated, and carry a valid checksum."""
     body = bytearray(data.draw(st.sampled_from([body for body in real_payloads if len(body) < 20000])))
     for _ in range(data.draw(st.integers(1, 3))):
         at = data.draw(st.integers(0, min(len(body), 60) - 1) | st.integers(0, len(body) - 1))

@@ -1,4 +1,4 @@
-"""The instructions one by one, bytes that were never compressed, and what the library makes of both."""
+"""LZF instructions and invalid input, with and without liblzf."""
 
 from contextlib import suppress
 
@@ -16,7 +16,7 @@ needs_library = pytest.mark.skipif(not CAN_COMPRESS, reason="python-lzf is not i
 
 
 @READERS
-def test_literals_are_taken_as_they_are(read):
+def test_literals_are_copied(read):
     assert read(b"\x02abc\x00d", 4) == b"abcd"
 
 
@@ -26,7 +26,7 @@ def test_a_copy_goes_back_by_its_distance(read):
 
 
 @READERS
-def test_a_copy_may_overlap_what_it_puts_out(read):
+def test_a_copy_may_overlap_its_output(read):
     assert read(b"\x01ab\xe0\x03\x01", 14) == b"ab" + b"ab" * 6
     assert read(b"\x00a\xe0\x64\x00", 110) == b"a" * 110
 
@@ -66,7 +66,7 @@ def test_any_bytes_give_the_announced_size_or_an_error(data, size):
 
 @needs_library
 @given(st.binary(max_size=200), st.integers(0, 5000))
-def test_with_the_library_any_bytes_give_what_they_give_without(data, size):
+def test_both_decoders_agree_on_any_input(data, size):
     assert outcome(decompress, data, size) == outcome(decompress_in_python, data, size)
 
 
@@ -79,7 +79,7 @@ def outcome(read, data, size):
 
 @needs_library
 @given(st.lists(st.sampled_from([b"shoal", b"of", b"fish", b" ", b"\0\xff"]), max_size=300).map(b"".join))
-def test_what_is_compressed_is_smaller_and_read_back_by_both_ways(text):
+def test_compressed_data_is_smaller_and_round_trips(text):
     packed = compress(text, len(text) - 4) if len(text) > 4 else None
     if packed is not None:
         assert len(packed) <= len(text) - 4
@@ -90,6 +90,6 @@ def test_what_is_compressed_is_smaller_and_read_back_by_both_ways(text):
 
 
 @needs_library
-def test_what_repeats_itself_takes_little_room():
+def test_repetitive_strings_are_compressed_and_short_ones_are_not():
     assert len(encode_compressed(b"a word and another, " * 100)) < 100
     assert encode_compressed(b"as short as no other") == b"\x14as short as no other"

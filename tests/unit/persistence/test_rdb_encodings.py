@@ -1,4 +1,4 @@
-"""Compact encodings built by hand from their description, and every way to damage them."""
+"""Compact encodings, built from their specifications, and corruptions of them."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -138,7 +138,7 @@ def test_zipmaps_with_spare_bytes_long_lengths_and_many_fields():
         (zipmap, b"\x01\xff\xff"),
     ],
 )
-def test_what_does_not_hold_together_is_refused(decode, blob):
+def test_inconsistent_blobs_are_rejected(decode, blob):
     with pytest.raises(RdbError):
         decode(blob)
 

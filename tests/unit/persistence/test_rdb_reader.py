@@ -1,4 +1,4 @@
-"""Reading RDB data: what real servers wrote, in pieces of any size, and what nobody should write."""
+"""Reading RDB data: files of real servers, arbitrary chunking and hostile input."""
 
 from contextlib import suppress
 
@@ -74,7 +74,7 @@ def test_a_real_servers_file_loads_as_the_same_data(program, options, tmp_path):
 
 @pytest.mark.peers
 @needs(REDIS7_SERVER)
-def test_functions_facts_and_idle_times_of_a_real_file_are_told(tmp_path):
+def test_functions_auxiliary_fields_and_idle_times_are_read(tmp_path):
     code = b"#!lua name=mine\nredis.register_function('f', function() return 1 end)"
     options = ("--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
     with real_server(REDIS7_SERVER, tmp_path, *options) as client:
@@ -138,7 +138,7 @@ def test_a_checksum_of_zero_was_not_computed():
     assert events_of(sealed(b"")[:-8] + bytes(8)) == []
 
 
-def test_a_wrong_checksum_is_refused_unless_it_is_not_to_be_checked():
+def test_a_wrong_checksum_is_rejected_unless_verification_is_off():
     data = sealed(b"\x00\x01k\x01v")[:-8] + b"\x01" * 8
     assert "checksum" in refusal(data)
     reader = RdbReader(verify_checksum=False)
@@ -167,7 +167,7 @@ def test_attributes_belong_to_the_next_key_only():
     ]
 
 
-def test_a_modules_own_data_and_slot_hints_are_passed_over():
+def test_module_data_and_slot_hints_are_skipped():
     module = (
         b"\xf7\x40\x99\x02\x01"
         + b"\x01\x05"
@@ -185,8 +185,8 @@ def test_a_modules_own_data_and_slot_hints_are_passed_over():
     assert plain_keyspace(load(data, chunk=1)) == {(0, b"k"): (b"v", None)}
 
 
-def test_what_redis_8_notes_about_a_key_is_passed_over():
-    """That it is not to be evicted, and what a module says may be ignored."""
+def test_key_metadata_of_redis_8_is_skipped():
+    """This covers the no-evict flag and optional module metadata."""
     metadata = b"\xf3\x02" + b"\x01abc" + b"\x02\x05\x00" + b"\x09def" + b"\x05\x02xy\x01\x07\x00"
     data = sealed(b"\xfc" + bytes(7) + b"\x7f" + b"\xf1" + metadata + b"\x00\x01k\x01v", 17)
     assert events_of(data) == [RdbEntry(0, b"k", b"v", 0x7F << 56, None, None)]
@@ -218,13 +218,13 @@ def test_every_form_of_a_hash_whose_fields_expire_is_read(version, body):
     assert entry.value.expiries.at == {b"a": 1280}
 
 
-def test_a_container_without_elements_is_told_as_such_and_takes_its_expiry_along():
+def test_an_empty_container_is_reported_and_consumes_its_expiry():
     events = events_of(sealed(b"\xfc" + bytes(8) + b"\x01\x05empty\x00" + b"\x00\x01k\x01v"))
     assert events == [EmptyKey(0, b"empty"), RdbEntry(0, b"k", b"v", None, None, None)]
 
 
-def test_a_large_value_is_kept_as_it_comes_and_not_read_anew():
-    """Fed in pieces, what waits between two feeds is less than one element, however long the list."""
+def test_a_large_value_is_parsed_incrementally():
+    """Less than one element stays buffered between feeds, however long the list is."""
     elements = b"".join(b"\x0a%010d" % number for number in range(20000))
     data = sealed(b"\x01\x04list\x80" + (20000).to_bytes(4, "big") + elements)
     reader = RdbReader()
@@ -239,7 +239,7 @@ def test_a_large_value_is_kept_as_it_comes_and_not_read_anew():
 
 
 @pytest.mark.parametrize(
-    ("body", "words"),
+    ("body", "message"),
     [
         (b"\x15\x01s\x01\x01k\x00", "'s': a stream's node has no id for a key"),
         (b"\x07\x01m\x00", "'m': it holds a module's value"),
@@ -269,12 +269,12 @@ def test_a_large_value_is_kept_as_it_comes_and_not_read_anew():
         (b"\xf7\x01\x02\x01\x09", "item 9 in a module"),
     ],
 )
-def test_what_cannot_be_is_refused_with_the_reason(body, words):
-    assert words in refusal(sealed(body))
+def test_invalid_data_is_rejected_with_the_reason(body, message):
+    assert message in refusal(sealed(body))
 
 
 @pytest.mark.parametrize(
-    ("body", "words"),
+    ("body", "message"),
     [
         (b"\x17\x01p\x00", "'p': it holds a path hash (Valkey 9.2), which is not supported"),
         (b"\x18\x01s\x00", "'s': it is of an unknown object type 24"),
@@ -283,8 +283,8 @@ def test_what_cannot_be_is_refused_with_the_reason(body, words):
         (b"\xf1\x00", "opcode 241"),
     ],
 )
-def test_numbers_in_valkeys_data_are_meant_as_valkey_means_them(body, words):
-    assert words in refusal(sealed(body, 81))
+def test_valkey_files_use_valkeys_type_and_opcode_numbers(body, message):
+    assert message in refusal(sealed(body, 81))
 
 
 def test_an_announced_size_takes_no_memory_until_the_bytes_are_there():
@@ -327,13 +327,13 @@ def test_mutants_of_real_files_give_rdb_errors_or_keys(real_files, data):
 
 @settings(max_examples=500)
 @given(st.binary(max_size=200), st.integers(1, 50))
-def test_random_bytes_are_treated_alike_however_they_come(body, chunk):
+def test_chunking_does_not_affect_the_result_for_random_bytes(body, chunk):
     data = sealed(body)
     assert outcome(data, len(data)) == outcome(data, chunk)
 
 
 def outcome(data: bytes, chunk: int) -> object:
-    """Keys and end of a file fed in pieces; after an error only that there was one."""
+    """Feed a file in chunks. Returns its values and end state, or the error."""
     reader = RdbReader()
     keys = []
     try:

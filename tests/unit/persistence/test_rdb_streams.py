@@ -1,4 +1,4 @@
-"""Streams in RDB data: all three forms are read, and damage is refused by name before it costs anything."""
+"""Streams in RDB data: every version is read, and corruption is rejected with a reason."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def time_of(unix_ms: int) -> bytes:
 
 
 def stream_data(kind: int = rdb.STREAM_2, **changes: Any) -> bytes:
-    """A stream of one node, one group and one consumer with one pending entry, parts of it changed."""
+    """Encode a stream with one node, group, consumer and pending entry. `changes` overrides parts."""
     nodes = changes.get("nodes", [(an_id(5), pack(NODE))])
     data = lengths(len(nodes)) + b"".join(encode_string(key) + encode_string(node) for key, node in nodes)
     data += lengths(changes.get("length", 2), changes.get("last_id", 9), 0)
@@ -55,10 +55,10 @@ def stream_data(kind: int = rdb.STREAM_2, **changes: Any) -> bytes:
         data += b"".join(an_id(entry) + time_of(SEEN_MS - 1) + lengths(4) for entry in pending)
         consumers = changes.get("consumers", [(b"alice", [5])])
         data += lengths(len(consumers))
-        for consumer, theirs in consumers:
+        for consumer, assigned in consumers:
             data += encode_string(consumer) + time_of(SEEN_MS)
             data += time_of(SEEN_MS - 1) if kind >= rdb.STREAM_3 else b""
-            data += lengths(len(theirs)) + b"".join(map(an_id, theirs))
+            data += lengths(len(assigned)) + b"".join(map(an_id, assigned))
         if kind == rdb.STREAM_5:
             released = changes.get("released", [])
             data += lengths(len(released)) + b"".join(map(an_id, released))
@@ -77,7 +77,7 @@ def read(kind: int, data: bytes) -> Stream:
 
 
 @pytest.mark.parametrize("kind", [rdb.STREAM, rdb.STREAM_2, rdb.STREAM_3, rdb.STREAM_4, rdb.STREAM_5])
-def test_every_form_is_read(kind: int) -> None:
+def test_every_version_is_read(kind: int) -> None:
     stream = read(kind, stream_data(kind))
     assert list(stream.entries()) == [(5 << 64, [b"f", b"a"]), (7 << 64, [b"g", b"c"])]
     assert (len(stream), stream.last_id, stream.first_id) == (2, 9 << 64, 5 << 64)
@@ -104,16 +104,16 @@ def test_a_released_entry_is_pending_for_a_consumer_without_a_name() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 1, 3, 1 << 40])
-def test_the_length_of_a_stream_is_the_number_of_its_entries_whatever_is_written(length: int) -> None:
+def test_the_stored_length_of_a_stream_is_ignored(length: int) -> None:
     assert len(read(rdb.STREAM_2, stream_data(length=length))) == 2
 
 
-def test_what_is_written_is_the_second_form() -> None:
+def test_streams_are_written_in_version_2() -> None:
     stream = read(rdb.STREAM_2, stream_data())
     assert encode_value(stream) == (bytes((rdb.STREAM_2,)), stream_data())
 
 
-def test_a_node_may_begin_below_what_was_deleted_in_the_one_before() -> None:
+def test_a_node_may_start_below_a_deleted_id_of_the_previous_node() -> None:
     """XDEL takes 7-0 away, XSETID steps back to 5-1, and XADD puts 6-0 into a new node."""
     first = pack([1, 1, 1, b"f", 0, 2, 0, 0, b"a", 4, 3, 2, 0, b"b", 4])
     second = pack([1, 0, 1, b"f", 0, 2, 0, 0, b"c", 4])
@@ -128,7 +128,7 @@ def test_an_unknown_count_stays_unknown() -> None:
 
 
 def test_counts_that_wrapped_around_are_kept() -> None:
-    """Redis counts in 64 bits, and XSETID sets the count to what the next XADD makes overflow."""
+    """Redis counts in 64 bits, and XSETID can make the next XADD overflow the count."""
     stream = read(rdb.STREAM_2, stream_data(entries_added=1 << 63))
     assert stream.entries_added == -(1 << 63)
     assert encode_value(stream)[1] == stream_data(entries_added=1 << 63)
@@ -137,8 +137,8 @@ def test_counts_that_wrapped_around_are_kept() -> None:
 def test_a_stream_that_arrives_byte_by_byte_is_read() -> None:
     data = stream_data()
     reader, received = ValueReader(rdb.STREAM_2), b""
-    for place in range(len(data) - 1):
-        received += data[place : place + 1]
+    for index in range(len(data) - 1):
+        received += data[index : index + 1]
         source = RdbSource(received)
         with pytest.raises(NeedMore):
             reader.read(source)
@@ -147,13 +147,13 @@ def test_a_stream_that_arrives_byte_by_byte_is_read() -> None:
     assert encode_value(stream)[1] == data
 
 
-def node_with(place: int, *elements: int | bytes) -> list[tuple[bytes, bytes]]:
-    """The node with other elements from one place on."""
-    return [(an_id(5), pack([*NODE[:place], *elements, *NODE[place + len(elements) :]]))]
+def node_with(index: int, *elements: int | bytes) -> list[tuple[bytes, bytes]]:
+    """Return NODE with the elements from `index` on replaced."""
+    return [(an_id(5), pack([*NODE[:index], *elements, *NODE[index + len(elements) :]]))]
 
 
 @pytest.mark.parametrize(
-    ("changes", "words"),
+    ("changes", "message"),
     [
         ({"nodes": [(b"short", pack(NODE))]}, "no id for a key"),
         ({"nodes": [(an_id(5), b"\x07\0\0\0\0\0\xff")]}, "cut off or damaged"),
@@ -179,8 +179,8 @@ def node_with(place: int, *elements: int | bytes) -> list[tuple[bytes, bytes]]:
         ({"consumers": [(b"alice", [5]), (b"alice", [])]}, "Duplicate stream consumer"),
     ],
 )
-def test_damage_is_refused_by_name(changes: dict[str, Any], words: str) -> None:
-    with pytest.raises(RdbError, match=words):
+def test_corruption_is_rejected_with_the_reason(changes: dict[str, Any], message: str) -> None:
+    with pytest.raises(RdbError, match=message):
         read(rdb.STREAM_2, stream_data(**changes))
 
 

@@ -1,4 +1,4 @@
-"""Writing RDB data: what real servers make of it, and what comes back."""
+"""Writing RDB data, and loading it into Shoal and into real servers."""
 
 import time
 from random import Random
@@ -41,7 +41,7 @@ def keyspace_of(content) -> Keyspace:
 
 @settings(deadline=None)
 @given(keyspaces, st.booleans(), st.booleans(), st.integers(1, 100))
-def test_what_is_written_is_read_back(content, checksum, compress, chunk):
+def test_a_keyspace_round_trips(content, checksum, compress, chunk):
     keyspace = keyspace_of(content)
     data = save(keyspace, checksum=checksum, compress=compress)
     assert plain_keyspace(load(data, chunk=chunk)) == plain_keyspace(keyspace)
@@ -49,7 +49,7 @@ def test_what_is_written_is_read_back(content, checksum, compress, chunk):
 
 
 @pytest.mark.parametrize("compress", [False, True])
-def test_strings_of_every_length_are_written_whole_beside_keys_of_other_kinds(compress):
+def test_strings_of_every_length_round_trip_among_other_types(compress):
     keyspace = Keyspace(2)
     keyspace.now_ms = NOW_MS
     for database in keyspace.databases:
@@ -63,11 +63,11 @@ def test_strings_of_every_length_are_written_whole_beside_keys_of_other_kinds(co
     for budget in (1, 100, 1 << 20):
         writer = RdbWriter(compress=compress)
         writer.header({})
-        walk = SnapshotIterator(keyspace, writer)
-        while not walk.step(budget):
+        iterator = SnapshotIterator(keyspace, writer)
+        while not iterator.step(budget):
             pass
         writer.end()
-        assert walk.keys_written == walk.total == len(keyspace)
+        assert iterator.keys_written == iterator.total == len(keyspace)
         assert plain_keyspace(load(writer.take())) == plain_keyspace(keyspace)
 
 
@@ -112,10 +112,10 @@ def test_a_real_server_loads_our_file_as_the_same_data(program, tmp_path):
         fill(client)
         client.save()
     keyspace = load((tmp_path / "dump.rdb").read_bytes())
-    facts = {b"redis-ver": b"7.0.15", b"redis-bits": b"64", b"ctime": b"1700000000", b"used-mem": b"1"}
+    auxiliary = {b"redis-ver": b"7.0.15", b"redis-bits": b"64", b"ctime": b"1700000000", b"used-mem": b"1"}
     function = b"#!lua name=mine\nredis.register_function('f', function() return 1 end)"
     keyspace.functions = (function,)
-    save = SnapshotEncoder.rdb(keyspace, facts, compress=True)
+    save = SnapshotEncoder.rdb(keyspace, auxiliary, compress=True)
     with (tmp_path / "dump.rdb").open("wb") as file:
         while not save.done:
             file.write(save.step(10_000))
@@ -126,7 +126,7 @@ def test_a_real_server_loads_our_file_as_the_same_data(program, tmp_path):
         assert client.fcall("f", 0) == 1
 
 
-def test_a_save_holds_what_was_there_at_its_creation_and_only_the_slots_asked_for():
+def test_a_snapshot_holds_the_initial_state_of_the_chosen_slots():
     keyspace = Keyspace(2)
     for number in range(100):
         keyspace.databases[number % 2].set(b"key %d" % number, b"before")
@@ -144,7 +144,7 @@ def test_a_save_holds_what_was_there_at_its_creation_and_only_the_slots_asked_fo
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "noeviction"])
-def test_where_eviction_goes_by_it_a_save_tells_how_much_keys_were_used(policy):
+def test_last_access_is_saved_if_the_eviction_policy_uses_it(policy):
     rules = LfuSettings(Random(1)) if policy == "allkeys-lfu" else None
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
@@ -159,18 +159,18 @@ def test_where_eviction_goes_by_it_a_save_tells_how_much_keys_were_used(policy):
         set_idle_seconds(database, key, 3000)
     save = SnapshotEncoder.rdb(keyspace, {})
     entries = [event for event in RdbReader().feed(save.step(1 << 30)) if isinstance(event, RdbEntry)]
-    told = {"allkeys-lru": (3000, None), "allkeys-lfu": (None, 77), "noeviction": (None, None)}[policy]
-    assert [(entry.idle_seconds, entry.frequency) for entry in entries] == [told, told]
+    expected = {"allkeys-lru": (3000, None), "allkeys-lfu": (None, 77), "noeviction": (None, None)}[policy]
+    assert [(entry.idle_seconds, entry.frequency) for entry in entries] == [expected, expected]
 
 
 @needs(REDIS7_SERVER)
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu"])
-def test_redis_knows_how_much_keys_were_used_from_our_file_and_we_from_its(policy, tmp_path):
+def test_last_access_survives_a_round_trip_through_redis(policy, tmp_path):
     options = ("--maxmemory-policy", policy)
-    word, told = ("IDLETIME", 3000) if policy.endswith("lru") else ("FREQ", 77)
+    option, expected = ("IDLETIME", 3000) if policy.endswith("lru") else ("FREQ", 77)
     with real_server(REDIS7_SERVER, tmp_path, *options) as client:
         client.set("source", "value")
-        client.execute_command("RESTORE", "key", 3_600_000, client.dump("source"), word, told)
+        client.execute_command("RESTORE", "key", 3_600_000, client.dump("source"), option, expected)
         client.save()
     keyspace = Keyspace(16)
     keyspace.now_ms = int(time.time() * 1000)
@@ -179,10 +179,10 @@ def test_redis_knows_how_much_keys_were_used_from_our_file_and_we_from_its(polic
     RdbLoader(keyspace).apply(RdbReader().feed((tmp_path / "dump.rdb").read_bytes()))
     (tmp_path / "dump.rdb").write_bytes(SnapshotEncoder.rdb(keyspace, {}).step(1 << 30))
     with real_server(REDIS7_SERVER, tmp_path, *options) as client:
-        assert told <= client.execute_command("OBJECT", word, "key") < told + 60
+        assert expected <= client.execute_command("OBJECT", option, "key") < expected + 60
 
 
-def test_a_save_given_up_is_forgotten():
+def test_a_stopped_encoder_detaches_from_the_keyspace():
     keyspace = Keyspace(1)
     keyspace.databases[0].set(b"key", b"before")
     save = SnapshotEncoder.rdb(keyspace, {})
@@ -208,7 +208,7 @@ def test_a_primary_drops_expired_keys_at_load_and_a_replica_keeps_them(keep_expi
     assert len(loader.expired) == 3 - len(expected)
 
 
-def test_facts_functions_and_idle_times_are_kept():
+def test_auxiliary_fields_functions_and_idle_times_are_loaded():
     writer = RdbWriter()
     writer.header({b"repl-id": b"f" * 40, b"repl-offset": b"17"})
     writer.function(b"#!lua name=mine")
@@ -222,7 +222,7 @@ def test_facts_functions_and_idle_times_are_kept():
     assert keyspace.databases[0].access_table(b"k")[b"k"] == NOW_MS - 60_000
 
 
-def test_a_database_we_have_not_and_a_key_met_twice_are_refused():
+def test_an_unknown_database_or_a_duplicate_key_is_rejected():
     entry = RdbEntry(0, b"k", b"v", None, None, None)
     with pytest.raises(RdbError, match="twice"):
         RdbLoader(Keyspace(1)).apply([entry, entry])
@@ -237,7 +237,7 @@ def test_a_database_we_have_not_and_a_key_met_twice_are_refused():
 
 
 @pytest.mark.parametrize("at", range(1, 60))
-def test_a_key_met_twice_among_many_short_strings_is_refused_as_well(at):
+def test_a_duplicate_in_a_batch_of_short_strings_is_rejected(at):
     writer = RdbWriter()
     writer.header({})
     for number in (*range(60), 60 - at, *range(60, 80)):
@@ -248,7 +248,7 @@ def test_a_key_met_twice_among_many_short_strings_is_refused_as_well(at):
 
 
 @pytest.mark.parametrize("is_watched", [False, True])
-def test_short_strings_are_loaded_many_at_a_time_as_they_are_one_by_one(is_watched):
+def test_loading_a_batch_equals_loading_keys_one_by_one(is_watched):
     values = {b"%bkey:%d" % (b"{tag}" * (n % 3 == 0), n): b"value:%d" % n for n in range(500)}
     one_by_one, together = Keyspace(1), Keyspace(1)
     for keyspace in (one_by_one, together):
@@ -257,11 +257,11 @@ def test_short_strings_are_loaded_many_at_a_time_as_they_are_one_by_one(is_watch
             keyspace.databases[0].set(b"{tag}%d" % number, b"was there")
         keyspace.databases[0].scan(0, 10)
     new: dict[Keyspace, list[bytes]] = {one_by_one: [], together: []}
-    walks = []
+    iterators = []
     if is_watched:
         for keyspace, keys in new.items():
             keyspace.on_new_key = lambda index, key, keys=keys: keys.append(key)
-            walks.append(SnapshotIterator(keyspace, RdbWriter()))
+            iterators.append(SnapshotIterator(keyspace, RdbWriter()))
     RdbLoader(one_by_one).apply(RdbEntry(0, key, value, None, None, None) for key, value in values.items())
     loader = RdbLoader(together)
     loader.apply([ShortStrings(0, values)])

@@ -1,4 +1,4 @@
-"""A replica's end of a connection, whatever pieces the primary's bytes come in."""
+"""The replica's side of PSYNC, with input split at any point."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def encoded(*commands: list[bytes]) -> bytes:
 
 
 def cut(data: bytes, sizes: list[int]) -> list[bytes]:
-    """The data in pieces of these sizes, the rest as the last."""
+    """Split data into pieces of these sizes, plus the remainder."""
     pieces = []
     for size in sizes:
         pieces.append(data[:size])
@@ -42,7 +42,7 @@ def cut(data: bytes, sizes: list[int]) -> list[bytes]:
 
 
 def run(data: bytes, sizes: list[int]) -> tuple[list[LinkEvent], bytes, bytes]:
-    """The events of a whole connection, the bytes of its snapshot and those of its stream."""
+    """Return a connection's other events, its snapshot and its replication stream."""
     link = PsyncClient(INTRODUCTION)
     events = [event for piece in cut(data, sizes) for event in link.feed(piece)]
     snapshot = b"".join(event.data for event in events if isinstance(event, SnapshotPart))
@@ -51,7 +51,7 @@ def run(data: bytes, sizes: list[int]) -> tuple[list[LinkEvent], bytes, bytes]:
     return others, snapshot, stream
 
 
-def test_a_replica_introduces_itself_before_it_asks() -> None:
+def test_psync_is_sent_after_all_handshake_replies() -> None:
     link = PsyncClient(Introduction(7001, ID, 1235, "10.0.0.1", "user", "secret"))
     assert link.open() == encoded(
         [b"PING"],
@@ -67,7 +67,7 @@ def test_a_replica_introduces_itself_before_it_asks() -> None:
 
 
 @given(st.binary(max_size=200), st.binary(max_size=100), st.booleans(), st.lists(st.integers(1, 60)))
-def test_snapshot_and_stream_are_told_apart_however_they_are_cut(
+def test_snapshot_and_stream_are_separated_for_any_chunking(
     snapshot: bytes, stream: bytes, uses_mark: bool, sizes: list[int]
 ) -> None:
     if uses_mark:
@@ -83,7 +83,7 @@ def test_snapshot_and_stream_are_told_apart_however_they_are_cut(
 
 
 @given(st.binary(max_size=100), st.lists(st.integers(1, 30)))
-def test_a_stream_continues_at_once(stream: bytes, sizes: list[int]) -> None:
+def test_the_stream_directly_follows_continue(stream: bytes, sizes: list[int]) -> None:
     events, _, got = run(GREETING + b"+CONTINUE " + b"b" * 40 + b"\r\n" + stream, sizes)
     assert events[1:] == [Continues("b" * 40)]
     assert got == stream
@@ -101,7 +101,7 @@ def test_a_stream_continues_at_once(stream: bytes, sizes: list[int]) -> None:
         b"x" * 70_000,
     ],
 )
-def test_an_answer_that_makes_no_sense_ends_the_connection(answer: bytes) -> None:
+def test_an_invalid_psync_reply_ends_the_connection(answer: bytes) -> None:
     link = PsyncClient(INTRODUCTION)
     events = link.feed(GREETING + answer)
     assert isinstance(events[-1], Failed)

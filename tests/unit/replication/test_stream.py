@@ -1,4 +1,4 @@
-"""The stream's bytes, the backlog that keeps their end, and the history that says whose they are."""
+"""The encoding of the replication stream, the backlog and the history."""
 
 from __future__ import annotations
 
@@ -14,26 +14,27 @@ from shoal.node.replication.history import NO_REPLID, History
 from shoal.node.replication.stream import DatabaseSelector, Operations, command_size, render
 from shoal.node.resp.writer import encode_command
 
-words = st.lists(st.binary(max_size=300), min_size=1, max_size=12)
+commands = st.lists(st.binary(max_size=300), min_size=1, max_size=12)
 
 
 def encoded(*commands: list[bytes]) -> bytes:
     return b"".join(map(encode_command, commands))
 
 
-def told(reader: DatabaseSelector, operations: Operations) -> bytes:
-    return reader.take(operations, render(operations))
+def propagated(selector: DatabaseSelector, operations: Operations) -> bytes:
+    return selector.take(operations, render(operations))
 
 
-@given(words)
+@given(commands)
 def test_the_size_of_a_command_is_that_of_its_encoding(command: list[bytes]) -> None:
     assert command_size(command) == len(encode_command(command))
 
 
 def test_the_database_is_selected_only_when_it_changes() -> None:
-    reader = DatabaseSelector()
+    selector = DatabaseSelector()
     stream = b"".join(
-        told(reader, [(database, (b"SET", b"key", b"%d" % n))]) for n, database in enumerate((2, 2, 0))
+        propagated(selector, [(database, (b"SET", b"key", b"%d" % n))])
+        for n, database in enumerate((2, 2, 0))
     )
     assert stream == encoded(
         [b"SELECT", b"2"],
@@ -44,8 +45,8 @@ def test_the_database_is_selected_only_when_it_changes() -> None:
     )
 
 
-def test_what_one_command_did_in_several_steps_is_one_transaction() -> None:
-    stream = told(DatabaseSelector(), [(0, (b"DEL", b"a")), (1, (b"DEL", b"b"))])
+def test_several_writes_of_one_command_become_a_transaction() -> None:
+    stream = propagated(DatabaseSelector(), [(0, (b"DEL", b"a")), (1, (b"DEL", b"b"))])
     assert stream == encoded(
         [b"SELECT", b"0"],
         [b"MULTI"],
@@ -66,7 +67,7 @@ def _blocks_of(request: pytest.FixtureRequest) -> Iterator[None]:
 @pytest.mark.usefixtures("_blocks_of")
 @given(st.lists(st.binary(max_size=40)), st.integers(1, 60), st.integers(0, 1000), st.integers(1, 100))
 def test_the_backlog_holds_exactly_the_last_bytes(
-    parts: list[bytes], size: int, start: int, most: int
+    parts: list[bytes], size: int, start: int, limit: int
 ) -> None:
     backlog = Backlog(size, start)
     for part in parts:
@@ -77,12 +78,12 @@ def test_the_backlog_holds_exactly_the_last_bytes(
         held = max(start + 1, start + len(stream) - size + 1) <= offset <= start + len(stream) + 1
         assert backlog.holds(offset) == held
         if held:
-            assert backlog.read_from(offset, most) == stream[offset - start - 1 :][:most]
+            assert backlog.read_from(offset, limit) == stream[offset - start - 1 :][:limit]
 
 
 @pytest.mark.usefixtures("_blocks_of")
 @given(st.lists(st.binary(min_size=1, max_size=40)), st.integers(1, 60), st.data())
-def test_what_somebody_still_has_to_get_is_held_whatever_the_size(
+def test_retained_bytes_are_kept_beyond_the_backlog_size(
     parts: list[bytes], size: int, data: st.DataObject
 ) -> None:
     backlog, stream = Backlog(size, 0), b"".join(parts)
@@ -98,8 +99,8 @@ def test_what_somebody_still_has_to_get_is_held_whatever_the_size(
     assert len(backlog) == min(size, len(stream))
 
 
-def test_a_backlog_neither_grows_nor_shrinks_by_being_copied() -> None:
-    """Whatever is copied is there twice for a moment, which shows as a peak."""
+def test_the_backlog_grows_and_shrinks_without_copying() -> None:
+    """A copy would briefly double the memory, which shows as a peak."""
     size, held = 300_000, 4_000_000
     backlog = Backlog(size, 0)
     backlog.keep_from(1)
@@ -111,8 +112,8 @@ def test_a_backlog_neither_grows_nor_shrinks_by_being_copied() -> None:
             tracemalloc.reset_peak()
             backlog.keep_from(kept)
             backlog.append(b"x" * 1000)
-            most = len(backlog) + 3 * BLOCK_BYTES
-            assert tracemalloc.get_traced_memory()[1] <= most * 9 // 8, "a bytearray has room to spare"
+            limit = len(backlog) + 3 * BLOCK_BYTES
+            assert tracemalloc.get_traced_memory()[1] <= limit * 9 // 8, "a bytearray has room to spare"
         backlog.keep_from(None)
         assert len(backlog) == size
         assert tracemalloc.get_traced_memory()[0] <= (size + 2 * BLOCK_BYTES) * 9 // 8
@@ -135,11 +136,11 @@ def history_at(offset: int) -> History:
     return history
 
 
-def test_without_a_backlog_nobody_continues() -> None:
+def test_a_partial_resync_needs_a_backlog() -> None:
     assert not History("a" * 40).continues("a" * 40, 1)
 
 
-def test_after_a_promotion_the_old_id_continues_up_to_what_is_shared() -> None:
+def test_the_old_id_is_valid_up_to_the_promotion() -> None:
     history = history_at(50)
     history.shift("b" * 40)
     history.feed(b"y" * 10)
@@ -150,7 +151,7 @@ def test_after_a_promotion_the_old_id_continues_up_to_what_is_shared() -> None:
     assert not history.continues("c" * 40, 51)
 
 
-def test_a_snapshot_replaces_the_past() -> None:
+def test_a_full_sync_replaces_the_history() -> None:
     history = history_at(50)
     history.shift("b" * 40)
     history.adopt("c" * 40, 7)

@@ -1,0 +1,1 @@
+"""Tests of the node's files, including disk faults and crashes."""

@@ -1,4 +1,4 @@
-"""A node with an append-only file and no sockets: real files, effects carried out in order, any disk."""
+"""A node with an AOF and no sockets. It performs its effects on real files, through any `Disk`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DATABASES = 2
 
 
 class AofNode:
-    """Started from what is in the folder, as `shoal-server --appendonly yes` would be."""
+    """Behaves like `shoal-server --appendonly yes` in the given folder."""
 
     def __init__(self, folder: Path, disk: Disk | None = None, **directives: Any) -> None:
         builtin_commands.load()
@@ -38,7 +38,7 @@ class AofNode:
         )
         log = Log("", "nothing")
         self.now = 0.0
-        """Seconds, as the append-only file sees them."""
+        """The AOF's clock, in seconds."""
         self.append_only = AppendOnlyFile(self.server, log, disk, lambda: self.now)
         self.node = Node(self.server, log, None, self.append_only)
         self.server.config.on_change(["appendonly"], self.append_only.apply_config)
@@ -46,54 +46,54 @@ class AofNode:
         self.reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")
 
     def load(self) -> None:
-        """Have the data that the files hold."""
+        """Replace the dataset with the AOF's."""
         self.server.keyspace.flush()
         load_at_once(AofLoader(self.server, self.append_only.directory, Log("", "nothing")).run())
 
     def start(self) -> None:
-        """Load what is there, and go on with it."""
+        """Load the AOF and open it for appending."""
         self.load()
         self.append_only.open_at_start()
 
-    def run(self, *words: str | int | bytes) -> Any:
-        """One turn with one command of a client: its reply, an error as its text; None if none came."""
-        return self.run_all([words])[0]
+    def run(self, *command: str | int | bytes) -> Any:
+        """Run one command in one turn. Returns its reply, the text of an error, or None."""
+        return self.run_all([command])[0]
 
     def run_all(self, commands: Sequence[Sequence[str | int | bytes]]) -> list[Any]:
-        """One turn with several commands."""
-        for words in commands:
-            argv = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+        """Run several commands in one turn."""
+        for command in commands:
+            argv = [
+                argument if isinstance(argument, bytes) else str(argument).encode() for argument in command
+            ]
             self.server.receive(self.session, encode_command(argv))
         self.node.perform_effects()
         return [self.reply() for _ in commands]
 
     def reply(self) -> Any:
-        """The next reply that left."""
         self.reader.feed(b"".join(self.session.out))
         self.session.out.clear()
         found = self.reader.gets()
         return str(found) if isinstance(found, hiredis.ReplyError) else None if found is False else found
 
     async def rewrite_done(self) -> None:
-        """Wait for the rewrite that runs, if one does, and for what follows from it."""
+        """Wait for any running rewrite and the tasks that it starts."""
         while self.server.aof.rewriting_since is not None:
             await trio.lowlevel.checkpoint()
         await trio.testing.wait_all_tasks_blocked()
 
     def tick(self, seconds: float = 0.1) -> None:
-        """What a running node does a few times a second, so much later."""
+        """Advance the clock and run the AOF's periodic work."""
         self.now += seconds
         self.append_only.tick()
         self.node.perform_effects()
 
     @property
     def digest(self) -> str:
-        """What the data are."""
         return keyspace_digest(self.server.keyspace).hex()
 
 
 def loaded(folder: Path, **directives: Any) -> AofNode:
-    """A node that found these files."""
+    """Return a new node that has loaded the AOF in `folder`."""
     node = AofNode(folder, **directives)
     node.load()
     return node

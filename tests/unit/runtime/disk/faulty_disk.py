@@ -1,4 +1,4 @@
-"""A disk that fails, fills up or stops the machine at a chosen call."""
+"""A disk that fails, fills up or crashes the machine at a chosen call."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _pids = count(100_000)
 
 
 class Crash(BaseException):
-    """The machine stops here."""
+    """A simulated power loss."""
 
 
 class FaultyDisk(Disk):
-    """The real disk until the call numbered `at`; then `fault` decides.
+    """Behaves like the real disk, but injects `fault` at call number `at`.
 
-    A crash loses, of every file, what was not made durable, as a machine without power does. Nothing really
-    waits for a disk: what is durable is kept account of here.
+    A crash loses everything that was not fsynced. An fsync is only recorded, so tests never wait for the
+    disk.
     """
 
     def __init__(self, at: int = -1, fault: str = "none") -> None:
@@ -36,13 +36,13 @@ class FaultyDisk(Disk):
         self.fault = fault
         self.calls: list[str] = []
         self._lock = RLock()
-        """A machine stops before a call or after it: not while what it made durable is still to be noted."""
+        """Keeps a crash from happening between a call and its bookkeeping."""
         self._paths: dict[int, Path] = {}
         """By descriptor."""
         self._durable: dict[Path, int] = {}
         """How much of each file written so far is durable."""
-        self._unsettled: list[tuple[Path, Path, bytes | None]] = []
-        """Renames whose folder is not durable yet: from, to, and what the latter name stood for."""
+        self._unsynced_renames: list[tuple[Path, Path, bytes | None]] = []
+        """Renames whose folder is not fsynced: old path, new path and the replaced contents."""
 
     def _call(self, name: str, action: Callable[[], T]) -> T:
         with self._lock:
@@ -50,24 +50,24 @@ class FaultyDisk(Disk):
             self.calls.append(name)
             if self.fault == "crash" and 0 <= self.at <= number:
                 if number == self.at:
-                    self.lose_what_is_not_durable()
-                raise Crash  # also to whoever else is at it in a thread: nothing goes on after the end
+                    self.lose_unsynced()
+                raise Crash  # in every thread: nothing continues after a crash
             if number == self.at and self.fault != "short":
                 raise OSError(getattr(errno, self.fault), os.strerror(getattr(errno, self.fault)))
             return action()
 
-    def lose_what_is_not_durable(self) -> None:
-        """What a machine without power forgets."""
-        for path, size in list(self._durable.items()):  # a thread may be at it
+    def lose_unsynced(self) -> None:
+        """Undo the writes and renames that were not fsynced."""
+        for path, size in list(self._durable.items()):  # a thread may change the dict
             if path.exists() and path.stat().st_size > size:
                 os.truncate(path, size)
-        for old, new, before in reversed(self._unsettled):
+        for old, new, before in reversed(self._unsynced_renames):
             new.rename(old)
             if before is not None:
                 new.write_bytes(before)
 
-    def let_go(self) -> None:
-        """Close what is open, as the end of a process does."""
+    def close_all(self) -> None:
+        """Close all descriptors, as process exit does."""
         for fd in self._paths:
             with suppress(OSError):
                 os.close(fd)
@@ -133,7 +133,7 @@ class FaultyDisk(Disk):
         with self._lock:
             before = new.read_bytes() if new.is_file() else None
             self._call("rename", lambda: super(FaultyDisk, self).rename(old, new))
-            self._unsettled.append((old, new, before))
+            self._unsynced_renames.append((old, new, before))
             self._paths = {fd: new if path == old else path for fd, path in self._paths.items()}
             self._durable[new] = self._durable.pop(old, new.stat().st_size)
 
@@ -143,7 +143,7 @@ class FaultyDisk(Disk):
     def sync_folder(self, path: Path) -> None:
         with self._lock:
             self._call("sync_folder", lambda: None)
-            self._unsettled = [rename for rename in self._unsettled if rename[1].parent != path]
+            self._unsynced_renames = [rename for rename in self._unsynced_renames if rename[1].parent != path]
 
     def close(self, fd: int) -> None:
         super().close(fd)
@@ -151,7 +151,7 @@ class FaultyDisk(Disk):
 
 
 class WriterOnFaultyDisk:
-    """Writes a file by the calls that fail, where a process of its own would be out of their reach."""
+    """An in-process `Writer`, so that faults also reach background saves."""
 
     start_us = 0
 

@@ -1,4 +1,4 @@
-"""The disk fails, or the machine stops, at each call that the append-only file makes of it."""
+"""Injects a disk error or a crash at every call that the AOF makes."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 
 
-class Story:
-    """A node that writes, rewrites and is turned off and on again; and what it promised on the way.
+class Scenario:
+    """A node writes, rewrites its AOF, and switches it off and on.
 
-    Every write is a transaction that adds its number to a list and counts it, so what was loaded
-    tells how many writes it holds, and whether one was torn apart.
+    Each write is a transaction that appends its number to a list and increments a counter. So the loaded data
+    shows how many writes survived, and whether one was torn.
     """
 
     def __init__(self, folder: Path, disk: FaultyDisk, policy: str) -> None:
         self.node = AofNode(folder, disk, appendfsync=policy)
         self.executed = 0
-        self.promised = 0
-        """How many writes were acknowledged while the file counted."""
+        self.acknowledged = 0
+        """The number of writes that were acknowledged with a valid AOF."""
 
-    async def tell(self) -> None:
+    async def play(self) -> None:
         node = self.node
         async with trio.open_nursery() as nursery:
             node.append_only.run_with(nursery.start_soon)
@@ -40,18 +40,18 @@ class Story:
             await self.write(1)
             node.run("CONFIG", "SET", "appendonly", "yes")
             await self.write(1)
-            await self.settle()
+            await self.wait_until_idle()
             await self.write(2)
             node.append_only.finish()
 
     async def rewrite(self) -> None:
         self.node.run("BGREWRITEAOF")
         await self.write(2)
-        await self.settle()
+        await self.wait_until_idle()
         await self.write(1)
 
-    async def settle(self) -> None:
-        """Until nothing runs and nothing is scheduled, unless that is in vain."""
+    async def wait_until_idle(self) -> None:
+        """Give running and scheduled rewrites five chances to finish."""
         node = self.node
         for _ in range(5):
             await node.rewrite_done()
@@ -61,12 +61,12 @@ class Story:
         for _ in range(times):
             replies = self._try_to_write()
             while isinstance(replies[-1], str):
-                self.node.tick(1.0)  # the disk failed, and does not any more
+                self.node.tick(1.0)  # the disk has recovered
                 await trio.testing.wait_all_tasks_blocked()
                 replies = self._try_to_write()
             assert replies[-1] == [self.executed, self.executed]
             if self.node.server.aof.state is AofMode.ON:
-                self.promised = self.executed
+                self.acknowledged = self.executed
 
     def _try_to_write(self) -> list[object]:
         number, run_all = self.executed, self.node.run_all
@@ -87,46 +87,44 @@ def written(folder: Path) -> int:
     return len(numbers)
 
 
-def tell(folder: Path, disk: FaultyDisk, policy: str) -> tuple[Story, bool]:
-    """The story as far as it goes; whether it went to its end."""
-    story, ended = Story(folder, disk, policy), True
+def play(folder: Path, disk: FaultyDisk, policy: str) -> tuple[Scenario, bool]:
+    """Run the scenario. Also returns whether it finished."""
+    scenario, ended = Scenario(folder, disk, policy), True
     try:
-        trio.run(story.tell, strict_exception_groups=True)
+        trio.run(scenario.play, strict_exception_groups=True)
     except* (Crash, CannotPersist, OSError, LoadingFailed):
         ended = False
-    return story, ended
+    return scenario, ended
 
 
 def calls_of(tmp_path: Path, policy: str) -> list[str]:
-    """What the story asks of a disk that never fails."""
+    """Return the scenario's calls to a healthy disk."""
     folder = tmp_path / "whole"
     folder.mkdir()
     disk = FaultyDisk()
-    _, ended = tell(folder, disk, policy)
+    _, ended = play(folder, disk, policy)
     assert ended
     return disk.calls
 
 
-def test_a_machine_that_stops_at_any_call_loses_nothing_that_was_acknowledged(tmp_path: Path) -> None:
+def test_a_crash_at_any_call_loses_no_acknowledged_write(tmp_path: Path) -> None:
     for at, call in enumerate(calls_of(tmp_path, "always")):
         folder = tmp_path / str(at)
         folder.mkdir()
-        story, ended = tell(folder, FaultyDisk(at, "crash"), "always")
+        scenario, ended = play(folder, FaultyDisk(at, "crash"), "always")
         assert not ended
-        assert story.promised <= written(folder) <= story.executed, (at, call)
+        assert scenario.acknowledged <= written(folder) <= scenario.executed, (at, call)
 
 
 @pytest.mark.parametrize(("policy", "fault"), [("always", "EIO"), ("everysec", "ENOSPC"), ("no", "short")])
-def test_a_call_that_fails_leaves_a_file_that_holds_what_was_acknowledged(
-    tmp_path: Path, policy: str, fault: str
-) -> None:
+def test_an_error_at_any_call_loses_no_acknowledged_write(tmp_path: Path, policy: str, fault: str) -> None:
     for at, call in enumerate(calls_of(tmp_path, policy)):
         if fault == "short" and call != "write":
             continue
         folder = tmp_path / str(at)
         folder.mkdir()
-        story, ended = tell(folder, FaultyDisk(at, fault), policy)
+        scenario, ended = play(folder, FaultyDisk(at, fault), policy)
         found = written(folder)
-        assert story.promised <= found <= story.executed, (at, call)
-        if ended and story.node.server.aof.state is AofMode.ON:
-            assert found == story.executed, (at, call)
+        assert scenario.acknowledged <= found <= scenario.executed, (at, call)
+        if ended and scenario.node.server.aof.state is AofMode.ON:
+            assert found == scenario.executed, (at, call)

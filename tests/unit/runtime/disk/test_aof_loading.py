@@ -1,4 +1,4 @@
-"""Loading an append-only file: whole, cut short at any byte, damaged, in several files, or an old one."""
+"""Loading an AOF that is complete, truncated, corrupt, in several files or in the old layout."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ COMMANDS: list[list[tuple[str | int | bytes, ...]]] = [
     [("HDEL", "hash", "field")],
     [("SET", "last", FILL * 3)],
 ]
-"""Turns: what belongs together is one of them."""
+"""The commands of each turn."""
 
 
 def written(folder: Path, **directives: object) -> tuple[Path, list[tuple[int, str]]]:
-    """An increment with all of COMMANDS, and after each turn its size and what the data are."""
+    """Run COMMANDS. Returns the increment, and its size and the digest after each turn."""
     node = AofNode(folder, appendfsync="no", **directives)
     node.start()
     increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
@@ -43,9 +43,7 @@ def written(folder: Path, **directives: object) -> tuple[Path, list[tuple[int, s
 
 
 @pytest.mark.parametrize("annotated", [False, True])
-def test_cut_at_any_byte_it_holds_what_was_whole_and_goes_on_from_there(
-    tmp_path: Path, annotated: bool
-) -> None:
+def test_an_aof_truncated_at_any_byte_loads_its_complete_commands(tmp_path: Path, annotated: bool) -> None:
     increment, states = written(tmp_path, aof_timestamp_enabled=annotated)
     data = increment.read_bytes()
     assert len(data) == states[-1][0] > 3000
@@ -60,7 +58,7 @@ def test_cut_at_any_byte_it_holds_what_was_whole_and_goes_on_from_there(
     assert loaded(tmp_path).digest == found.digest
 
 
-def test_without_aof_load_truncated_a_cut_file_is_refused_and_left_as_it_is(tmp_path: Path) -> None:
+def test_without_aof_load_truncated_a_truncated_file_is_refused_unchanged(tmp_path: Path) -> None:
     increment, states = written(tmp_path)
     for size in (states[-1][0] - 1, states[4][0] - 30):
         increment.write_bytes(data := increment.read_bytes()[:size])
@@ -112,9 +110,7 @@ def test_a_base_of_valkey_9_loads_and_the_check_agrees(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("stays", [False, True])
-def test_what_a_rewrite_left_behind_when_the_machine_stopped_goes_with_the_next_start(
-    tmp_path: Path, *, stays: bool
-) -> None:
+def test_history_files_left_by_a_crash_are_deleted_at_startup(tmp_path: Path, *, stays: bool) -> None:
     AofNode(tmp_path).start()
     files = AofNode(tmp_path).append_only.directory
     old = files.path("appendonly.aof.0.base.rdb")
@@ -148,7 +144,7 @@ def test_only_the_last_file_may_be_cut(tmp_path: Path) -> None:
         loaded(tmp_path)
 
 
-def test_a_single_file_of_before_redis_7_is_taken_in_also_when_that_was_interrupted(tmp_path: Path) -> None:
+def test_a_single_file_aof_is_upgraded_even_after_an_interruption(tmp_path: Path) -> None:
     old = tmp_path / "appendonly.aof"
     old.write_bytes(encode_command([b"SET", b"a", b"1"]))
     node = AofNode(tmp_path)
@@ -163,7 +159,7 @@ def test_a_single_file_of_before_redis_7_is_taken_in_also_when_that_was_interrup
     assert loaded(tmp_path).run("GET", "a") == "1"
 
 
-def test_keys_whose_time_has_come_are_there_for_the_commands_that_follow(tmp_path: Path) -> None:
+def test_expired_keys_stay_visible_to_replayed_commands(tmp_path: Path) -> None:
     node = AofNode(tmp_path)
     node.start()
     node.run("RPUSH", "list", "a")
@@ -177,7 +173,7 @@ def test_keys_whose_time_has_come_are_there_for_the_commands_that_follow(tmp_pat
     assert again.run("GET", "dead") is None
 
 
-def test_a_command_that_fails_while_loading_is_told_and_the_rest_is_loaded(tmp_path: Path) -> None:
+def test_loading_continues_after_a_command_fails(tmp_path: Path) -> None:
     node = AofNode(tmp_path)
     node.start()
     node.run("SET", "a", "1")

@@ -1,4 +1,4 @@
-"""The order of a turn: append, fsync, everything else, then replicas and clients; crashes in between."""
+"""The order within a turn: append, fsync, other effects, then output to replicas and clients."""
 
 from __future__ import annotations
 
@@ -20,13 +20,11 @@ from shoal.node.server.replication.replica import ReplicaState
 from tests.patience import DEADLINE_SECONDS
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
-from tests.unit.server.replication.replica_end import ReplicaEnd
+from tests.unit.server.replication.fake_replica import FakeReplica
 
 
 @pytest.mark.parametrize(("policy", "first"), [("always", [AppendToAof, FsyncAof]), ("no", [AppendToAof])])
-def test_what_a_turn_changed_stands_before_everything_else_it_asked_for(
-    tmp_path: Path, policy: str, first: list[type]
-) -> None:
+def test_aof_effects_come_first_in_a_turn(tmp_path: Path, policy: str, first: list[type]) -> None:
     node = AofNode(tmp_path, appendfsync=policy)
     node.start()
     node.server.effects.append(Note(Level.NOTICE, "asked for before the write"))
@@ -38,7 +36,7 @@ def test_what_a_turn_changed_stands_before_everything_else_it_asked_for(
 
 
 @pytest.mark.parametrize("call", ["write", "sync"])
-async def test_nobody_is_told_of_a_write_before_it_is_durable(tmp_path: Path, call: str) -> None:
+async def test_no_client_or_replica_sees_a_write_before_it_is_durable(tmp_path: Path, call: str) -> None:
     disk = FaultyDisk(fault="crash")
     node = AofNode(tmp_path, disk, appendfsync="always", repl_diskless_sync_delay=0)
     node.start()
@@ -70,11 +68,11 @@ async def test_nobody_is_told_of_a_write_before_it_is_durable(tmp_path: Path, ca
     [(("WAIT", 1), 0, 1), (("WAITAOF", 0, 1), [0, 0], [0, 1])],
     ids=["WAIT", "WAITAOF"],
 )
-def test_no_replica_counts_for_a_write_that_a_restart_would_take_from_it(tmp_path, wait, none, one) -> None:
+def test_wait_counts_no_replica_until_the_local_aof_has_the_write(tmp_path, wait, none, one) -> None:
     disk = FaultyDisk(fault="ENOSPC")
     node = AofNode(tmp_path, disk, appendfsync="everysec", repl_diskless_sync_delay=0)
     node.start()
-    server, replica = node.server, ReplicaEnd(node.server)
+    server, replica = node.server, FakeReplica(node.server)
     while not replica.has_all:
         server.begin_turn(server.keyspace.now_ms + 100)
         replica.take()
@@ -121,21 +119,21 @@ class SlowDisk(Disk):
     """An fsync lasts until the test lets it end."""
 
     def __init__(self) -> None:
-        self.may_end = threading.Event()
+        self.may_finish = threading.Event()
 
     def sync(self, fd: int) -> None:
-        self.may_end.wait(DEADLINE_SECONDS)
+        self.may_finish.wait(DEADLINE_SECONDS)
 
 
-async def test_a_late_fsync_holds_up_writes_for_two_seconds_and_no_longer(tmp_path: Path) -> None:
+async def test_a_late_fsync_postpones_writes_for_at_most_two_seconds(tmp_path: Path) -> None:
     disk = SlowDisk()
-    disk.may_end.set()
+    disk.may_finish.set()
     node = AofNode(tmp_path, disk, appendfsync="everysec")
     node.start()
     increment, aof = node.append_only.directory.path("appendonly.aof.1.incr.aof"), node.server.aof
     async with trio.open_nursery() as nursery:
         node.append_only.run_with(nursery.start_soon)
-        disk.may_end.clear()
+        disk.may_finish.clear()
         node.run("SET", "a", "1")
         node.tick(1.5)
         await trio.testing.wait_all_tasks_blocked()
@@ -151,11 +149,11 @@ async def test_a_late_fsync_holds_up_writes_for_two_seconds_and_no_longer(tmp_pa
         assert (aof.unwritten_bytes > 0, increment.stat().st_size, aof.delayed_fsyncs) == (True, size, 0)
         node.tick(0.2)
         assert (aof.unwritten_bytes, increment.stat().st_size > size, aof.delayed_fsyncs) == (0, True, 1)
-        disk.may_end.set()
+        disk.may_finish.set()
     assert loaded(tmp_path).digest == node.digest
 
 
-async def test_an_fsync_that_fails_stops_writes_until_one_succeeds_and_all_data_are_written_anew(
+async def test_a_failed_fsync_stops_writes_and_recovery_triggers_a_rewrite(
     tmp_path: Path,
 ) -> None:
     disk = FaultyDisk(fault="EIO")

@@ -1,4 +1,4 @@
-"""When the append-only file is rewritten, when that has to wait, and what a rewrite consists of."""
+"""When the AOF is rewritten, what delays a rewrite, and which files result."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def names(node: AofNode) -> list[str]:
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
-async def test_what_is_written_meanwhile_is_in_the_increment_and_nothing_twice(
+async def test_writes_during_a_rewrite_are_stored_exactly_once(
     node: AofNode, preamble: str, tmp_path: Path
 ) -> None:
     node.run("CONFIG", "SET", "aof-use-rdb-preamble", preamble)
@@ -55,7 +55,7 @@ async def test_what_is_written_meanwhile_is_in_the_increment_and_nothing_twice(
     assert loaded(tmp_path).digest == node.digest
 
 
-async def test_a_rewrite_waits_for_a_snapshot_a_transaction_and_a_script_that_is_half_done(
+async def test_a_rewrite_waits_for_a_transaction_and_for_a_save(
     node: AofNode,
 ) -> None:
     aof = node.server.aof
@@ -82,7 +82,9 @@ async def test_a_snapshot_waits_for_a_rewrite(node: AofNode) -> None:
     assert not node.node.snapshots.is_due(), "it was asked for once"
 
 
-async def test_turning_it_off_ends_a_rewrite_and_on_again_begins_one(node: AofNode, tmp_path: Path) -> None:
+async def test_disabling_the_aof_aborts_a_rewrite_and_enabling_starts_one(
+    node: AofNode, tmp_path: Path
+) -> None:
     node.run("SET", "a", "1")
     node.run("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)
     node.run("BGREWRITEAOF")
@@ -92,13 +94,13 @@ async def test_turning_it_off_ends_a_rewrite_and_on_again_begins_one(node: AofNo
     node.run("CONFIG", "SET", "appendonly", "yes")
     node.run("SET", "c", "1")
     assert node.server.aof.state is AofMode.WAITING
-    assert loaded(tmp_path).run("KEYS", "*") == ["a"], "what counts is the old set, whole"
+    assert loaded(tmp_path).run("KEYS", "*") == ["a"], "the old files are still valid"
     node.run("CONFIG", "SET", "rdb-key-save-delay", 0)
     await node.rewrite_done()
     assert sorted(loaded(tmp_path).run("KEYS", "*")) == ["a", "b", "c"]
 
 
-async def test_it_is_rewritten_once_it_has_grown_by_so_much(node: AofNode) -> None:
+async def test_growth_triggers_an_automatic_rewrite(node: AofNode) -> None:
     node.run("CONFIG", "SET", "auto-aof-rewrite-min-size", 10_000, "auto-aof-rewrite-percentage", 50)
     node.run("SET", "key", b"x" * 9000)
     node.tick()
@@ -109,10 +111,10 @@ async def test_it_is_rewritten_once_it_has_grown_by_so_much(node: AofNode) -> No
     await node.rewrite_done()
     node.run("SET", "key", b"x" * 4000)
     node.tick()
-    assert node.server.aof.rewrites == 1, "13 kB is not half as much again as 9 kB, but more than the least"
+    assert node.server.aof.rewrites == 1, "13 kB exceeds the minimum size, but is not 50% above 9 kB"
 
 
-async def test_after_three_failures_it_waits_longer_and_longer(node: AofNode) -> None:
+async def test_automatic_rewrites_back_off_after_three_failures(node: AofNode) -> None:
     disk = node.append_only.directory.disk
     assert isinstance(disk, FaultyDisk)
     disk.fault = "ENOSPC"
@@ -130,12 +132,12 @@ async def test_after_three_failures_it_waits_longer_and_longer(node: AofNode) ->
     assert waits[:3] == [0, 0, 0]
     assert waits[3:] == [1, 2, 4, 8, 16, 32, *[MAX_DELAY_MINUTES] * 3]
     disk.at = -1
-    assert node.run("BGREWRITEAOF") == STARTED, "who asks by hand need not wait"
+    assert node.run("BGREWRITEAOF") == STARTED, "an explicit request skips the back-off"
     await node.rewrite_done()
     assert node.server.aof.failed_rewrites == 0
 
 
-def test_nobody_is_left_without_an_answer(tmp_path: Path) -> None:
+def test_a_client_gets_a_reply_if_its_rewrite_is_postponed(tmp_path: Path) -> None:
     node = AofNode(tmp_path)
     node.start()
     node.server.blocked.block(node.session, Blocked(BlockReason.RUNTIME))

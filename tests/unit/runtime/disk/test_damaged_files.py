@@ -1,4 +1,4 @@
-"""Files that were cut anywhere, or of which a bit flipped: whole, refused, or cut where a crash would cut."""
+"""Truncated and mutated files either load correctly or are rejected."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ LAYOUTS: dict[str, dict[str, object]] = {
     "with functions and databases": {"aof_use_rdb_preamble": False},
 }
 EDGES = (0, 1, 63, 64, 127, 128, 129, 191, 192, 195, 254, 255)
-"""Bytes that mean much where a length or a kind stands."""
+"""Boundary values of length and type bytes."""
 FLIPS = 10_000
 MUTANTS = 20_000
 WATCHED_EACH = 10
 ALLOCATED_PER_BYTE = 300
-ALLOCATED_IN_ANY_CASE = 256 * 1024
-"""What reading a payload may take: so much for each of its bytes, and so much for the reader itself."""
+ALLOCATED_BASE = 256 * 1024
+"""The memory limit for reading a payload: an amount per byte plus a fixed amount."""
 
 
 def written(folder: Path, layout: str) -> tuple[Path, list[tuple[int, str]]]:
-    """An increment of about 10 KB, and after each turn its size and what the data are."""
+    """Write about 10 KB. Returns the increment, and its size and the digest after each turn."""
     node = AofNode(folder, appendfsync="no", **LAYOUTS[layout])
     node.start()
     increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
@@ -65,7 +65,7 @@ def written(folder: Path, layout: str) -> tuple[Path, list[tuple[int, str]]]:
 
 
 class MemoryDisk(Disk):
-    """One file in memory, the others where they are: a file that changes thousands of times."""
+    """Keeps one file in memory, so that a test can change it thousands of times."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -83,7 +83,7 @@ class MemoryDisk(Disk):
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_cut_at_any_byte_everything_whole_is_there_and_nothing_else(tmp_path: Path, layout: str) -> None:
+def test_truncation_at_any_byte_keeps_exactly_the_complete_commands(tmp_path: Path, layout: str) -> None:
     increment, states = written(tmp_path, layout)
     data = increment.read_bytes()
     assert len(data) >= 10_000
@@ -96,11 +96,11 @@ def test_cut_at_any_byte_everything_whole_is_there_and_nothing_else(tmp_path: Pa
         reached += is_boundary
         kept = len(disk.data)
         assert states[reached][0] <= kept <= size, size
-        if is_boundary or size % 100 == 0:  # elsewhere what is kept says what was loaded
+        if is_boundary or size % 100 == 0:  # otherwise, the kept size shows what was loaded
             assert found.digest == states[reached][1], size
 
 
-def test_a_flipped_bit_is_refused_or_changes_a_value_and_nothing_else_happens(tmp_path: Path) -> None:
+def test_an_aof_with_a_flipped_bit_loads_or_is_rejected_cleanly(tmp_path: Path) -> None:
     rng = Random(1)
     increment, _ = written(tmp_path, "commands")
     disk, refused = MemoryDisk(increment), 0
@@ -145,7 +145,7 @@ def small_snapshot(tmp_path_factory: pytest.TempPathFactory) -> bytes:
 
 @pytest.fixture(scope="module")
 def payloads(tmp_path_factory: pytest.TempPathFactory) -> list[bytes]:
-    """One of every encoding of three servers, without version and checksum."""
+    """A payload of each encoding from three servers, without the footer."""
     found = []
     for program in (REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER):
         with real_server(program, tmp_path_factory.mktemp("server")) as client:
@@ -155,7 +155,7 @@ def payloads(tmp_path_factory: pytest.TempPathFactory) -> list[bytes]:
 
 
 def mutant(rng: Random, whole: bytes) -> bytes:
-    """A few bytes changed, mostly where lengths stand; a piece cut out or doubled; an edge of a number."""
+    """Change a few bytes, mostly lengths. Sometimes also cut, repeat or insert an extreme number."""
     body = bytearray(whole)
     for _ in range(rng.randrange(1, 4)):
         at = rng.randrange(min(len(body), 40) if rng.random() < 0.6 else len(body))
@@ -175,21 +175,21 @@ def mutant(rng: Random, whole: bytes) -> bytes:
 
 @contextmanager
 def bounded_memory(size: int, *, watched: bool) -> Iterator[None]:
-    """What happens inside takes no more memory than so many bytes of input may; watching that is slow."""
+    """If `watched`, check the memory limit for `size` bytes of input. Tracing is slow."""
     if not watched:
         yield
         return
     tracemalloc.start()
     try:
         yield
-        assert tracemalloc.get_traced_memory()[1] < ALLOCATED_PER_BYTE * size + ALLOCATED_IN_ANY_CASE
+        assert tracemalloc.get_traced_memory()[1] < ALLOCATED_PER_BYTE * size + ALLOCATED_BASE
     finally:
         tracemalloc.stop()
 
 
 @pytest.mark.peers
 @needs(REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER)
-def test_restore_refuses_a_mutant_or_makes_a_sound_value_of_it(payloads: list[bytes]) -> None:
+def test_restore_rejects_a_mutant_or_yields_a_valid_value(payloads: list[bytes]) -> None:
     rng, restored = Random(3), 0
     for number in range(MUTANTS // 2):
         body = mutant(rng, rng.choice(payloads))
@@ -207,7 +207,7 @@ def test_restore_refuses_a_mutant_or_makes_a_sound_value_of_it(payloads: list[by
 
 @pytest.mark.peers
 @needs(REDIS7_SERVER)
-def test_a_snapshot_that_is_a_mutant_is_refused_or_gives_sound_values(small_snapshot: bytes) -> None:
+def test_a_mutated_snapshot_is_rejected_or_yields_valid_values(small_snapshot: bytes) -> None:
     rng, sound, body = Random(4), 0, small_snapshot[9:-9]
     for number in range(MUTANTS // 2):
         start = rng.randrange(len(body))  # lengths are everywhere, not only at the beginning

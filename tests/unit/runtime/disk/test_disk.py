@@ -21,7 +21,7 @@ def test_replace_prepares_the_file_before_writing_and_survives_a_power_loss(tmp_
     disk.replace(
         path, [b"new"], temporary=tmp_path / "t", prepare=lambda fd: sizes.append(os.fstat(fd).st_size)
     )
-    disk.lose_what_is_not_durable()
+    disk.lose_unsynced()
     assert (disk.calls, sizes, path.read_bytes()) == (CALLS, [0], b"new")
 
 

@@ -1,4 +1,4 @@
-"""The process that writes a file: what it is given is what is there, and what goes wrong is told as it is."""
+"""The writer process: file contents, signals and error reports."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ KEYS, VALUE_BYTES = 40, 50_000
 
 
 class Sample:
-    """Something to write that takes its time, and bytes that nobody can guess."""
+    """Two identical snapshots of random data that exceeds a socket buffer."""
 
     def __init__(self) -> None:
         world = World()
@@ -34,7 +34,6 @@ class Sample:
 
     @property
     def expected(self) -> bytes:
-        """What the file must be."""
         return b"".join(iter(lambda: self.same.step(1 << 20), b""))
 
 
@@ -45,7 +44,7 @@ def snapshot_file(sample: Sample, folder: Path, disk: Disk | None = None) -> Sna
 
 
 def is_gone(pid: int) -> bool:
-    """Whether there is no such process, not even one that waits to be reaped."""
+    """Whether the process has exited and was reaped."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -58,7 +57,7 @@ def sample() -> Sample:
     return Sample()
 
 
-async def test_the_file_holds_what_was_given_and_its_writer_is_gone(tmp_path: Path, sample: Sample) -> None:
+async def test_the_file_holds_the_snapshot_and_the_writer_exits(tmp_path: Path, sample: Sample) -> None:
     file = snapshot_file(sample, tmp_path)
     await file.write(Config())
     assert file.temporary == tmp_path / f"{file.writer.pid}.rdb"
@@ -67,7 +66,7 @@ async def test_the_file_holds_what_was_given_and_its_writer_is_gone(tmp_path: Pa
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-async def test_signals_that_tell_a_node_to_end_do_not_end_its_writer(
+async def test_the_writer_ignores_shutdown_signals(
     tmp_path: Path, sample: Sample, number: signal.Signals
 ) -> None:
     file = snapshot_file(sample, tmp_path)
@@ -79,8 +78,8 @@ async def test_signals_that_tell_a_node_to_end_do_not_end_its_writer(
     assert file.temporary.read_bytes() == sample.expected
 
 
-@pytest.mark.parametrize("delay_us", [0, 3_600_000_000], ids=["while it is given", "while it waits"])
-async def test_who_kills_the_writer_ends_the_writing(tmp_path: Path, sample: Sample, delay_us: int) -> None:
+@pytest.mark.parametrize("delay_us", [0, 3_600_000_000], ids=["while writing", "while paused"])
+async def test_killing_the_writer_fails_the_save(tmp_path: Path, sample: Sample, delay_us: int) -> None:
     file = snapshot_file(sample, tmp_path)
     os.kill(file.writer.pid, signal.SIGKILL)
     with pytest.raises(OSError, match="the process that writes it was terminated by signal 9"):
@@ -90,15 +89,15 @@ async def test_who_kills_the_writer_ends_the_writing(tmp_path: Path, sample: Sam
     assert os.listdir(tmp_path) == []
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="of Linux only")
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="Linux only")
 @pytest.mark.parametrize(
     ("device", "number"),
     [
-        pytest.param("/dev/full", errno.ENOSPC, id="to take it"),
-        pytest.param("/dev/null", errno.EINVAL, id="to make it durable"),
+        pytest.param("/dev/full", errno.ENOSPC, id="write"),
+        pytest.param("/dev/null", errno.EINVAL, id="fsync"),
     ],
 )
-async def test_what_the_disk_refuses_is_told(
+async def test_disk_errors_are_reported_with_their_errno(
     tmp_path: Path, sample: Sample, device: str, number: int
 ) -> None:
     class Refusing(Disk):
@@ -134,7 +133,7 @@ async def test_without_a_process_there_is_no_file(
     assert os.listdir(tmp_path) == []
 
 
-async def test_one_that_is_given_up_while_its_disk_hangs_is_gone_soon(tmp_path: Path, sample: Sample) -> None:
+async def test_abandoning_a_file_kills_a_hung_writer(tmp_path: Path, sample: Sample) -> None:
     file = snapshot_file(sample, tmp_path)
     os.kill(file.writer.pid, signal.SIGSTOP)
     with trio.fail_after(60):

@@ -1,4 +1,4 @@
-"""The disk fails, or the machine stops, at each call that saving nodes.conf makes of it."""
+"""Saving and loading nodes.conf, with a disk error or a crash at every call."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ def state(epoch: int) -> SavedConfig:
 
 
 def saved_epoch(path: Path) -> int | None:
-    """What a node that starts now finds."""
+    """Return the epoch that a restart would load."""
     disk = FaultyDisk()
     saved = NodesFile(path, disk).load()
-    disk.let_go()
+    disk.close_all()
     return None if saved is None else saved.current_epoch
 
 
@@ -42,9 +42,7 @@ def calls_of_a_save(folder: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("fault", ["crash", "EIO", "ENOSPC", "short"])
-def test_whatever_a_save_meets_the_file_is_whole_and_nothing_kept_is_forgotten(
-    tmp_path: Path, fault: str
-) -> None:
+def test_a_fault_at_any_call_leaves_a_complete_file(tmp_path: Path, fault: str) -> None:
     calls = calls_of_a_save(tmp_path)
     assert calls == ["create", "write", "sync", "rename", "sync_folder"]
     for at, call in enumerate(calls):
@@ -59,23 +57,23 @@ def test_whatever_a_save_meets_the_file_is_whole_and_nothing_kept_is_forgotten(
         disk.at, disk.fault = len(disk.calls) + at, fault
         with pytest.raises((Crash, OSError)):
             file.save(state(2), fsync=True)
-        disk.let_go()
+        disk.close_all()
         kept = (1, 2) if call == "sync_folder" and fault != "crash" else (1,)
         assert saved_epoch(path) in kept, call
 
 
-def test_what_was_saved_durably_survives_the_machine(tmp_path: Path) -> None:
+def test_a_durable_save_survives_a_power_loss(tmp_path: Path) -> None:
     path, disk = tmp_path / "nodes.conf", FaultyDisk()
     file = NodesFile(path, disk)
     file.load()
     for epoch in range(3):
         file.save(state(epoch), fsync=True)
-    disk.lose_what_is_not_durable()
-    disk.let_go()
+    disk.lose_unsynced()
+    disk.close_all()
     assert saved_epoch(path) == 2
 
 
-def test_a_file_belongs_to_one_node_however_often_it_is_replaced(tmp_path: Path) -> None:
+def test_the_file_stays_locked_across_saves(tmp_path: Path) -> None:
     path, disk = tmp_path / "nodes.conf", FaultyDisk()
     file = NodesFile(path, disk)
     file.load()
@@ -83,13 +81,13 @@ def test_a_file_belongs_to_one_node_however_often_it_is_replaced(tmp_path: Path)
         with pytest.raises(NodesFileError, match="in use by another node"):
             NodesFile(path, Disk()).load()
         file.save(state(epoch), fsync=False)
-    disk.let_go()
+    disk.close_all()
     assert saved_epoch(path) == 1
 
 
 @pytest.mark.parametrize("fault", ["ENOSPC", "short"])
 @pytest.mark.parametrize("at", range(3))
-def test_on_a_full_disk_a_save_uses_the_room_that_is_kept_for_it(tmp_path: Path, fault: str, at: int) -> None:
+def test_a_save_on_a_full_disk_uses_the_reserve(tmp_path: Path, fault: str, at: int) -> None:
     path, disk = tmp_path / "nodes.conf", FaultyDisk()
     file = NodesFile(path, disk)
     file.load()
@@ -97,21 +95,21 @@ def test_on_a_full_disk_a_save_uses_the_room_that_is_kept_for_it(tmp_path: Path,
     disk.at, disk.fault = len(disk.calls) + (1 if fault == "short" else at), fault
     file.save(state(2), fsync=True)
     assert reserve_of(path).stat().st_size == RESERVE_BYTES, "there is room again"
-    disk.lose_what_is_not_durable()
-    disk.let_go()
+    disk.lose_unsynced()
+    disk.close_all()
     assert saved_epoch(path) == 2
     assert {entry.name for entry in tmp_path.iterdir()} == {path.name, reserve_of(path).name}
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1"])
-def test_a_file_that_an_editor_saved_means_the_same(tmp_path: Path, encoding: str, line_end: str) -> None:
+def test_any_encoding_and_line_ending_loads(tmp_path: Path, encoding: str, line_end: str) -> None:
     path, disk, saved = tmp_path / "nodes.conf", FaultyDisk(), state(3)
     text = format_config(saved).decode().replace("@17000", "@17000,,nodename=Zürich")
     path.write_text(f"# Généré\n{text}", encoding, newline=line_end)
     expected = replace(saved, nodes=(replace(saved.nodes[0], human_name="Z_rich"),))
     assert NodesFile(path, disk).load(pytest.fail) == expected
-    disk.let_go()
+    disk.close_all()
 
 
 @pytest.mark.parametrize(("encoding", "cause"), [("utf-16-le", "UTF-16"), ("utf-8", "line 2: .*truncated")])
@@ -120,4 +118,4 @@ def test_a_refusal_names_its_cause_and_what_to_do(tmp_path: Path, encoding: str,
     path.write_text(format_config(state(3)).decode()[:-9], encoding)
     with pytest.raises(NodesFileError, match=f"{cause}.*restore it from a backup"):
         NodesFile(path, disk).load()
-    disk.let_go()
+    disk.close_all()

@@ -1,4 +1,4 @@
-"""A node carries out what the cluster machine asks for while nodes.conf can, or cannot, be saved."""
+"""The order of cluster effects and nodes.conf saves, on a healthy disk and a full one."""
 
 from __future__ import annotations
 
@@ -32,19 +32,19 @@ from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 
 
 class Recorder:
-    """Takes the place of the sockets."""
+    """Replaces the cluster bus."""
 
     def __init__(self, disk: FaultyDisk) -> None:
         self.disk = disk
-        self.said: list[tuple[Message, int]] = []
-        """Each message, and how many calls the disk had had by then."""
+        self.sent: list[tuple[Message, int]] = []
+        """Each message, with the number of disk calls before it."""
 
     def send(self, effect: fx.Send) -> None:
-        self.said.append((effect.message, len(self.disk.calls)))
+        self.sent.append((effect.message, len(self.disk.calls)))
 
 
 class NodeOnStage:
-    """The stage's machine in a node with a disk: its effects are carried out as a running node does."""
+    """Runs the stage's state machine in a node that performs its effects on a `FaultyDisk`."""
 
     def __init__(self, folder: Path, stage: Stage) -> None:
         self.now = 0.0
@@ -67,16 +67,16 @@ class NodeOnStage:
         self.config_saves = NodesFileSaves(cluster, file, log, is_saved=True, clock=lambda: self.now)
         self.node.use_nodes_file_saves(self.config_saves)
 
-    def carry_out(self, effects: Sequence[fx.Effect]) -> list[Message]:
-        """One turn, a second after the last; returns what was said in it."""
+    def perform(self, effects: Sequence[fx.Effect]) -> list[Message]:
+        """Advance a second and perform the effects. Returns the messages sent."""
         self.now += 1
-        self.bus.said.clear()
+        self.bus.sent.clear()
         self.server.effects += [effect for effect in effects if not isinstance(effect, fx.AnswerAdmin)]
         self.node.perform_effects()
-        return [message for message, _ in self.bus.said]
+        return [message for message, _ in self.bus.sent]
 
     def fill_disk(self) -> None:
-        """Leave no room, nor any that is kept for nodes.conf."""
+        """Delete the reserve and make the next call fail with ENOSPC."""
         for reserve in Path(self.server.config.dir).glob("*.reserve"):
             reserve.unlink()
         self.disk.at, self.disk.fault = len(self.disk.calls), "ENOSPC"
@@ -92,8 +92,8 @@ def test_thousands_of_changes_in_a_turn_cost_one_save(tmp_path: Path) -> None:
     for slot in range(2000):
         effects += stage.step(ev.DelSlots((slot,)))
     assert effects.count(fx.PersistConfig(fsync=True)) == 2000
-    node.carry_out(effects)
-    assert node.disk.calls.count("sync") <= 2, "one before the news is told, one before the replies"
+    node.perform(effects)
+    assert node.disk.calls.count("sync") <= 2, "one before the broadcast, one before the replies"
     assert "2000-5460" in node.saved
 
 
@@ -101,98 +101,98 @@ def test_a_vote_is_on_disk_before_it_is_sent(tmp_path: Path) -> None:
     stage = Stage(B)
     node = NodeOnStage(tmp_path, stage)
     stage.fails(A, by=C)
-    node.carry_out(stage.request(D, epoch=6))
-    at = [calls for message, calls in node.bus.said if isinstance(message, FailoverAuthAck)]
+    node.perform(stage.request(D, epoch=6))
+    at = [calls for message, calls in node.bus.sent if isinstance(message, FailoverAuthAck)]
     assert at and "sync_folder" in node.disk.calls[: at[0]]
 
 
-def test_without_room_for_a_vote_none_is_sent_and_the_node_speaks_as_before(tmp_path: Path) -> None:
+def test_on_a_full_disk_a_node_does_not_vote_and_announces_its_saved_state(tmp_path: Path) -> None:
     stage = Stage(B)
     node = NodeOnStage(tmp_path, stage)
     stage.fails(A, by=C)
     node.fill_disk()
-    said = node.carry_out(stage.request(D, epoch=6) + stage.receive(C, stage.ping(C)))
-    assert not [message for message in said if isinstance(message, FailoverAuthAck)]
-    (answer,) = [message for message in said if isinstance(message, Ping)]
+    sent = node.perform(stage.request(D, epoch=6) + stage.receive(C, stage.ping(C)))
+    assert not [message for message in sent if isinstance(message, FailoverAuthAck)]
+    (answer,) = [message for message in sent if isinstance(message, Ping)]
     assert answer.header.current_epoch == 5, "6 is not on disk"
     assert answer.header.slots == stage.view.myself.bitmap
     assert node.logfile.read_text().count("No space left on device") == 1
-    node.carry_out([])
+    node.perform([])
     assert "lastVoteEpoch 6" in node.saved, "so it cannot vote in that epoch again"
-    (answer,) = node.carry_out(stage.receive(C, stage.ping(C)))
+    (answer,) = node.perform(stage.receive(C, stage.ping(C)))
     assert isinstance(answer, Ping) and answer.header.current_epoch == 6
 
 
-def test_who_wins_an_election_and_cannot_save_that_takes_over_once_it_can(tmp_path: Path) -> None:
+def test_an_election_winner_takes_over_only_after_saving(tmp_path: Path) -> None:
     stage = Stage(D, members=tuple(node for node in Stage(D).members.values() if node.id in (A, B, C, D)))
     node = NodeOnStage(tmp_path, stage)
     server = node.server
     server.gates.is_primary = False
     stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
-    assert [m for m in node.carry_out(stage.fails(A, by=B)) if isinstance(m, FailoverAuthRequest)]
+    assert [m for m in node.perform(stage.fails(A, by=B)) if isinstance(m, FailoverAuthRequest)]
     stage.votes(B, epoch=6)
     won = stage.votes(C, epoch=6)
     assert fx.BecomePrimary() in won
     node.fill_disk()
-    said = node.carry_out(won)
+    sent = node.perform(won)
     assert not server.is_primary
-    assert said
-    for message in said:
+    assert sent
+    for message in sent:
         assert not isinstance(message, Update)
         assert message.header is not None
         assert message.header.replica_of == A
         assert message.header.config_epoch == 1
-    node.carry_out([])
+    node.perform([])
     assert server.is_primary
-    (answer,) = node.carry_out(stage.receive(C, stage.ping(C, MessageType.PING)))
+    (answer,) = node.perform(stage.receive(C, stage.ping(C, MessageType.PING)))
     assert answer.header is not None and answer.header.config_epoch == 6
 
 
-def test_changes_that_nobody_counts_on_are_saved_later_and_nothing_is_held_back(tmp_path: Path) -> None:
+def test_a_failed_non_durable_save_is_retried_and_holds_nothing_back(tmp_path: Path) -> None:
     stage = Stage(B)
     node = NodeOnStage(tmp_path, stage)
     node.fill_disk()
-    said = node.carry_out([*stage.fails(A, by=C), *stage.receive(C, stage.ping(C))])
-    assert [message for message in said if isinstance(message, Ping)]
-    node.carry_out([])
+    sent = node.perform([*stage.fails(A, by=C), *stage.receive(C, stage.ping(C))])
+    assert [message for message in sent if isinstance(message, Ping)]
+    node.perform([])
     assert "fail" in node.saved
     assert "can be saved again" in node.logfile.read_text()
 
 
-def test_what_is_saved_is_durable_before_the_data_that_came_after_it(tmp_path: Path) -> None:
-    """A machine without power must not keep that keys moved away, and forget where to."""
+def test_nodes_conf_is_durable_before_later_data(tmp_path: Path) -> None:
+    """After a power loss, migrated keys must not be gone without the open slot that locates them."""
     stage = Stage(A)
     node = NodeOnStage(tmp_path, stage)
-    node.carry_out(stage.step(ev.SetSlotMigrating(1, B)))
+    node.perform(stage.step(ev.SetSlotMigrating(1, B)))
     assert "sync" not in node.disk.calls[-4:]
     sync = node.config_saves.sync_before_data()
     assert sync is not None
     sync()
-    node.disk.lose_what_is_not_durable()
+    node.disk.lose_unsynced()
     assert f"[1->-{B}]" in node.saved
     assert node.config_saves.sync_before_data() is None
 
 
-@pytest.mark.parametrize("how", ["at once", "beside clients"])
-def test_what_is_saved_is_durable_before_a_snapshot_made_after_it(tmp_path: Path, how: str) -> None:
+@pytest.mark.parametrize("how", ["at once", "in the background"])
+def test_nodes_conf_is_durable_before_a_later_snapshot(tmp_path: Path, how: str) -> None:
     stage = Stage(A)
     node = NodeOnStage(tmp_path, stage)
     snapshots = node.node.snapshots
 
-    async def save_beside_clients() -> bool:
+    async def save_in_background() -> bool:
         save = snapshots.begin(None)
         return save is not None and await snapshots.run(save, None)
 
-    node.carry_out(stage.step(ev.SetSlotMigrating(1, B)))
-    assert snapshots.save_now() if how == "at once" else trio.run(save_beside_clients)
-    node.disk.lose_what_is_not_durable()
+    node.perform(stage.step(ev.SetSlotMigrating(1, B)))
+    assert snapshots.save_now() if how == "at once" else trio.run(save_in_background)
+    node.disk.lose_unsynced()
     assert f"[1->-{B}]" in node.saved
 
 
 def test_a_sync_that_failed_is_tried_again_before_the_next_data(tmp_path: Path) -> None:
     stage = Stage(A)
     node = NodeOnStage(tmp_path, stage)
-    node.carry_out(stage.step(ev.SetSlotMigrating(1, B)))
+    node.perform(stage.step(ev.SetSlotMigrating(1, B)))
     sync = node.config_saves.sync_before_data()
     assert sync is not None
     node.disk.at, node.disk.fault = len(node.disk.calls), "EIO"
@@ -201,5 +201,5 @@ def test_a_sync_that_failed_is_tried_again_before_the_next_data(tmp_path: Path) 
     again = node.config_saves.sync_before_data()
     assert again is not None
     again()
-    node.disk.lose_what_is_not_durable()
+    node.disk.lose_unsynced()
     assert f"[1->-{B}]" in node.saved

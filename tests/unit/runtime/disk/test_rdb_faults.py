@@ -1,4 +1,4 @@
-"""The disk fails, or the machine stops, at each call that a snapshot makes of it."""
+"""Injects a disk error or a crash at every call of an RDB save."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from tests.unit.server.client import Client, World
 CALLS = ["create", "write", "sync", "rename", "sync_folder"]
 
 
-class Saving:
-    """A server with save points, whose first snapshot is on disk; nothing is counted before that."""
+class SavingServer:
+    """A server with save points, one snapshot on disk and one unsaved write."""
 
     def __init__(self, folder: Path) -> None:
         self.disk = FaultyDisk()
@@ -35,7 +35,7 @@ class Saving:
         self.disk.at, self.disk.fault = len(self.disk.calls) + call, fault
 
     def save(self, how: str) -> bool:
-        """As SHUTDOWN, FLUSHALL and DEBUG RELOAD save, or as everything else does."""
+        """Save while blocking, as FLUSHALL and DEBUG RELOAD do, or in the background."""
         return self.snapshots.save_now() if how == "at once" else trio.run(self._in_slices)
 
     async def _in_slices(self) -> bool:
@@ -43,8 +43,8 @@ class Saving:
         return save is not None and await self.snapshots.run(save, None)
 
 
-def found(folder: Path) -> Any:
-    """What a server that starts now holds. The file has to be whole."""
+def saved_value(folder: Path) -> Any:
+    """Load the file, which must be complete, and return the key's value."""
     world = World(dir=str(folder))
     load_at_once(load_rdb(world.server, folder / "dump.rdb", keep_expired=False))
     return world.client()("GET", "key")
@@ -52,7 +52,7 @@ def found(folder: Path) -> Any:
 
 @pytest.mark.parametrize("how", ["at once", "in slices"])
 @pytest.mark.parametrize("fault", ["EIO", "ENOSPC", "short"])
-def test_a_snapshot_that_fails_leaves_the_last_one_and_stops_writes_until_one_succeeds(
+def test_a_failed_save_keeps_the_old_file_and_stops_writes_until_one_succeeds(
     tmp_path: Path, fault: str, how: str
 ) -> None:
     for at, call in enumerate(CALLS):
@@ -60,10 +60,10 @@ def test_a_snapshot_that_fails_leaves_the_last_one_and_stops_writes_until_one_su
             continue
         folder = tmp_path / str(at)
         folder.mkdir()
-        saving = Saving(folder)
+        saving = SavingServer(folder)
         saving.fail(at, fault)
         assert not saving.save(how)
-        assert found(folder) in (("second", "first") if call == "sync_folder" else ("first",))
+        assert saved_value(folder) in (("second", "first") if call == "sync_folder" else ("first",))
         assert os.listdir(folder) == ["dump.rdb"]
         assert saving.client("SET", "key", "third").startswith("MISCONF Redis is configured to save RDB")
         assert saving.client("GET", "key") == "second"
@@ -71,25 +71,25 @@ def test_a_snapshot_that_fails_leaves_the_last_one_and_stops_writes_until_one_su
         saving.disk.fault = "none"
         assert saving.save(how)
         assert saving.client("SET", "key", "third") == "OK"
-        assert found(folder) == "second"
+        assert saved_value(folder) == "second"
 
 
 @pytest.mark.parametrize("how", ["at once", "in slices"])
-def test_a_machine_that_stops_at_any_call_leaves_a_whole_snapshot(tmp_path: Path, how: str) -> None:
+def test_a_crash_at_any_call_leaves_a_complete_snapshot(tmp_path: Path, how: str) -> None:
     for at, call in enumerate(CALLS):
         folder = tmp_path / str(at)
         folder.mkdir()
-        saving = Saving(folder)
+        saving = SavingServer(folder)
         saving.fail(at, "crash")
         with pytest.raises(Crash):
             saving.save(how)
-        saving.disk.let_go()
-        assert found(folder) == "first", call
+        saving.disk.close_all()
+        assert saved_value(folder) == "first", call
 
 
 @pytest.mark.parametrize("how", ["at once", "in slices"])
-def test_a_snapshot_that_was_told_of_survives_the_machine(tmp_path: Path, how: str) -> None:
-    saving = Saving(tmp_path)
+def test_a_finished_save_survives_a_power_loss(tmp_path: Path, how: str) -> None:
+    saving = SavingServer(tmp_path)
     assert saving.save(how)
-    saving.disk.lose_what_is_not_durable()
-    assert found(tmp_path) == "second"
+    saving.disk.lose_unsynced()
+    assert saved_value(tmp_path) == "second"

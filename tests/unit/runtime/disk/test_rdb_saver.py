@@ -1,4 +1,4 @@
-"""One snapshot at a time: one that is given up for another neither harms it nor passes for written."""
+"""Aborting RDB saves, and compression."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from shoal.node.server.clients.client_state import Blocked, BlockReason
 from tests.unit.server.client import World
 
 
-async def test_a_snapshot_given_up_leaves_the_next_alone_and_says_so_to_its_client(tmp_path: Path) -> None:
+async def test_an_aborted_save_reports_an_error_and_does_not_affect_the_next(tmp_path: Path) -> None:
     world = World(dir=str(tmp_path))
     first, second = world.client(), world.client()
     for number in range(10):
@@ -39,7 +39,7 @@ async def test_a_snapshot_given_up_leaves_the_next_alone_and_says_so_to_its_clie
     assert os.listdir(tmp_path) == [world.server.config.dbfilename]
 
 
-async def test_a_snapshot_given_up_before_its_task_has_begun_harms_nobody(tmp_path: Path) -> None:
+async def test_a_save_can_be_aborted_before_its_task_starts(tmp_path: Path) -> None:
     world = World(dir=str(tmp_path))
     client = world.client()
     client("SET", "key", 1)
@@ -55,7 +55,7 @@ async def test_a_snapshot_given_up_before_its_task_has_begun_harms_nobody(tmp_pa
 
 
 @pytest.mark.skipif(not CAN_COMPRESS, reason="python-lzf is not installed")
-def test_a_file_is_compressed_or_not_as_rdbcompression_says(tmp_path: Path) -> None:
+def test_rdbcompression_controls_compression(tmp_path: Path) -> None:
     world = World(dir=str(tmp_path))
     client = world.client()
     client("SET", "text", "what is said again and again, " * 100)

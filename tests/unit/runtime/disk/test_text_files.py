@@ -1,4 +1,4 @@
-"""Text files as people save them."""
+"""Decoding text files with various encodings and line endings."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ TEXT = "requirepass Büro\nport 1\n"
     ],
     ids=["plain", "marked", "utf-16", "big-endian", "utf-32", "returns only"],
 )
-def test_the_same_text_however_it_was_saved(tmp_path: Path, data: bytes) -> None:
+def test_every_encoding_yields_the_same_text(tmp_path: Path, data: bytes) -> None:
     (tmp_path / "file").write_bytes(data)
     assert read_text(tmp_path / "file") == TEXT
 
 
-def test_windows_line_ends_stay_for_whoever_writes_the_file_again() -> None:
+def test_crlf_line_endings_are_preserved() -> None:
     assert text_of(b"a\r\nb\rc\n") == "a\r\nb\nc\n"
 
 
-def test_bytes_that_are_no_unicode_come_through() -> None:
+def test_invalid_utf8_is_preserved() -> None:
     assert text_of("Büro".encode("latin-1")).encode("utf-8", "surrogateescape") == b"B\xfcro"
 
 
@@ -45,7 +45,7 @@ def test_bytes_that_are_no_unicode_come_through() -> None:
         (codecs.BOM_UTF16_LE + b"a", "begins as UTF-16 and goes on as something else"),
     ],
 )
-def test_what_is_no_text_is_refused_with_the_cause_and_what_to_do(data: bytes, problem: str) -> None:
+def test_binary_data_is_rejected_with_a_cause_and_a_remedy(data: bytes, problem: str) -> None:
     with pytest.raises(NotText) as error:
         text_of(data)
     assert problem in str(error.value.strerror)

@@ -1,0 +1,1 @@
+"""Tests of primaries and replicas that are connected in memory."""

@@ -1,4 +1,4 @@
-"""What waited for a replica in the backlog goes to it in parts, in order, and that comes to an end."""
+"""A replica catches up from the backlog in bounded parts, in order, and eventually finishes."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ builtin_commands.load()
 NOW_MS = 1_700_000_000_000
 PART = CATCH_UP_BYTES_PER_TURN
 WAITING = 20
-"""So many parts wait for a replica when it goes online."""
+"""The number of parts that a replica is behind when it goes online."""
 
 
 class Primary:
-    """A primary whose one replica has its snapshot and is online, with much of the stream still to get."""
+    """A primary with one online replica that is far behind."""
 
     def __init__(self, *, partial: bool = False) -> None:
         self.now_ms = NOW_MS
@@ -35,8 +35,8 @@ class Primary:
         if partial:
             self.history.keep_backlog(2 * WAITING * PART)
         else:
-            self.says(b"REPLCONF", b"capa", b"eof")
-            self.says(b"PSYNC", b"?", b"-1")
+            self.replica_sends(b"REPLCONF", b"capa", b"eof")
+            self.replica_sends(b"PSYNC", b"?", b"-1")
             self.turn()
             assert not self.server.replication.full_sync.diskless
         self.begin = self.history.offset
@@ -46,34 +46,34 @@ class Primary:
         self.take()
         self.received = b""
         if partial:
-            self.says(b"PSYNC", self.history.replid.encode(), b"%d" % (self.begin + 1))
+            self.replica_sends(b"PSYNC", self.history.replid.encode(), b"%d" % (self.begin + 1))
         else:
             self.acknowledge(self.begin)
         self.take()
 
     def write(self, size: int) -> None:
-        words = (b"SET", b"key", Random(self.history.offset).randbytes(size))
+        argv = (b"SET", b"key", Random(self.history.offset).randbytes(size))
         if not self.stream:
             self.stream += encode_command((b"SELECT", b"0"))
-        self.stream += encode_command(words)
-        self.server.receive(self.client, encode_command(words))
+        self.stream += encode_command(argv)
+        self.server.receive(self.client, encode_command(argv))
         self.client.out.clear()
 
-    def says(self, *words: bytes) -> None:
-        self.server.receive(self.replica, encode_command(words))
+    def replica_sends(self, *argv: bytes) -> None:
+        self.server.receive(self.replica, encode_command(argv))
 
     def acknowledge(self, offset: int) -> None:
-        self.says(b"REPLCONF", b"ACK", b"%d" % offset)
+        self.replica_sends(b"REPLCONF", b"ACK", b"%d" % offset)
 
-    def turn(self, *, takes: bool = True, ms: int = 1) -> int:
-        """One turn, at whose end the replica takes what it was sent; returns how many bytes that was."""
+    def turn(self, *, reads: bool = True, ms: int = 1) -> int:
+        """Run a turn, and return the number of bytes that the replica then reads."""
         self.now_ms += ms
         self.server.begin_turn(self.now_ms)
         for effect in self.server.effects:
             if isinstance(effect, CloseSession):
                 self.server.disconnect(effect.session)
         self.server.effects.clear()
-        return self.take() if takes else 0
+        return self.take() if reads else 0
 
     def take(self) -> int:
         sent = b"".join(self.replica.out)
@@ -94,7 +94,7 @@ class Primary:
         return bool(self.server.replication.stream.catching_up)
 
 
-def test_what_waited_goes_in_parts_and_nothing_that_arises_overtakes_it() -> None:
+def test_the_backlog_is_sent_in_parts_and_new_writes_do_not_overtake_it() -> None:
     primary = Primary()
     turns = 0
     while primary.is_catching_up:
@@ -106,10 +106,10 @@ def test_what_waited_goes_in_parts_and_nothing_that_arises_overtakes_it() -> Non
     assert primary.received == primary.stream
     primary.write(100)
     primary.take()
-    assert primary.received == primary.stream, "what arises from then on goes to it directly"
+    assert primary.received == primary.stream, "later writes are sent directly"
 
 
-def test_that_ends_though_clients_write_more_each_turn_than_a_part_holds() -> None:
+def test_catch_up_ends_even_if_each_turn_writes_more_than_a_part() -> None:
     primary = Primary()
     for _ in range(WAITING + 1):
         primary.write(3 * PART)
@@ -118,7 +118,7 @@ def test_that_ends_though_clients_write_more_each_turn_than_a_part_holds() -> No
     assert primary.received == primary.stream
 
 
-def test_a_replica_that_lost_its_link_is_given_what_it_missed_in_parts_as_well() -> None:
+def test_a_partial_resync_is_also_sent_in_parts() -> None:
     primary = Primary(partial=True)
     assert len(primary.received) <= PART + 100
     primary.write(100)
@@ -129,24 +129,24 @@ def test_a_replica_that_lost_its_link_is_given_what_it_missed_in_parts_as_well()
     assert stream == primary.stream
 
 
-def test_one_that_takes_nothing_is_sent_little_and_what_it_lacks_counts_against_its_limit() -> None:
+def test_a_stalled_replicas_gap_counts_against_its_output_limit() -> None:
     primary = Primary()
-    config, lacks = primary.server.config, primary.history.offset - primary.begin
-    config.client_output_buffer_limit["replica"] = BufferLimit(lacks + 10 * PART, 0, 0)
+    config, gap = primary.server.config, primary.history.offset - primary.begin
+    config.client_output_buffer_limit["replica"] = BufferLimit(gap + 10 * PART, 0, 0)
     for _ in range(10):
-        primary.turn(takes=False, ms=1000)
+        primary.turn(reads=False, ms=1000)
     assert primary.replica.out_bytes <= MAX_UNSENT_SNAPSHOT_BYTES + PART
     assert not primary.server.wants_turn
     assert not primary.replica.closing
     for _ in range(12):
         primary.write(PART)
-    primary.turn(takes=False, ms=1000)
+    primary.turn(reads=False, ms=1000)
     assert primary.replica.closing
     assert not primary.is_catching_up
     assert len_of_backlog(primary) == config.repl_backlog_size, "nothing is kept for it any more"
 
 
-def test_one_that_is_hung_up_on_halfway_gets_nothing_more() -> None:
+def test_a_replica_disconnected_during_catch_up_gets_nothing_more() -> None:
     primary = Primary()
     primary.turn()
     primary.server.replication.psync_server.disconnect_replicas()
@@ -156,7 +156,7 @@ def test_one_that_is_hung_up_on_halfway_gets_nothing_more() -> None:
     assert not primary.is_catching_up
 
 
-def test_one_that_has_all_and_is_hung_up_on_gets_nothing_more_either() -> None:
+def test_a_replica_disconnected_after_catch_up_gets_nothing_more() -> None:
     primary = Primary()
     while primary.is_catching_up:
         primary.turn()
@@ -165,7 +165,7 @@ def test_one_that_has_all_and_is_hung_up_on_gets_nothing_more_either() -> None:
     assert primary.take() == 0
 
 
-def test_turns_follow_at_once_until_it_has_all() -> None:
+def test_the_server_wants_turns_until_the_replica_has_caught_up() -> None:
     primary = Primary()
     while primary.is_catching_up:
         assert primary.server.wants_turn
@@ -173,7 +173,7 @@ def test_turns_follow_at_once_until_it_has_all() -> None:
     assert not primary.server.wants_turn
 
 
-def test_what_is_kept_for_it_becomes_less_with_each_part() -> None:
+def test_the_retained_backlog_shrinks_with_each_part() -> None:
     primary = Primary()
     before = len_of_backlog(primary)
     assert before >= (WAITING - 1) * PART
@@ -183,7 +183,7 @@ def test_what_is_kept_for_it_becomes_less_with_each_part() -> None:
     assert int(primary.info("mem_total_replication_buffers")) == len_of_backlog(primary)
 
 
-def test_it_counts_as_a_copy_of_what_it_has_acknowledged_and_no_more() -> None:
+def test_a_replica_counts_only_up_to_its_acknowledged_offset() -> None:
     primary = Primary()
     replication = primary.server.replication
     assert "state=online" in primary.info("slave0")

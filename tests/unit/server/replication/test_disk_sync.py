@@ -1,4 +1,4 @@
-"""Replicas are given their snapshot by way of disk: who shares one, what stays there, what if it fails."""
+"""Full syncs from disk: sharing the file, cleaning up and disk errors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from shoal.node.server.effects import (
 )
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 from tests.unit.server.client import World, fields
-from tests.unit.server.replication.replica_end import ReplicaEnd
+from tests.unit.server.replication.fake_replica import FakeReplica
 
 T = TypeVar("T")
 KEYS = 40
@@ -35,7 +35,7 @@ A_DAY = ((86_400, 1),)
 
 
 class FailingDisk(FaultyDisk):
-    """One whose first call of a name fails; none does before one is chosen."""
+    """Fails the next call whose name is `failing`."""
 
     failing = ""
 
@@ -46,7 +46,7 @@ class FailingDisk(FaultyDisk):
 
 
 class Primary:
-    """A server whose effects on files are carried out, by what carries them out in a node."""
+    """A server whose file effects are performed by the real runtime classes."""
 
     def __init__(self, folder: Path, nursery: trio.Nursery, **directives: object) -> None:
         chosen = {"dir": str(folder), "save": (), "repl_diskless_sync": False, "rdbcompression": False}
@@ -55,7 +55,7 @@ class Primary:
         self.file = folder / "dump.rdb"
         self.folder = folder
         self.disk = FailingDisk()
-        self.told: list[str] = []
+        self.logged: list[str] = []
         self.nursery = nursery
         log = Log("", "nothing")
         self.snapshots = RdbSaver(self.server, log, self.disk)
@@ -67,11 +67,11 @@ class Primary:
     def start_turn(self, work: Callable[[], Awaitable[None]]) -> None:
         async def run() -> None:
             await work()
-            self.carry_out()
+            self.perform_effects()
 
         self.nursery.start_soon(run)
 
-    def carry_out(self) -> None:
+    def perform_effects(self) -> None:
         while self.server.effects:
             for effect in self.server.take_effects():
                 match effect:
@@ -90,7 +90,7 @@ class Primary:
                     case CloseSession(session):
                         self.server.disconnect(session)
                     case Note(_, text):
-                        self.told.append(text)
+                        self.logged.append(text)
 
     def save(self) -> None:
         save = self.snapshots.begin(None)
@@ -101,20 +101,20 @@ class Primary:
 
         self.start_turn(run)
 
-    def write(self, *words: str | bytes) -> None:
-        assert self.client(*words) is not None
+    def write(self, *argv: str | bytes) -> None:
+        assert self.client(*argv) is not None
 
     async def turns_until(self, condition: Callable[[], object], *replicas: Replica) -> None:
-        """Turns, after each of which these replicas take what there is for them."""
+        """Run turns until the condition holds. The given replicas read after each."""
         for _ in range(TURNS):
             self.world.pass_time(1)
-            self.carry_out()
+            self.perform_effects()
             for replica in replicas:
                 replica.take()
             if condition():
                 return
             await trio.sleep(0.001)
-        raise AssertionError(self.told)
+        raise AssertionError(self.logged)
 
     async def turns(self, count: int, *replicas: Replica) -> None:
         left = iter(range(count))
@@ -126,18 +126,16 @@ class Primary:
     def names(self) -> list[str]:
         return [path.name for path in self.folder.iterdir()]
 
-    def has_told(self, text: str) -> bool:
-        return any(text in told for told in self.told)
+    def has_logged(self, text: str) -> bool:
+        return any(text in line for line in self.logged)
 
 
-class Replica(ReplicaEnd):
-    """Of such a primary."""
-
+class Replica(FakeReplica):
     def __init__(self, primary: Primary, port: int = 7000, *introduction: bytes) -> None:
         super().__init__(primary.server, port, *introduction)
 
 
-async def test_those_who_come_while_it_is_written_get_the_file_and_the_stream_behind_it(
+async def test_replicas_that_arrive_during_the_save_share_the_file(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     primary = Primary(tmp_path, nursery, rdb_key_save_delay=1_000_000)
@@ -146,9 +144,9 @@ async def test_those_who_come_while_it_is_written_get_the_file_and_the_stream_be
     assert primary.info("rdb_bgsave_in_progress") == "1"
     primary.write("SET", "key:0", b"while it is written")
     second = Replica(primary, 7001)
-    assert primary.has_told("Starting BGSAVE for SYNC with target: disk")
+    assert primary.has_logged("Starting BGSAVE for SYNC with target: disk")
     await primary.turns(2, first, second)
-    assert primary.has_told("Waiting for end of BGSAVE for SYNC")
+    assert primary.has_logged("Waiting for end of BGSAVE for SYNC")
     assert "state=wait_bgsave" in primary.info("slave0")
     primary.server.config.rdb_key_save_delay = 0
     await primary.turns_until(lambda: first.snapshot, first)
@@ -167,10 +165,10 @@ async def test_those_who_come_while_it_is_written_get_the_file_and_the_stream_be
         assert first.stream.count(text) == 1
     assert primary.info("rdb_saves") == primary.info("total_forks") == "1"
     assert primary.info("rdb_changes_since_last_save") == "3"
-    assert primary.has_told("Synchronization with replica 127.0.0.1:7001 succeeded")
+    assert primary.has_logged("Synchronization with replica 127.0.0.1:7001 succeeded")
 
 
-async def test_one_that_takes_nothing_holds_up_nobody(tmp_path: Path, nursery: trio.Nursery) -> None:
+async def test_a_stalled_replica_does_not_delay_the_others(tmp_path: Path, nursery: trio.Nursery) -> None:
     primary = Primary(tmp_path, nursery)
     slow, quick = Replica(primary), Replica(primary, 7001)
     await primary.turns_until(lambda: quick.has_all, quick)
@@ -180,15 +178,15 @@ async def test_one_that_takes_nothing_holds_up_nobody(tmp_path: Path, nursery: t
     assert slow.snapshot == quick.snapshot
 
 
-async def test_who_comes_when_it_is_being_sent_or_is_written_for_nobody_waits_for_the_next(
+async def test_a_replica_that_cannot_share_a_save_waits_for_the_next(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     primary = Primary(tmp_path, nursery)
     assert primary.client("BGSAVE") == "Background saving started"
-    primary.carry_out()
+    primary.perform_effects()
     first = Replica(primary)
     await primary.turns(2, first)
-    assert primary.has_told(
+    assert primary.has_logged(
         "Can't attach the replica to the current BGSAVE. Waiting for next BGSAVE for SYNC"
     )
     primary.write("SET", "key:0", b"between them")
@@ -200,7 +198,7 @@ async def test_who_comes_when_it_is_being_sent_or_is_written_for_nobody_waits_fo
 
 
 @pytest.mark.parametrize("is_kept", [False, True])
-async def test_a_snapshot_nobody_waits_for_any_more_is_given_up_unless_there_are_save_points(
+async def test_a_save_without_replicas_is_aborted_unless_there_are_save_points(
     tmp_path: Path, nursery: trio.Nursery, *, is_kept: bool
 ) -> None:
     primary = Primary(tmp_path, nursery, rdb_key_save_delay=1_000_000, save=A_DAY if is_kept else ())
@@ -214,9 +212,9 @@ async def test_a_snapshot_nobody_waits_for_any_more_is_given_up_unless_there_are
     assert primary.info("rdb_bgsave_in_progress") == str(int(is_kept))
     if is_kept:
         third = Replica(primary)
-        assert primary.has_told("Can't attach") is False
+        assert primary.has_logged("Can't attach") is False
         await primary.turns(1, third)
-        assert primary.has_told("Can't attach")
+        assert primary.has_logged("Can't attach")
     primary.server.config.rdb_key_save_delay = 0
     await primary.turns_until(lambda: not primary.server.keyspace.snapshots)
     await primary.turns_until(lambda: primary.names() == (["dump.rdb"] if is_kept else []))
@@ -226,14 +224,14 @@ SAVING, SENDING = ["create", "write", "sync", "rename", "sync_folder"], ["open_t
 
 
 @pytest.mark.parametrize("call", SAVING + SENDING)
-async def test_when_the_disk_fails_replicas_are_hung_up_on_and_come_back(
+async def test_a_disk_error_disconnects_replicas_and_a_retry_succeeds(
     tmp_path: Path, nursery: trio.Nursery, call: str
 ) -> None:
     primary = Primary(tmp_path, nursery)
     primary.disk.failing = call
     replicas = [Replica(primary), Replica(primary, 7001)]
     await primary.turns_until(lambda: any(replica.is_gone for replica in replicas), *replicas)
-    assert primary.has_told("SYNC failed.")
+    assert primary.has_logged("SYNC failed.")
     if call != "read_at":
         assert all(replica.is_gone for replica in replicas)
     assert primary.info("rdb_last_bgsave_status") == ("err" if call in SAVING else "ok")
@@ -246,16 +244,16 @@ async def test_when_the_disk_fails_replicas_are_hung_up_on_and_come_back(
     assert primary.names() == ["dump.rdb"]
 
 
-async def test_a_flush_ends_what_is_written_of_what_is_no_more(tmp_path: Path, nursery: trio.Nursery) -> None:
+async def test_flushall_aborts_a_save_for_replicas(tmp_path: Path, nursery: trio.Nursery) -> None:
     primary = Primary(tmp_path, nursery)
     replica = Replica(primary)
-    await primary.turns_until(lambda: primary.has_told("Starting BGSAVE for SYNC with target: disk"))
+    await primary.turns_until(lambda: primary.has_logged("Starting BGSAVE for SYNC with target: disk"))
     primary.write("FLUSHALL")
     await primary.turns_until(lambda: replica.is_gone, replica)
     assert not primary.file.exists()
 
 
-async def test_who_knows_no_end_mark_is_told_the_size_but_gets_all_or_nothing(
+async def test_a_replica_without_eof_capability_gets_the_unfiltered_file(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     primary = Primary(tmp_path, nursery, repl_diskless_sync=True)
@@ -279,7 +277,7 @@ async def test_who_knows_no_end_mark_is_told_the_size_but_gets_all_or_nothing(
 
 
 @pytest.mark.parametrize("saves", [(), A_DAY])
-async def test_a_node_that_keeps_no_data_can_have_the_file_deleted(
+async def test_rdb_del_sync_files_applies_only_without_persistence(
     tmp_path: Path, nursery: trio.Nursery, saves: tuple[tuple[int, int], ...]
 ) -> None:
     primary = Primary(tmp_path, nursery, rdb_del_sync_files=True, save=saves)

@@ -1,4 +1,4 @@
-"""Replicas that ask for all data within a while get one snapshot together, and none is in another's way."""
+"""Diskless full syncs: sharing a snapshot, pacing and slow replicas."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from shoal.node.server.replication.diskless_transfer import (
     turn_budget,
 )
 from shoal.node.server.server import Server
-from tests.unit.server.replication.replica_end import ReplicaEnd
+from tests.unit.server.replication.fake_replica import FakeReplica
 
 builtin_commands.load()
 NOW_MS = 1_700_000_000_000
@@ -37,22 +37,22 @@ VALUE = b"v" * 20_000
 class Primary:
     """A server with some data, its clock, and a client that writes."""
 
-    def __init__(self, *, delay: int = 5, most: int = 0) -> None:
+    def __init__(self, *, delay: int = 5, max_replicas: int = 0) -> None:
         config = Config()
         config.repl_diskless_sync_delay = delay
-        config.repl_diskless_sync_max_replicas = most
+        config.repl_diskless_sync_max_replicas = max_replicas
         self.now_ms = NOW_MS
         self.server = Server(config, Random(1), lambda: 0, now_ms=NOW_MS, run_id="0" * 40)
         self.client = self.server.connect("127.0.0.1:50000", "127.0.0.1:6379")
         for number in range(KEYS):
             self.write(b"SET", b"key:%d" % number, VALUE)
 
-    def write(self, *words: bytes) -> None:
-        self.server.receive(self.client, encode_command(words))
+    def write(self, *argv: bytes) -> None:
+        self.server.receive(self.client, encode_command(argv))
         self.client.out.clear()
 
     def turns(self, count: int, *replicas: Replica, ms: int = 100) -> None:
-        """So many turns, after each of which these replicas take what there is for them."""
+        """Run `count` turns. The given replicas read after each."""
         for _ in range(count):
             self.now_ms += ms
             self.server.begin_turn(self.now_ms)
@@ -67,14 +67,12 @@ class Primary:
         return info_text(self.server, ["replication", "persistence"])
 
 
-class Replica(ReplicaEnd):
-    """Of such a primary."""
-
+class Replica(FakeReplica):
     def __init__(self, primary: Primary, *, port: int = 7000) -> None:
         super().__init__(primary.server, port)
 
 
-def test_who_asks_within_the_delay_gets_the_same_snapshot() -> None:
+def test_replicas_that_arrive_within_the_delay_share_a_snapshot() -> None:
     primary = Primary()
     first = Replica(primary)
     primary.turns(20, first)
@@ -96,21 +94,21 @@ def test_who_asks_within_the_delay_gets_the_same_snapshot() -> None:
         replica.acknowledge()
         replica.take()
         assert replica.stream.count(b"while it is made") == 1
-    told = [effect.text for effect in primary.server.effects if isinstance(effect, Note)]
-    assert sum(text.startswith("Synchronization with replica") for text in told) == 2
+    seen = [effect.text for effect in primary.server.effects if isinstance(effect, Note)]
+    assert sum(text.startswith("Synchronization with replica") for text in seen) == 2
     assert primary.server.statistics.snapshots_begun == 1
     assert "rdb_bgsave_in_progress:0" in primary.info()
 
 
-def test_those_who_wait_hear_that_we_live() -> None:
+def test_waiting_replicas_get_keep_alives() -> None:
     primary = Primary(delay=60)
     replica = Replica(primary)
     primary.turns(100, replica)
     assert replica.raw.endswith(b"+OK\r\n" + 10 * b"\n")
 
 
-def test_enough_replicas_begin_at_once() -> None:
-    primary = Primary(most=2)
+def test_reaching_max_replicas_starts_the_snapshot() -> None:
+    primary = Primary(max_replicas=2)
     first = Replica(primary)
     primary.turns(1, first)
     assert not first.snapshot
@@ -120,17 +118,17 @@ def test_enough_replicas_begin_at_once() -> None:
     assert second.snapshot
 
 
-def test_who_comes_before_the_first_part_is_sent_joins() -> None:
+def test_a_replica_can_join_until_the_first_part_is_sent() -> None:
     primary = Primary(delay=0)
     primary.server.config.rdb_key_save_delay = 1_000_000
     ask = [(b"REPLCONF", b"capa", b"eof"), (b"PSYNC", b"?", b"-1")]
     first, second = (primary.server.connect(f"127.0.0.1:{port}", "127.0.0.1:6379") for port in (7000, 7001))
-    for words in ask:
-        primary.server.receive(first, encode_command(words))
+    for argv in ask:
+        primary.server.receive(first, encode_command(argv))
     primary.turns(5)
     primary.write(b"SET", b"key:0", b"after it was taken")
-    for words in ask:
-        primary.server.receive(second, encode_command(words))
+    for argv in ask:
+        primary.server.receive(second, encode_command(argv))
     primary.server.config.rdb_key_save_delay = 0
     received = {first: b"", second: b""}
     for _ in range(300):
@@ -143,21 +141,21 @@ def test_who_comes_before_the_first_part_is_sent_joins() -> None:
         primary.server.receive(session, encode_command((b"REPLCONF", b"ACK", b"1")))
         received[session] += b"".join(session.out)
     assert primary.server.statistics.snapshots_begun == 1
-    told = [data[data.index(b"+FULLRESYNC") :].replace(b"\r\n\n", b"\r\n") for data in received.values()]
-    assert told[0] == told[1]
-    assert told[0].count(b"after it was taken") == 1
-    assert told[0].count(VALUE) == KEYS
+    seen = [data[data.index(b"+FULLRESYNC") :].replace(b"\r\n\n", b"\r\n") for data in received.values()]
+    assert seen[0] == seen[1]
+    assert seen[0].count(b"after it was taken") == 1
+    assert seen[0].count(VALUE) == KEYS
 
 
-def test_who_asks_for_other_parts_gets_a_snapshot_of_its_own() -> None:
+def test_a_filtered_replica_gets_its_own_snapshot() -> None:
     primary = Primary()
     whole = Replica(primary)
     other = primary.server.connect("127.0.0.1:7001", "127.0.0.1:6379")
-    for words in (
+    for argv in (
         (b"REPLCONF", b"capa", b"eof", b"rdb-only", b"1", b"rdb-filter-only", b"functions"),
         (b"PSYNC", b"?", b"-1"),
     ):
-        primary.server.receive(other, encode_command(words))
+        primary.server.receive(other, encode_command(argv))
     primary.turns(300, whole)
     assert whole.has_all
     assert primary.server.statistics.snapshots_begun == 2
@@ -165,8 +163,8 @@ def test_who_asks_for_other_parts_gets_a_snapshot_of_its_own() -> None:
 
 
 @pytest.mark.parametrize("is_last", [True, False])
-def test_one_that_drops_out_leaves_the_others_unharmed(*, is_last: bool) -> None:
-    primary = Primary(delay=0, most=0)
+def test_a_snapshot_continues_until_its_last_replica_leaves(*, is_last: bool) -> None:
+    primary = Primary(delay=0, max_replicas=0)
     primary.server.config.repl_diskless_sync_delay = 1
     first, second = Replica(primary), Replica(primary, port=7001)
     primary.turns(15, first, second)
@@ -183,7 +181,7 @@ def test_one_that_drops_out_leaves_the_others_unharmed(*, is_last: bool) -> None
     assert second.snapshot.count(VALUE) == KEYS
 
 
-def test_one_that_takes_nothing_is_hung_up_on_and_the_others_go_on() -> None:
+def test_a_stalled_replica_is_disconnected_and_the_others_continue() -> None:
     primary = Primary(delay=1)
     primary.server.config.repl_timeout = 10
     stuck, slow = Replica(primary), Replica(primary, port=7001)
@@ -197,7 +195,7 @@ def test_one_that_takes_nothing_is_hung_up_on_and_the_others_go_on() -> None:
     assert stuck.session.closing
 
 
-def test_one_that_takes_little_at_a_time_is_borne_with() -> None:
+def test_a_slow_replica_does_not_time_out_while_it_reads() -> None:
     primary = Primary(delay=0)
     primary.server.config.repl_timeout = 10
     primary.write(b"SET", b"large", b"v" * 2_000_000)
@@ -213,7 +211,7 @@ def test_one_that_takes_little_at_a_time_is_borne_with() -> None:
     assert replica.session.closing
 
 
-def test_a_flush_ends_what_would_be_deleted_on_arrival() -> None:
+def test_flushall_aborts_a_diskless_transfer() -> None:
     primary = Primary(delay=0)
     replica = Replica(primary)
     primary.turns(5, replica)
@@ -224,7 +222,7 @@ def test_a_flush_ends_what_would_be_deleted_on_arrival() -> None:
     assert not primary.server.keyspace.snapshots
 
 
-def test_a_slowed_snapshot_lasts_as_long_as_it_has_keys_whoever_overwrites_them() -> None:
+def test_keys_written_early_still_count_towards_the_key_save_delay() -> None:
     primary = Primary(delay=0)
     primary.server.config.rdb_key_save_delay = 1_000_000
     replica = Replica(primary)
@@ -239,7 +237,7 @@ def test_a_slowed_snapshot_lasts_as_long_as_it_has_keys_whoever_overwrites_them(
     assert replica.has_all
 
 
-def test_a_snapshot_is_no_longer_slowed_once_the_delay_is_taken_back() -> None:
+def test_removing_the_key_save_delay_speeds_up_a_running_snapshot() -> None:
     primary = Primary(delay=0)
     primary.server.config.rdb_key_save_delay = 1_000_000_000
     replica = Replica(primary)
@@ -249,7 +247,7 @@ def test_a_snapshot_is_no_longer_slowed_once_the_delay_is_taken_back() -> None:
     assert replica.has_all
 
 
-def test_the_more_clients_send_the_more_of_a_snapshot_a_turn_makes_but_never_much() -> None:
+def test_the_turn_budget_grows_with_client_input_up_to_a_limit() -> None:
     assert turn_budget(0, quiet_ms=QUIET_MS + 1) == IDLE_BYTES_PER_TURN
     for received in (0, 1, MIN_BYTES_PER_TURN):
         assert turn_budget(received, quiet_ms=0) == MIN_BYTES_PER_TURN
@@ -257,46 +255,46 @@ def test_the_more_clients_send_the_more_of_a_snapshot_a_turn_makes_but_never_muc
     assert turn_budget(1 << 30, quiet_ms=0) == MAX_BYTES_PER_TURN
 
 
-def test_beside_clients_a_turn_makes_a_little_and_alone_it_makes_more() -> None:
+def test_an_idle_turn_encodes_more_than_a_busy_one() -> None:
     primary = Primary(delay=0)
     primary.write(b"FLUSHALL")
     for number in range(20_000):
         primary.write(b"SET", b"small:%d" % number, b"v")
     replica = Replica(primary)
     primary.turns(1, replica)
-    [walk] = primary.server.keyspace.snapshots
-    told = [walk.keys_written]
+    [iterator] = primary.server.keyspace.snapshots
+    seen = [iterator.keys_written]
     for is_busy in (False, True):
         for _ in range(8):
             if is_busy:
                 primary.write(b"SET", b"new", b"v")
             primary.turns(1, replica)
-        told.append(walk.keys_written)
-    idle, busy = (now - before for before, now in pairwise(told))
+        seen.append(iterator.keys_written)
+    idle, busy = (now - before for before, now in pairwise(seen))
     assert idle > 3 * busy > 0
 
 
 @pytest.mark.parametrize("changed", [b"other", b"small"])
-def test_a_turn_tells_as_many_keys_whether_clients_change_them_or_others(*, changed: bytes) -> None:
+def test_keys_written_early_count_against_the_turn_budget(*, changed: bytes) -> None:
     primary = Primary(delay=0)
     primary.write(b"FLUSHALL")
     for number in range(5000):
         primary.write(b"SET", b"small:%05d" % number, b"v" * 50)
     replica = Replica(primary)
-    [walk] = primary.server.keyspace.snapshots
+    [iterator] = primary.server.keyspace.snapshots
     primary.turns(1, replica)
     primary.write(b"PING")
     primary.turns(1, replica)
-    before = walk.keys_written
+    before = iterator.keys_written
     for turn in range(10):
         for number in range(20):
             primary.write(b"SET", b"%b:%05d" % (changed, turn * 20 + number), b"v")
         primary.turns(1, replica)
     size = len(b"small:00000") + 50 + 3
-    assert walk.keys_written - before == pytest.approx(10 * MIN_BYTES_PER_TURN / size, rel=0.05)
+    assert iterator.keys_written - before == pytest.approx(10 * MIN_BYTES_PER_TURN / size, rel=0.05)
 
 
-def test_parts_are_sent_many_turns_worth_at_once_but_the_first_right_away() -> None:
+def test_parts_after_the_first_are_batched() -> None:
     primary = Primary(delay=0)
     primary.write(b"FLUSHALL")
     for number in range(20_000):
@@ -312,7 +310,7 @@ def test_parts_are_sent_many_turns_worth_at_once_but_the_first_right_away() -> N
     assert min(size for size in sizes[1:-1] if size) >= MIN_PART_BYTES
 
 
-def test_what_changes_made_it_tell_while_a_replica_took_nothing_goes_out_in_parts() -> None:
+def test_data_buffered_for_a_stalled_replica_is_sent_in_parts() -> None:
     primary = Primary(delay=0)
     replica = Replica(primary)
     while primary.server.replication.full_sync.wants_turn:
@@ -329,7 +327,7 @@ def test_what_changes_made_it_tell_while_a_replica_took_nothing_goes_out_in_part
     assert replica.snapshot.count(VALUE) == KEYS
 
 
-def test_an_answer_before_the_snapshot_names_where_it_was_taken() -> None:
+def test_fullresync_reports_the_offset_of_the_snapshot() -> None:
     primary = Primary()
     first = Replica(primary)
     primary.turns(10, first)
@@ -340,7 +338,7 @@ def test_an_answer_before_the_snapshot_names_where_it_was_taken() -> None:
     assert begun.offset == offset
 
 
-def test_info_tells_how_far_a_snapshot_is_and_what_writes_copied_into_it() -> None:
+def test_info_reports_snapshot_progress_and_copied_bytes() -> None:
     primary = Primary(delay=0)
     assert "current_save_keys_total:0" in primary.info()
     primary.server.config.rdb_key_save_delay = 1_000_000

@@ -1,4 +1,4 @@
-"""What a replica lets clients do while a snapshot comes in, as `repl-diskless-load` says."""
+"""How `repl-diskless-load` restricts a replica's clients during a full sync."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from tests.unit.server.replication.test_replication import Pair, contents, linke
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
 
 
-def ask(pair: Pair, *words: bytes) -> bytes:
-    """What a client of the replica is told."""
+def ask(pair: Pair, *argv: bytes) -> bytes:
+    """Run a command on the replica and return the raw reply."""
     client = pair.replica.connect("127.0.0.1:50003", "127.0.0.1:6380")
-    pair.replica.receive(client, encode_command(words))
+    pair.replica.receive(client, encode_command(argv))
     return b"".join(client.out)
 
 
 def receive_part(pair: Pair) -> None:
-    """Let a part of a snapshot arrive, and no more of it."""
+    """Deliver only the first part of a snapshot."""
     for _ in range(30):
         pair.turn()
         pair.deliver()
-        following = pair.replica.replication.primary_link
-        if following is not None and following.incoming is not None and following.incoming.received:
+        link = pair.replica.replication.primary_link
+        if link is not None and link.incoming is not None and link.incoming.received:
             return
     raise AssertionError("no snapshot comes")
 
@@ -34,8 +34,8 @@ def loading(pair: Pair) -> tuple[bool, bool]:
     return "\r\nloading:1" in shown, "async_loading:1" in shown
 
 
-def unlike_pair(mode: str) -> Pair:
-    """A replica-to-be with data of its own, and a primary whose snapshot is slow."""
+def unrelated_pair(mode: str) -> Pair:
+    """A replica with unrelated data, in the middle of a slow full sync."""
     pair = Pair()
     pair.replica.config.repl_diskless_load = mode
     for number in range(5):
@@ -49,14 +49,14 @@ def unlike_pair(mode: str) -> Pair:
 
 def finish(pair: Pair) -> None:
     pair.primary.config.rdb_key_save_delay = 0
-    pair.settle()
+    pair.catch_up()
     assert pair.replica.replication.progress().primary_link_up
     assert contents(pair.replica) == contents(pair.primary)
     assert loading(pair) == (False, False)
 
 
 def test_swapdb_keeps_clients_from_data_of_another_history() -> None:
-    pair = unlike_pair("swapdb")
+    pair = unrelated_pair("swapdb")
     assert loading(pair) == (True, False)
     assert ask(pair, b"GET", b"old") == LOADING
     pair.cut()
@@ -65,16 +65,16 @@ def test_swapdb_keeps_clients_from_data_of_another_history() -> None:
     finish(pair)
 
 
-def test_a_replica_that_is_made_a_primary_meanwhile_has_its_old_data() -> None:
-    pair = unlike_pair("swapdb")
+def test_a_replica_promoted_during_a_full_sync_keeps_its_old_data() -> None:
+    pair = unrelated_pair("swapdb")
     pair.replica.become_primary()
     assert ask(pair, b"GET", b"old") == b"$1\r\n1\r\n"
     assert loading(pair) == (False, False)
 
 
 @pytest.mark.parametrize("mode", ["disabled", "on-empty-db"])
-def test_otherwise_old_data_are_served_and_nothing_is_refused(mode: str) -> None:
-    pair = unlike_pair(mode)
+def test_without_swapdb_old_data_is_served_and_nothing_is_refused(mode: str) -> None:
+    pair = unrelated_pair(mode)
     assert loading(pair) == (False, True)
     assert ask(pair, b"GET", b"old") == b"$1\r\n1\r\n"
     assert ask(pair, b"CONFIG", b"SET", b"appendonly", b"no") == b"+OK\r\n"
@@ -82,12 +82,12 @@ def test_otherwise_old_data_are_served_and_nothing_is_refused(mode: str) -> None
     assert ask(pair, b"GET", b"old") == b"$1\r\n1\r\n"
 
 
-def test_swapdb_serves_data_of_the_same_history_but_lets_nobody_change_the_role() -> None:
+def test_swapdb_serves_the_same_history_but_forbids_role_changes() -> None:
     pair = linked_pair()
     pair.replica.config.repl_diskless_load = "swapdb"
     for number in range(5):
         pair.write(b"SET", b"key:%d" % number, b"1")
-    pair.settle()
+    pair.catch_up()
     pair.cut()
     backlog = pair.primary.replication.history.backlog
     assert backlog is not None

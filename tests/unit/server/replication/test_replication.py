@@ -1,4 +1,4 @@
-"""Whole servers replicate each other without sockets: every byte goes by hand, in pieces of any size."""
+"""Replication between two servers in memory. The test delivers the bytes, in pieces of any size."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NOW_MS = 1_700_000_000_000
 
 
 class Pair:
-    """A primary and a replica, and the bytes between them that have not arrived."""
+    """A primary, a replica and the bytes in flight between them."""
 
     def __init__(self, seed: int = 1) -> None:
         self.now_ms = NOW_MS
@@ -31,34 +31,34 @@ class Pair:
         self.replica = make_server(seed + 1)
         self.client = self.primary.connect("127.0.0.1:50000", "127.0.0.1:6379")
         self.at_primary: Session | None = None
-        """The replica's client there, once connected."""
+        """The replica's session on the primary, once connected."""
         self.link = 0
         self.to_replica: deque[bytes] = deque()
 
-    def write(self, *words: bytes) -> None:
-        self.primary.receive(self.client, encode_command(words))
+    def write(self, *argv: bytes) -> None:
+        self.primary.receive(self.client, encode_command(argv))
         self.client.out.clear()
 
     def turn(self) -> None:
-        """One turn of each; what the primary says is queued, what the replica says arrives."""
+        """Run a turn on both. The primary's output is queued; the replica's arrives at once."""
         self.now_ms += 100
         for server in (self.primary, self.replica):
             server.begin_turn(self.now_ms)
-        self.carry_out()
+        self.perform_effects()
 
-    def carry_out(self) -> None:
+    def perform_effects(self) -> None:
         while self.replica.effects:
             effect = self.replica.effects.pop(0)
             if isinstance(effect, OpenPrimaryLink):
                 self.link = effect.link
                 self.at_primary = self.primary.connect("127.0.0.1:50001", "127.0.0.1:6379")
-                following = self.replica.replication.link_by_id(effect.link)
-                assert following is not None
-                following.opened()
+                primary_link = self.replica.replication.link_by_id(effect.link)
+                assert primary_link is not None
+                primary_link.opened()
             elif isinstance(effect, SendToPrimary) and self.at_primary is not None:
                 self.primary.receive(self.at_primary, effect.data)
             elif isinstance(effect, ClosePrimaryLink):
-                self.hang_up()
+                self.disconnect()
         for effect in self.primary.effects:
             if isinstance(effect, CloseSession) and effect.session is self.at_primary:
                 self.cut()
@@ -69,34 +69,34 @@ class Pair:
             self.at_primary.out_bytes = 0
 
     def deliver(self, size: int | None = None) -> None:
-        """Bring the next bytes to the replica: so many of them, or all there are."""
+        """Deliver `size` queued bytes to the replica, or all of them."""
         data = b"".join(self.to_replica)
         self.to_replica.clear()
         now, later = (data, b"") if size is None else (data[:size], data[size:])
         if later:
             self.to_replica.append(later)
-        following = self.replica.replication.link_by_id(self.link)
-        if now and following is not None:
-            following.received(now)
-        self.carry_out()
+        primary_link = self.replica.replication.link_by_id(self.link)
+        if now and primary_link is not None:
+            primary_link.received(now)
+        self.perform_effects()
 
     def cut(self) -> None:
-        """The connection breaks; what was under way is lost. The replica opens the next one."""
+        """Break the connection and lose the bytes in flight. The replica reconnects."""
         link = self.link
-        self.hang_up()
-        following = self.replica.replication.link_by_id(link)
-        if following is not None:
-            following.closed("cut")
-        self.carry_out()
+        self.disconnect()
+        primary_link = self.replica.replication.link_by_id(link)
+        if primary_link is not None:
+            primary_link.closed("cut")
+        self.perform_effects()
 
-    def hang_up(self) -> None:
+    def disconnect(self) -> None:
         if self.at_primary is not None:
             self.primary.disconnect(self.at_primary)
         self.at_primary = None
         self.to_replica.clear()
 
-    def settle(self) -> None:
-        """Deliver until nothing is under way, and a little longer."""
+    def catch_up(self) -> None:
+        """Run enough turns for the replica to catch up."""
         for _ in range(30):
             self.turn()
             self.deliver()
@@ -120,7 +120,7 @@ def contents(server: Server) -> dict[tuple[int, bytes], object]:
 def linked_pair() -> Pair:
     pair = Pair()
     pair.replica.follow_primary("127.0.0.1", 6379)
-    pair.settle()
+    pair.catch_up()
     assert pair.replica.replication.progress().primary_link_up
     return pair
 
@@ -142,7 +142,7 @@ steps = st.one_of(
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(steps, max_size=60))
-def test_a_replica_ends_up_with_its_primarys_data_whatever_happens_between(
+def test_a_replica_converges_after_any_sequence_of_events(
     script: list[tuple[object, ...]],
 ) -> None:
     pair = Pair()
@@ -157,8 +157,8 @@ def test_a_replica_ends_up_with_its_primarys_data_whatever_happens_between(
             case ("select", int(index)):
                 pair.write(b"SELECT", b"%d" % index)
             case ("transaction", bytes(key)):
-                for words in ((b"MULTI",), (b"APPEND", key, b"x"), (b"SET", b"d", b"1"), (b"EXEC",)):
-                    pair.write(*words)
+                for argv in ((b"MULTI",), (b"APPEND", key, b"x"), (b"SET", b"d", b"1"), (b"EXEC",)):
+                    pair.write(*argv)
             case ("flush",):
                 pair.write(b"FLUSHDB")
             case ("turn",):
@@ -169,9 +169,9 @@ def test_a_replica_ends_up_with_its_primarys_data_whatever_happens_between(
                 pair.cut()
             case ("follow",):
                 pair.replica.follow_primary("127.0.0.1", 6379)
-                pair.carry_out()
+                pair.perform_effects()
     pair.replica.follow_primary("127.0.0.1", 6379)
-    pair.settle()
+    pair.catch_up()
     primary, replica = pair.primary.replication, pair.replica.replication
     assert contents(pair.replica) == contents(pair.primary)
     assert (replica.history.replid, replica.history.offset) == (
@@ -181,13 +181,13 @@ def test_a_replica_ends_up_with_its_primarys_data_whatever_happens_between(
 
 
 @pytest.mark.parametrize("missing", range(1, 60))
-def test_a_transaction_cut_off_before_its_end_has_not_happened(missing: int) -> None:
+def test_an_incomplete_transaction_has_no_effect(missing: int) -> None:
     """A node promoted in the middle of one has neither its writes nor its bytes in the offset."""
     pair = linked_pair()
     before = pair.replica.replication.history.offset
-    for words in ((b"MULTI",), (b"SET", b"a", b"1"), (b"SET", b"b", b"2"), (b"EXEC",)):
-        pair.write(*words)
-    pair.carry_out()
+    for argv in ((b"MULTI",), (b"SET", b"a", b"1"), (b"SET", b"b", b"2"), (b"EXEC",)):
+        pair.write(*argv)
+    pair.perform_effects()
     pair.deliver(sum(map(len, pair.to_replica)) - missing)
     pair.replica.become_primary()
     selected = len(encode_command((b"SELECT", b"0")))
@@ -195,13 +195,13 @@ def test_a_transaction_cut_off_before_its_end_has_not_happened(missing: int) -> 
     assert pair.replica.replication.history.offset in (before, before + selected)
 
 
-def test_a_replica_keeps_what_it_has_until_a_snapshot_is_complete() -> None:
+def test_a_replica_keeps_its_data_until_the_snapshot_is_complete() -> None:
     pair = Pair()
     pair.write(b"SET", b"new", b"x" * 1000)
     client = pair.replica.connect("127.0.0.1:50002", "127.0.0.1:6379")
     pair.replica.receive(client, encode_command((b"SET", b"old", b"1")))
     pair.replica.follow_primary("127.0.0.1", 6379)
-    pair.carry_out()
+    pair.perform_effects()
     for _ in range(20):
         pair.turn()
         pair.deliver(100)
@@ -211,41 +211,41 @@ def test_a_replica_keeps_what_it_has_until_a_snapshot_is_complete() -> None:
     assert incoming is not None
     assert contents(pair.replica) == {(0, b"old"): b"1"}
     assert "async_loading:1" in info_text(pair.replica, ["persistence"])
-    pair.settle()
+    pair.catch_up()
     assert "async_loading:0" in info_text(pair.replica, ["persistence"])
     assert set(contents(pair.replica)) == {(0, b"new")}
 
 
-def test_an_expired_key_goes_when_the_primary_says_so() -> None:
+def test_a_replica_hides_an_expired_key_until_the_primary_deletes_it() -> None:
     pair = linked_pair()
     pair.write(b"SET", b"key", b"value", b"PX", b"250")
-    pair.carry_out()
+    pair.perform_effects()
     pair.deliver()
     tables = pair.replica.keyspace.databases[0]
     pair.now_ms += 1000
     pair.replica.begin_turn(pair.now_ms)
     assert tables.peek(b"key") is None
     assert len(tables) == 1
-    pair.settle()
+    pair.catch_up()
     assert len(tables) == 0
     assert pair.replica.replication.history.offset == pair.primary.replication.history.offset
 
 
-def test_del_removes_what_is_hidden_on_a_writable_replica() -> None:
+def test_del_removes_a_hidden_expired_key_on_a_writable_replica() -> None:
     pair = linked_pair()
     pair.write(b"SET", b"key", b"value", b"PX", b"250")
-    pair.carry_out()
+    pair.perform_effects()
     pair.deliver()
     server = pair.replica
     server.config.replica_read_only = False
     server.begin_turn(pair.now_ms + 1000)
     client = server.connect("127.0.0.1:50002", "127.0.0.1:6380")
-    for words in ((b"EXISTS", b"key"), (b"DBSIZE",), (b"DEL", b"key"), (b"DBSIZE",)):
-        server.receive(client, encode_command(words))
+    for argv in ((b"EXISTS", b"key"), (b"DBSIZE",), (b"DEL", b"key"), (b"DBSIZE",)):
+        server.receive(client, encode_command(argv))
     assert b"".join(client.out) == b":0\r\n:1\r\n:1\r\n:0\r\n"
 
 
-def test_a_silent_primary_is_given_up_and_a_silent_replica_hung_up_on() -> None:
+def test_both_sides_close_a_silent_link() -> None:
     pair = linked_pair()
     pair.primary.begin_turn(pair.now_ms + 61_000)
     assert any(isinstance(effect, CloseSession) for effect in pair.primary.effects)
@@ -254,7 +254,7 @@ def test_a_silent_primary_is_given_up_and_a_silent_replica_hung_up_on() -> None:
     assert ClosePrimaryLink(link) in pair.replica.effects
 
 
-def test_a_replica_that_takes_nothing_is_hung_up_on() -> None:
+def test_a_replica_over_its_output_limit_is_disconnected() -> None:
     pair = linked_pair()
     pair.primary.config.change([("client-output-buffer-limit", ["replica", "2mb", "0", "0"])])
     for _ in range(3):
@@ -267,13 +267,13 @@ def test_an_unused_backlog_is_dropped_and_its_id_with_it() -> None:
     pair = linked_pair()
     replid = pair.primary.replication.history.replid
     pair.replica.become_primary()
-    pair.carry_out()
+    pair.perform_effects()
     pair.primary.begin_turn(pair.now_ms + 3_600_500)
     assert pair.primary.replication.history.backlog is None
     assert pair.primary.replication.history.replid != replid
 
 
-def test_a_link_that_says_anything_but_replconf_is_closed() -> None:
+def test_a_replica_that_triggers_a_reply_is_disconnected() -> None:
     pair = linked_pair()
     session = pair.at_primary
     assert session is not None
@@ -282,52 +282,57 @@ def test_a_link_that_says_anything_but_replconf_is_closed() -> None:
     assert not session.out
 
 
-def test_what_was_applied_before_a_stream_broke_is_not_applied_again() -> None:
+def test_commands_before_a_protocol_error_are_applied_once() -> None:
     pair = linked_pair()
     pair.write(b"INCR", b"counter")
-    pair.carry_out()
+    pair.perform_effects()
     pair.to_replica.append(b"INCR counter\r\n")
     pair.deliver()
     assert pair.replica.replication.history.offset == pair.primary.replication.history.offset
-    pair.settle()
+    pair.catch_up()
     assert contents(pair.replica) == {(0, b"counter"): b"1"}
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
-def test_a_command_nobody_knows_ends_the_link_before_it(in_transaction: bool) -> None:
+@pytest.mark.parametrize("argv", [(b"FROM.THE.FUTURE", b"a"), (b"SET", b"a", b"after", b"FUTURE")])
+def test_an_unknown_command_or_option_forces_a_full_sync(
+    argv: tuple[bytes, ...], in_transaction: bool
+) -> None:
     pair = linked_pair()
     pair.write(b"SET", b"a", b"before")
-    pair.carry_out()
-    unknown = encode_command((b"FROM.THE.FUTURE", b"a"))
+    pair.perform_effects()
+    unknown = encode_command(argv)
+    if in_transaction and argv[0] == b"SET":
+        unknown += encode_command((b"EXEC",))  # options are parsed only when the command runs
     pair.to_replica.append(encode_command((b"MULTI",)) + unknown if in_transaction else unknown)
     pair.deliver()
     assert not pair.replica.replication.progress().primary_link_up
     assert pair.replica.replication.history.offset == pair.primary.replication.history.offset
     assert contents(pair.replica) == {(0, b"a"): b"before"}
-    pair.settle()
+    pair.catch_up()
     assert pair.replica.replication.progress().primary_link_up
-    assert pair.primary.replication.psync_server.requested_full_syncs == 2, "all data come anew"
+    assert pair.primary.replication.psync_server.requested_full_syncs == 2, "a second full sync follows"
 
 
-@pytest.mark.parametrize("words", [(b"SCAN", b"0", b"COUNT", b"1000"), (b"RANDOMKEY",)])
-def test_expired_keys_that_a_command_comes_upon_go_one_by_one(words: tuple[bytes, ...]) -> None:
+@pytest.mark.parametrize("argv", [(b"SCAN", b"0", b"COUNT", b"1000"), (b"RANDOMKEY",)])
+def test_keys_expired_by_a_scan_are_propagated_without_multi(argv: tuple[bytes, ...]) -> None:
     pair = linked_pair()
     for key in (b"a", b"b", b"c"):
         pair.write(b"SET", key, b"v", b"PX", b"5000")
-    pair.settle()
+    pair.catch_up()
     pair.primary.active_expiry.is_on = False
     pair.primary.begin_turn(pair.now_ms + 10_000)
-    pair.write(*words)
-    pair.carry_out()
-    told = b"".join(pair.to_replica)
-    assert told.count(b"DEL") == 3
-    assert b"MULTI" not in told
+    pair.write(*argv)
+    pair.perform_effects()
+    stream = b"".join(pair.to_replica)
+    assert stream.count(b"DEL") == 3
+    assert b"MULTI" not in stream
 
 
-def test_counters_of_synchronizations_begin_again_with_the_others() -> None:
+def test_config_resetstat_resets_the_sync_counters() -> None:
     pair = linked_pair()
     pair.cut()
-    pair.settle()
+    pair.catch_up()
     shown = info_text(pair.primary, ["stats"])
     assert "sync_full:1" in shown
     assert "sync_partial_ok:1" in shown
@@ -338,7 +343,7 @@ def test_counters_of_synchronizations_begin_again_with_the_others() -> None:
 
 
 @pytest.mark.parametrize("in_cluster", [False, True])
-def test_only_in_a_cluster_does_counting_begin_at_one(*, in_cluster: bool) -> None:
+def test_offsets_start_at_one_only_in_a_cluster(*, in_cluster: bool) -> None:
     server = make_server(1)
     server.config.cluster_enabled = in_cluster
     client = server.connect("127.0.0.1:50002", "127.0.0.1:6379")
@@ -347,7 +352,7 @@ def test_only_in_a_cluster_does_counting_begin_at_one(*, in_cluster: bool) -> No
     assert b"".join(client.out).split(b"\r\n")[1].endswith(b" %d" % in_cluster)
 
 
-def test_a_snapshot_that_is_made_slowly_arrives_whole() -> None:
+def test_keep_alives_do_not_corrupt_a_slow_snapshot() -> None:
     pair = Pair()
     for key in range(5):
         pair.write(b"SET", b"%d" % key, b"x" * key)
@@ -361,7 +366,7 @@ def test_a_snapshot_that_is_made_slowly_arrives_whole() -> None:
     assert pair.primary.replication.psync_server.requested_full_syncs == 1
 
 
-def test_what_waits_for_a_replica_is_held_once_and_serves_whoever_comes_back_meanwhile() -> None:
+def test_a_backlog_retained_for_a_full_sync_also_serves_partial_resyncs() -> None:
     pair = linked_pair()
     server, replication = pair.primary, pair.primary.replication
     backlog = replication.history.backlog
@@ -370,7 +375,7 @@ def test_what_waits_for_a_replica_is_held_once_and_serves_whoever_comes_back_mea
     backlog.resize(size)
     for key in range(3):
         pair.write(b"SET", b"%d" % key, b"")
-    pair.settle()
+    pair.catch_up()
     server.config.rdb_key_save_delay = 1_000_000
     slow = server.connect("127.0.0.1:50002", "127.0.0.1:6379")
     server.receive(slow, encode_command((b"REPLCONF", b"capa", b"eof")))
@@ -379,7 +384,7 @@ def test_what_waits_for_a_replica_is_held_once_and_serves_whoever_comes_back_mea
     for number in range(100):
         pair.write(b"SET", b"key", b"%0100d" % number)
     assert len(backlog) > 100 * 100 > size
-    pair.settle()
+    pair.catch_up()
     assert (replication.psync_server.requested_full_syncs, replication.psync_server.partial_syncs) == (2, 1)
     assert contents(pair.replica) == contents(pair.primary)
     replication.psync_server.forget(slow)
@@ -406,7 +411,7 @@ def test_the_stream_follows_a_snapshot_without_a_gap() -> None:
     assert [received.count(value) for value in (b"first", b"second", b"third")] == [1, 1, 1]
 
 
-def test_what_arrives_in_a_pause_is_not_applied_before_it_ends() -> None:
+def test_a_paused_replica_holds_back_the_replication_stream() -> None:
     pair = linked_pair()
     operator = pair.replica.connect("127.0.0.1:50002", "127.0.0.1:6380")
     pair.replica.receive(operator, encode_command([b"CLIENT", b"PAUSE", b"100000", b"WRITE"]))
@@ -434,7 +439,7 @@ def test_what_arrives_in_a_pause_is_not_applied_before_it_ends() -> None:
     ],
 )
 @pytest.mark.parametrize("is_linked", [True, False], ids=["later", "before"])
-def test_limits_for_clients_do_not_hold_for_the_primarys_stream(
+def test_client_limits_do_not_apply_to_the_primary_link(
     limit: tuple[bytes, bytes], *, is_linked: bool
 ) -> None:
     pair = linked_pair() if is_linked else Pair()
@@ -442,9 +447,9 @@ def test_limits_for_clients_do_not_hold_for_the_primarys_stream(
     pair.replica.receive(client, encode_command((b"CONFIG", b"SET", *limit)))
     assert client.out == [b"+OK\r\n"]
     pair.replica.follow_primary("127.0.0.1", 6379)
-    pair.settle()
+    pair.catch_up()
     pair.write(b"SET", b"large", bytes(3 << 20))
-    pair.settle()
+    pair.catch_up()
     assert contents(pair.replica) == contents(pair.primary) != {}
     assert pair.primary.replication.psync_server.requested_full_syncs == 1
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from tests.unit.server.client import World
-from tests.unit.server.replication.replica_end import ReplicaEnd
+from tests.unit.server.replication.fake_replica import FakeReplica
 
 WAIT = ("EVAL", "return redis.call('wait', 1, 0)", 0)
 
 
 def test_a_replica_counts_once_it_has_acknowledged_the_write() -> None:
     world = World(repl_diskless_sync_delay=0)
-    client, replica = world.client(), ReplicaEnd(world.server)
+    client, replica = world.client(), FakeReplica(world.server)
     for _ in range(100):
         world.pass_time(1)
         replica.take()

@@ -1,4 +1,4 @@
-"""A replica's end of its link to a server that runs in the test, and what came over it."""
+"""A fake replica for a server that runs inside the test."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.server import Server
 
 
-class ReplicaEnd:
-    """It asks for all data, takes bytes when told to, and knows what they mean."""
+class FakeReplica:
+    """Requests a full sync. Reads and parses the server's output only when `take` is called."""
 
     def __init__(self, server: Server, port: int = 7000, *introduction: bytes) -> None:
-        """What it says of itself, beside what our own replicas say, are options of REPLCONF."""
+        """`introduction` holds extra REPLCONF options."""
         self.server = server
         self.session = server.connect(f"127.0.0.1:{port}", "127.0.0.1:6379")
         self.link = PsyncClient(Introduction(port, "?", -1))
