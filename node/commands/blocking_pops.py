@@ -1,4 +1,4 @@
-"""What the blocking pops of lists and of sorted sets share."""
+"""The common part of blocking pops from lists and sorted sets."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ def take_or_wait(
     timeout_ms: int,
     destination: bytes | None = None,
 ) -> Reply:
-    """Take from the first key that holds anything; wait for one of them if none does."""
+    """Call `take` on the first key that exists, or block until one does."""
 
     def serve(_ready: bytes) -> Reply:
-        for key in keys:  # their order is a priority, whichever was filled first
+        for key in keys:  # the order of the keys decides, not which became ready first
             value = call.db.change_as(key, kind)
             if value is not None:
                 return take(key, value)

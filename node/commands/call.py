@@ -1,4 +1,4 @@
-"""What a command may touch while it runs, and what it may ask for beyond its reply."""
+"""`Call`, the context that every command receives, and `KeyWait`, its request to block."""
 
 from __future__ import annotations
 
@@ -15,41 +15,41 @@ from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 @dataclass(frozen=True, slots=True)
 class KeyWait:
-    """What a client waits for that found none of its keys worth an answer.
+    """A command's request to block its client until one of `keys` is ready.
 
-    `serve` is called with one of `keys` once it holds a value of type `kind`: after the command, transaction
-    or script that put it there, and in the order in which clients began to wait for that key. It does what
-    the command would have done, propagates that in words of its own, and returns the reply. It may be
-    called in vain; then it changes nothing and returns NO_REPLY.
+    `serve` is called with a key once it holds a value of type `kind`. This happens after the command,
+    transaction or script that wrote the key, in the order in which clients blocked. `serve` does the
+    command's work, propagates a non-blocking equivalent and returns the reply. If there is nothing to serve
+    after all, it changes nothing and returns NO_REPLY.
     """
 
     keys: tuple[bytes, ...]
     kind: type
     serve: Callable[[bytes], Reply]
     timeout_ms: int
-    """How long; 0 is for ever."""
+    """0 means no timeout."""
     timeout_reply: Reply = NULL_ARRAY
     no_wait_reply: Reply = NULL_ARRAY
-    """The answer where no command may wait: in a transaction, in a script, in a stream of commands."""
+    """The reply where blocking is not allowed: in a transaction, a script or a replayed command."""
     destination: bytes | None = None
-    """A key that `serve` changes beside the one it is called with."""
+    """Another key that `serve` writes, as in BLMOVE."""
     gone: CommandError | None = None
-    """The answer when one of the keys is deleted or changes its type; None to go on waiting."""
+    """The reply when a key is deleted or changes its type. With None, the client stays blocked."""
     needs_keys: bool = False
     """Whether `serve` uses all keys. Then it is also called when one is deleted or changes its type."""
     retry_at: Callable[[bytes], int | None] | None = None
-    """When `serve` may succeed for a key that does not change, in Unix milliseconds."""
+    """Returns the Unix time in milliseconds when `serve` may succeed although the key is unchanged."""
 
 
 AS_TYPED: list[tuple[bytes, ...]] = []
-"""What `Call.propagated` is when the command is no change, but something replicas are to hear of."""
+"""A marker for `Call.propagated`: send the command to replicas although it changed no data."""
 
 
 class Call:
-    """One client's way into the data: the same object for every command the client runs.
+    """A client's access to the dataset. All commands of one client receive the same object.
 
-    `propagated` holds what replicas and the append-only file get instead of the command as it was sent;
-    None means the command itself, if it changed anything.
+    `propagated` holds the commands that go to replicas and the AOF instead of the original. With None, the
+    original is propagated if it changed anything.
     """
 
     __slots__ = ("db", "encoding_limits", "keyspace", "propagated", "rng")
@@ -68,43 +68,43 @@ class Call:
 
     @property
     def obeys_stream(self) -> bool:
-        """Whether commands are those of a primary or a log: done as they say, for they passed every check."""
+        """Whether the command is replayed from the primary or the AOF, and so was already checked."""
         return self.keyspace.expiry_mode is ExpiryMode.IGNORE
 
-    def propagate(self, *words: bytes) -> None:
-        """Send this to replicas instead of the command as typed. More than one goes out as a transaction.
+    def propagate(self, *args: bytes) -> None:
+        """Propagate this command instead of the original. Several are wrapped in a transaction.
 
-        For commands whose effect depends on the time, on chance or on what was there: relative expiry
-        becomes PEXPIREAT, SPOP becomes SREM. Unless `keyspace.is_propagating` nobody is to hear of it, and a
-        command that has many words need not say them.
+        Use it when the effect depends on time, randomness or existing data: a TTL becomes PEXPIREAT, and SPOP
+        becomes SREM. A command may skip the call while `keyspace.is_propagating` is false.
         """
         if self.propagated is None:
             self.propagated = []
-        self.propagated.append(words)
+        self.propagated.append(args)
 
     @property
     def is_clustered(self) -> bool:
-        """Whether keys that a command computes, and no client routed by, may be on another node."""
+        """Whether cluster mode is on, so that a key that the command computes may be on another node."""
         return False
 
     def may_answer_with(self, elements: int) -> bool:
-        """Whether an answer of so many elements may be made, which the data do not bound: draws with repeats.
+        """Whether a reply of this many elements fits the client's output limit.
 
-        If not, its client is owed more than it is allowed, and there is nothing to answer any more.
+        Call it when the data does not bound the reply, as in sampling with repeats. If it returns False, the
+        client is disconnected and the reply is discarded.
         """
         return True
 
-    def may_read_every_key(self, *words: bytes) -> bool:
-        """Whether this command line, of these words, may read keys that nobody named."""
+    def may_read_every_key(self, *args: bytes) -> bool:
+        """Whether the client's ACL rules let this command read any key, as SORT BY needs to."""
         return True
 
     def wait_for_keys(self, wait: KeyWait) -> Reply:
-        """Let the client wait for its keys, if it may; returns what the command returns."""
+        """Block the client if that is allowed. The command must return the result."""
         return wait.no_wait_reply
 
     def wake_waiters(self, key: bytes) -> None:
         """Let clients that are blocked on this key try again, after a change that WATCH does not see."""
 
     def propagate_as_typed(self) -> None:
-        """Send the command itself to replicas although it is no data, changed or to be kept: PUBLISH."""
+        """Send the original command to replicas although it changed no data, as PUBLISH does."""
         self.propagated = AS_TYPED

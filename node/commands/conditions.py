@@ -1,4 +1,4 @@
-"""Conditions on what a key holds: NX, XX, and comparisons of a string or its digest (IFEQ and its kin).
+"""Conditions on a key's value: NX, XX, and the comparisons IFEQ, IFNE, IFDEQ and IFDNE.
 
 SET, DELEX, DELIFEQ and EXEC share them.
 """
@@ -21,17 +21,16 @@ _OF_EQUALS = frozenset({b"IFEQ", b"IFDEQ"})
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """One condition."""
+    """A condition and its operand, if it has one."""
 
     word: bytes
-    """In capitals."""
+    """The name, in upper case."""
     operand: bytes = b""
 
     def holds(self, value: Value | None) -> bool:
-        """Whether it is true of a key's value, None for no such key.
+        """Evaluate the condition. `value` is None for a missing key, which differs from every operand.
 
-        WRONGTYPE if something else than a string is to be compared. A key that does not exist differs from
-        everything.
+        A comparison raises WRONGTYPE if the value is not a string.
         """
         if self.word not in COMPARISONS:
             return (value is None) == (self.word == b"NX")
@@ -58,6 +57,6 @@ def comparison_args(since: str | None = None) -> tuple[Arg, ...]:
 
 def string_digest(value: StringValue) -> bytes:
     """The XXH3 hash of a string, 64 bits in hexadecimal digits."""
-    from xxhash import xxh3_64_hexdigest  # only those who use digests wait for it at the start
+    from xxhash import xxh3_64_hexdigest  # imported lazily for a faster startup
 
     return xxh3_64_hexdigest(value).encode()

@@ -1,4 +1,4 @@
-"""Counts and key lists in arguments, which several types' commands share, each with its own error text."""
+"""Parsers for the counts and key lists that commands of several types share."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ NOT_POSITIVE = "ERR value is out of range, must be positive"
 
 
 def require_count(text: bytes, error: str = NOT_POSITIVE, least: int = 0) -> int:
-    """An integer of at least `least`; anything else is the one given error."""
+    """Parse an integer of at least `least`, or raise `error`."""
     count = require_integer(text, error)
     if count < least:
         raise CommandError(error)
@@ -18,7 +18,7 @@ def require_count(text: bytes, error: str = NOT_POSITIVE, least: int = 0) -> int
 
 
 def require_signed_count(text: bytes) -> int:
-    """An integer whose sign means something, so that its opposite must be an integer too."""
+    """Parse a signed count. Its negation must fit in 64 bits too."""
     count = require_integer(text)
     if count < -INT64_MAX:
         raise CommandError(f"ERR value is out of range, value must between {-INT64_MAX} and {INT64_MAX}")
@@ -26,7 +26,7 @@ def require_signed_count(text: bytes) -> int:
 
 
 def parse_random_count(options: tuple[bytes, ...], pairs_token: bytes) -> tuple[int, bool]:
-    """`count [WITHVALUES]` of HRANDFIELD and its like: the count, and whether its token was given."""
+    """Parse `count [WITHVALUES]` or `count [WITHSCORES]` into the count and whether the token is given."""
     count = require_signed_count(options[0])
     if len(options) == 1:
         return count, False
@@ -63,8 +63,8 @@ def parse_intersection_limit(numkeys: bytes, rest: tuple[bytes, ...]) -> tuple[t
         raise CommandError("ERR Number of keys can't be greater than number of args")
     options = rest[size:]
     limit = 0
-    for place in range(0, len(options), 2):
-        if options[place].upper() != b"LIMIT" or place + 1 == len(options):
+    for position in range(0, len(options), 2):
+        if options[position].upper() != b"LIMIT" or position + 1 == len(options):
             raise CommandError(SYNTAX_ERROR)
-        limit = require_count(options[place + 1], "ERR LIMIT can't be negative")
+        limit = require_count(options[position + 1], "ERR LIMIT can't be negative")
     return rest[:size], limit

@@ -1,7 +1,7 @@
-"""Commands that newer servers write to their replication stream and append-only file, and we do not offer.
+"""Commands and options that Shoal does not offer, but newer servers send to replicas and the AOF.
 
-A replica applies them as far as they change data that it keeps. Clients cannot use them: there is no
-idempotent XADD here, so to accept its options would promise something false.
+A replica applies them as far as they affect data that it stores. Clients cannot use them: Shoal has no
+idempotent XADD, so accepting its options would give a false guarantee.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ Words = list[bytes]
 
 # --- our commands with other arguments -----------------------------------------------------------------
 
-_PRODUCER_WORDS = {b"IDMP": 3, b"IDMPAUTO": 2}
-"""The options of idempotent producers (Redis 8.6), and how many words each has."""
+_PRODUCER_OPTIONS = {b"IDMP": 3, b"IDMPAUTO": 2}
+"""The options for idempotent producers (Redis 8.6) and their lengths in arguments."""
 
 
 def _xadd(argv: Words) -> Words:
     """Drop the producer. The primary has checked for a duplicate already."""
     position = 2
     while position < len(argv) - 1 and argv[position][:1].isalpha():
-        word = argv[position].upper()
-        if word in _PRODUCER_WORDS:
-            return argv[:position] + argv[position + _PRODUCER_WORDS[word] :]
-        if word in (b"MAXLEN", b"MINID", b"LIMIT"):
+        arg = argv[position].upper()
+        if arg in _PRODUCER_OPTIONS:
+            return argv[:position] + argv[position + _PRODUCER_OPTIONS[arg] :]
+        if arg in (b"MAXLEN", b"MINID", b"LIMIT"):
             position += 2 if argv[position + 1] in (b"=", b"~") else 1
         position += 1
     return argv
@@ -45,23 +45,23 @@ def _set(argv: Words) -> Words:
     if len(argv) <= 5:
         return argv
     kept, rest = argv[:3], iter(argv[3:])
-    for word in rest:
-        if word.upper() in COMPARISONS:
+    for arg in rest:
+        if arg.upper() in COMPARISONS:
             next(rest, None)
         else:
-            kept.append(word)
+            kept.append(arg)
     return kept
 
 
-def _fields_last(argv: Words, words_per_field: int) -> Words:
-    """Since Redis 8.4 options may follow the fields. Valkey allows later deadlines than Redis and we do."""
+def _fields_last(argv: Words, args_per_field: int) -> Words:
+    """Move FIELDS to the end, as Redis 8.4 allows options after it. Clamp Valkey's larger expiries."""
     start = next((at for at in range(2, len(argv) - 1) if argv[at].upper() == b"FIELDS"), None)
     if start is None or (count := parse_integer(argv[start + 1]) or 0) < 1:
         return argv
-    end = start + 2 + count * words_per_field
+    end = start + 2 + count * args_per_field
     options = [
-        b"%d" % LATEST_MS if (parse_integer(word) or 0) > LATEST_MS else word
-        for word in argv[2:start] + argv[end:]
+        b"%d" % LATEST_MS if (parse_integer(arg) or 0) > LATEST_MS else arg
+        for arg in argv[2:start] + argv[end:]
     ]
     return argv[:2] + options + argv[start:end]
 
@@ -72,22 +72,22 @@ REWORDINGS: dict[str, Callable[[Words], Words]] = {
     "HPEXPIREAT": lambda argv: _fields_last(argv, 1),
     "HSETEX": lambda argv: _fields_last(argv, 2),
 }
-"""By command: what turns a line of another server into one that our command takes."""
+"""Functions that rewrite another server's form of a command into one that Shoal accepts."""
 
 # --- commands that we do not have ----------------------------------------------------------------------
 
 
-def _skip(call: Call, *words: bytes) -> Reply:
-    """The command is about idempotent producers, which a snapshot loses here as well."""
+def _skip(call: Call, *args: bytes) -> Reply:
+    """Ignore a command about idempotent producers. Loading a snapshot drops their state too."""
     return OK
 
 
-def _xnack(call: Call, key: bytes, name: bytes, mode: bytes, *words: bytes) -> Reply:
+def _xnack(call: Call, key: bytes, name: bytes, mode: bytes, *args: bytes) -> Reply:
     """Release entries (Redis 8.8). As in a loaded snapshot, a consumer without a name holds them."""
     stream = call.db.change_as(key, Stream)
     group = find_group(stream, key, name)
     assert stream is not None
-    ids, retry_count, is_forced = _parse_xnack(words)
+    ids, retry_count, is_forced = _parse_xnack(args)
     for entry_id in ids:
         before = group.pending.get(entry_id)
         if before is None and not (is_forced and stream.has(entry_id)):
@@ -100,13 +100,13 @@ def _xnack(call: Call, key: bytes, name: bytes, mode: bytes, *words: bytes) -> R
     return OK
 
 
-def _parse_xnack(words: Sequence[bytes]) -> tuple[list[int], int | None, bool]:
+def _parse_xnack(args: Sequence[bytes]) -> tuple[list[int], int | None, bool]:
     """IDS, RETRYCOUNT and FORCE."""
     ids: list[int] = []
     retry_count, is_forced = None, False
-    rest = iter(words)
-    for word in rest:
-        match word.upper():
+    rest = iter(args)
+    for arg in rest:
+        match arg.upper():
             case b"IDS":
                 ids = [parse_strict_id(next(rest, b"")) for _ in range(require_integer(next(rest, b"")))]
             case b"RETRYCOUNT":

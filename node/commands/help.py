@@ -9,7 +9,7 @@ from shoal.node.resp.replies import Reply, Status
 
 
 def help_command(container: str, *, since: str, acl: frozenset[str] | set[str] = frozenset()) -> None:
-    """Declare the HELP of a container that has been declared."""
+    """Add a HELP subcommand to an existing container."""
 
     @command(
         f"{container}|HELP",
@@ -18,7 +18,7 @@ def help_command(container: str, *, since: str, acl: frozenset[str] | set[str] =
         group=COMMANDS[container.lower().encode()].group,
         since=since,
         complexity="O(1)",
-        summary="Shows what each subcommand does.",
+        summary="Returns the syntax and summary of each subcommand.",
         acl=acl,
     )
     def show_help(call: Call) -> Reply:
@@ -26,12 +26,12 @@ def help_command(container: str, *, since: str, acl: frozenset[str] | set[str] =
 
 
 def _lines(container: str) -> Reply:
-    """What it shows: each subcommand with its arguments, and its summary below."""
+    """List each subcommand with its arguments, followed by its summary."""
     lines = [f"{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     subcommands = COMMANDS[container.lower().encode()].subcommands
     for child, spec in sorted(subcommands.items()):
-        words = [child.decode().upper(), *map(spell, spec.arguments)]
-        lines += [" ".join(words), f"    {spec.summary}"]
+        args = [child.decode().upper(), *map(spell, spec.arguments)]
+        lines += [" ".join(args), f"    {spec.summary}"]
     return [Status(line.encode()) for line in lines]
 
 

@@ -1,4 +1,4 @@
-"""Options that several commands share, parsed once, with one spelling of every refusal."""
+"""Parsers for options that several commands share, so that each error text exists once."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ UNITS: dict[bytes, tuple[int, bool]] = {
     b"EXAT": (1000, False),
     b"PXAT": (1, False),
 }
-"""What the number after the word means: milliseconds per unit, and whether it counts from now."""
+"""For each option: milliseconds per unit, and whether it is relative to now."""
 
 SET_OPTIONS = frozenset({b"NX", b"XX", b"GET", b"KEEPTTL", *COMPARISONS, *UNITS})
 GETEX_OPTIONS = frozenset({b"PERSIST", *UNITS})
@@ -35,24 +35,24 @@ GETEX_OPTIONS = frozenset({b"PERSIST", *UNITS})
 
 @dataclass(slots=True)
 class StringOptions:
-    """What SET or GETEX was asked to do beside its main work."""
+    """The options of SET, GETEX or MSETEX."""
 
     condition: Condition | None = None
     get: bool = False
     expiration: bytes | None = None
     """One of EX, PX, EXAT, PXAT, KEEPTTL and PERSIST."""
     amount: bytes | None = None
-    """The number after EX and its kin, not yet checked: Redis refuses it later than bad syntax."""
+    """The amount after EX, PX, EXAT or PXAT. Still unparsed, because Redis reports syntax errors first."""
 
     def expiry(self, now_ms: int, command: str) -> int | None:
-        """The absolute time asked for, in unix milliseconds; CommandError if it makes no sense."""
+        """Return the expiry in Unix milliseconds, if any. Raises CommandError for an invalid amount."""
         if self.expiration is None or self.amount is None:
             return None
         return absolute_expiry(self.expiration, self.amount, now_ms, command)
 
 
 def parse_string_options(words: Sequence[bytes], allowed: frozenset[bytes]) -> StringOptions:
-    """Read the options; CommandError for an unknown word, a missing number or two that exclude each other."""
+    """Raises CommandError for an unknown option, a missing operand or conflicting options."""
     options = StringOptions()
     rest = iter(words)
     for word in rest:
@@ -82,7 +82,7 @@ def parse_string_options(words: Sequence[bytes], allowed: frozenset[bytes]) -> S
 
 
 def absolute_expiry(unit: bytes, amount: bytes, now_ms: int, command: str) -> int:
-    """EX, PX, EXAT or PXAT with its number as unix milliseconds; CommandError unless positive and 64-bit."""
+    """Convert EX, PX, EXAT or PXAT to Unix milliseconds, which must be positive and fit in 64 bits."""
     scale, is_relative = UNITS[unit]
     at_ms = parse_integer(amount)
     if at_ms is None:
@@ -113,7 +113,7 @@ def expiration_args(
     )
 
 
-# --- EXPIRE and its kin --------------------------------------------------------------------------------
+# --- EXPIRE and its variants ---------------------------------------------------------------------------
 
 EXPIRE_CONDITION = one_of(
     "condition", token("NX"), token("XX"), token("GT"), token("LT"), optional=True, since="7.0.0"
@@ -138,7 +138,7 @@ def parse_expire_conditions(words: Sequence[bytes]) -> Set[bytes]:
 
 
 def expire_time(amount: bytes, scale: int, base_ms: int, command: str) -> int:
-    """EXPIRE's number as unix milliseconds: it may be negative, but must stay within 64 bits."""
+    """Convert EXPIRE's amount to Unix milliseconds. It may be negative, but must fit in 64 bits."""
     at_ms = require_integer(amount) * scale
     if not INT64_MIN <= at_ms <= INT64_MAX - base_ms:
         raise CommandError(invalid_expire_time(command))
@@ -158,7 +158,7 @@ SCAN_ARGS = (
 
 @dataclass(slots=True)
 class ScanOptions:
-    """How much to scan in one call and what to leave out."""
+    """The batch size and filters of a scan."""
 
     count: int = DEFAULT_SCAN_COUNT
     pattern: bytes | None = None
@@ -168,7 +168,7 @@ class ScanOptions:
 
 
 def parse_cursor(text: bytes) -> int:
-    """A SCAN cursor: no negative integer, otherwise read as generously as C reads an unsigned one."""
+    """Parse a cursor as leniently as C's strtoull, but reject negative integers."""
     text = text.partition(b"\0")[0]
     cursor = parse_integer(text)
     if cursor is None:
@@ -181,7 +181,7 @@ def parse_cursor(text: bytes) -> int:
 def parse_scan_options(
     words: Sequence[bytes], *, with_type: bool = False, of_hash: bool = False
 ) -> ScanOptions:
-    """MATCH, COUNT, for SCAN itself TYPE and for HSCAN NOVALUES; CommandError for anything else."""
+    """Parse MATCH and COUNT, plus TYPE for SCAN and NOVALUES for HSCAN."""
     options = ScanOptions()
     rest = iter(words)
     for word in rest:
@@ -214,7 +214,7 @@ INT32_MIN = -(1 << 31)
 
 
 def parse_int32(text: bytes, error: str = "") -> int:
-    """A number of 32 bits; CommandError with `error`, if given, where it is none."""
+    """Parse a signed 32-bit integer. `error` replaces the default error texts."""
     number = require_integer(text, error or NOT_AN_INTEGER)
     if not INT32_MIN <= number <= INT32_MAX:
         raise CommandError(
@@ -230,7 +230,7 @@ def check_database(number: int, databases: int) -> None:
 
 
 def parse_database(text: bytes, databases: int) -> int:
-    """A database number; CommandError if it is no number or there is no such database."""
+    """Parse the number of an existing database, or raise CommandError."""
     number = parse_int32(text)
     check_database(number, databases)
     return number

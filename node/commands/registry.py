@@ -1,7 +1,7 @@
-"""The command table, and the decorator that puts a function into it.
+"""The command table and the `command` decorator that fills it.
 
-`command` is the one door: the built-in commands register through it when their modules are imported,
-and a plug-in does the same. A name taken twice is an error at import, not a surprise at run time.
+Built-in commands and plug-ins register the same way, when their modules are imported. A duplicate name raises
+an error at import time.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import TypeVar
 from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handler, KeySpec
 
 COMMANDS: dict[bytes, CommandSpec] = {}
-"""Every command by its lower-case name; subcommands hang below their container."""
+"""Every command by its lower-case name. Subcommands are in their container's `subcommands`."""
 
 PLUG_INS: dict[str, str] = {}
-"""The modules of others whose commands are in the table: name -> file."""
+"""The plug-in modules that have registered commands: name -> file."""
 
 H = TypeVar("H", bound=Handler)
 
@@ -84,7 +84,7 @@ def container(name: str, *, group: str, since: str, summary: str, flags: Flag = 
             flags=flags,
             group=group,
             since=since,
-            complexity="Depends on subcommand.",
+            complexity="Varies with the subcommand.",
             summary=summary,
         )
     )
@@ -107,7 +107,7 @@ def add(spec: CommandSpec) -> None:
 
 
 def find(words: list[bytes]) -> CommandSpec | None:
-    """The declaration of a command line's first word, or of its subcommand where it is a container."""
+    """Return the declaration of the command or subcommand that these arguments start with."""
     spec = COMMANDS.get(words[0].lower())
     if spec is not None and spec.subcommands and len(words) > 1:
         return spec.subcommands.get(words[1].lower())

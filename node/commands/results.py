@@ -1,4 +1,4 @@
-"""What every …STORE command does with its result."""
+"""Stores the result of commands such as SINTERSTORE and ZRANGESTORE."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from shoal.node.dataset.types.values import SetValue
 
 
 def store_result(call: Call, destination: bytes, value: ListValue | SetValue | SortedSet, event: str) -> int:
-    """Give the destination the result, whatever it held, or remove it if the result is empty.
+    """Overwrite the destination with the result, or delete it if the result is empty. Returns the size.
 
-    Returns the result's size. The value must be complete by now: the destination may be one of its sources.
+    The result must be complete before the call, because the destination may be one of its sources.
     """
     if value:
         call.db.set(destination, value)

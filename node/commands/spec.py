@@ -1,8 +1,7 @@
-"""What one command says about itself: the declaration from which everything else is read.
+"""The types that declare a command.
 
-Dispatch (arity, flags), slot routing and GETKEYS (key specifications), COMMAND and COMMAND DOCS
-(arguments, summary, since, complexity) and ACL categories all come from these values, so nothing about a
-command is written down twice. Source of the vocabulary: Redis's COMMAND and COMMAND DOCS pages.
+One declaration drives dispatch (arity, flags), slot routing and GETKEYS (key specifications), COMMAND,
+COMMAND DOCS and ACL categories. The terms are those of Redis's COMMAND and COMMAND DOCS pages.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from shoal.node.resp.replies import Reply
 
 
 class Flag(IntFlag):
-    """Command flags, spelled as COMMAND spells them but for the underscore."""
+    """Command flags, named as in the reply of COMMAND."""
 
     NONE = 0
     WRITE = 1 << 0
@@ -42,7 +41,7 @@ class Flag(IntFlag):
 
 
 class KeyUse(IntFlag):
-    """What a command does with a key: one of the first four, then what it does with the value."""
+    """How a command uses a key: one of RO, RW, OW and RM, plus flags for what it does with the value."""
 
     RO = 1
     RW = 2
@@ -58,21 +57,24 @@ class KeyUse(IntFlag):
 
 
 NOWHERE_FIXED = 0
-"""`KeySpec.begin` of keys that no position or keyword tells."""
+"""The `KeySpec.begin` of keys that have no fixed position or keyword."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeySpec:
-    """Where some of a command's keys are.
+    """Locates some of a command's keys.
 
-    They begin at argument `begin` (1 is the first after the name), or after the token `keyword`
-    searched for from argument `begin` (from the end backwards if negative). From there, either a range: up
-    to `last` (relative to the first; negative counts from the end: -1 is the last argument), every `step`
-    arguments, of 1/`limit` of the rest if `limit` > 1; or, if `count_at` is set, as many keys as the number
-    at `count_at` says, starting at `first_key` (both relative to where the search began). Keys that are
-    NOWHERE_FIXED are what `search` finds in a full argument vector, if anything can. Where the declared place
-    is only near the truth, `search` finds the keys as well, and `used_as` tells what a command line does with
-    them if that varies.
+    The keys start at argument `begin`, where 1 is the first after the name. With `keyword`, they start after
+    that token, which is searched from `begin`, or backwards from the end if `begin` is negative. Then they
+    take one of two forms:
+
+    - A range, with a key every `step` arguments. `last` is relative to the first key, or to the end if
+      negative (-1 is the last argument). If `limit` > 1, only 1/`limit` of the remaining arguments count.
+    - A counted list. The count is at `count_at` and the keys begin at `first_key`, both relative to the
+      start.
+
+    `search` overrides all this. It finds keys that are NOWHERE_FIXED or whose declaration is approximate.
+    `used_as` overrides `use` if that depends on the arguments.
     """
 
     use: KeyUse
@@ -92,7 +94,7 @@ class KeySpec:
         return self.keyword is None and self.count_at is None and self.begin != NOWHERE_FIXED
 
     def positions(self, argv: Sequence[bytes]) -> list[int] | None:
-        """Positions of the keys in a full argument vector; None if its key count makes no sense."""
+        """Return the positions of the keys in `argv`, or None if its key count is invalid."""
         if self.search is not None:
             return self.search(argv)
         if self.begin == NOWHERE_FIXED:
@@ -130,14 +132,13 @@ class KeySpec:
 
 @dataclass(frozen=True, slots=True)
 class ChannelSpec:
-    """The channels a command listens to or publishes on: one argument, or all from there on."""
+    """Locates a command's channels: the argument at `begin`, or with `several` all from there on."""
 
     begin: int = 1
     several: bool = False
     are_patterns: bool = False
 
     def positions(self, argv: Sequence[bytes]) -> range:
-        """Where they stand in a full argument vector."""
         return range(self.begin, len(argv) if self.several else self.begin + 1)
 
 
@@ -195,7 +196,7 @@ class CommandSpec:
     summary: str
     keys: tuple[KeySpec, ...] = ()
     channels: ChannelSpec | None = None
-    """Those a user must be allowed to use."""
+    """The channels that ACL rules must allow."""
     arguments: tuple[Arg, ...] = ()
     acl: frozenset[str] = frozenset()
     tips: tuple[str, ...] = ()
@@ -205,7 +206,7 @@ class CommandSpec:
     internal: bool = False
     """Sent by nodes and tools, not by applications: COMMAND DOCS marks it `syscmd`."""
     permission_of: str = ""
-    """The command whose permission this one takes. Users' rules never name it: no other server knows it."""
+    """The command whose ACL permission applies. Rules never name this one, as other servers lack it."""
     handler: Handler | None = None
     subcommands: dict[bytes, CommandSpec] = field(default_factory=dict)
 
@@ -216,7 +217,7 @@ class CommandSpec:
 
     @cached_property
     def plug_in(self) -> str | None:
-        """The module that declares it, unless that is one of ours."""
+        """The plug-in module that declares the command, or None if it is built in."""
         if self.handler is None or self.handler.__module__.partition(".")[0] == _OUR_PACKAGE:
             return None
         return self.handler.__module__
@@ -227,19 +228,19 @@ class CommandSpec:
 
     @cached_property
     def min_args(self) -> int:
-        """The least number of words, the name included."""
+        """The minimum number of arguments, including the name."""
         return abs(self.arity)
 
     @cached_property
     def max_args(self) -> int:
-        """The greatest number of words, the name included."""
+        """The maximum number of arguments, including the name."""
         return self.arity if self.arity > 0 else 1 << 31
 
     @cached_property
     def acl_categories(self) -> frozenset[str]:
         """Every ACL category the command is in, without the `@`.
 
-        The group's category gives way to one that `acl` names: SORT is generic, but no keyspace command.
+        A type category in `acl` replaces the group's: SORT is generic, but not in @keyspace.
         """
         found = set(self.acl)
         own = _GROUP_CATEGORIES.get(self.group)
@@ -260,9 +261,9 @@ class CommandSpec:
 
     @cached_property
     def key_range(self) -> tuple[int, int, int]:
-        """First key, last key and step as COMMAND gives them for clients that know no key specifications.
+        """The first key, last key and step that COMMAND reports for clients without key specifications.
 
-        Several specifications are shown as one range as long as they follow on each other.
+        Adjacent specifications are merged into one range.
         """
         fixed = [spec for spec in self.keys if spec.is_range]
         if len(self.keys) == 1 and fixed:
@@ -287,11 +288,11 @@ class CommandSpec:
 
     @cached_property
     def names_shard_channels(self) -> bool:
-        """Whether what stands in the place of keys are channels of sharded Pub/Sub."""
+        """Whether the key specifications describe shard channels instead of keys."""
         return any(spec.use & KeyUse.NOT_KEY for spec in self.keys)
 
     def routed_positions(self, argv: Sequence[bytes]) -> list[int]:
-        """Positions of the words whose slot says where the command runs: its keys, or its shard channels."""
+        """Return the positions of the keys or shard channels whose slot decides where the command runs."""
         if len(self.keys) == 1:
             return self.keys[0].positions(argv) or []
         if self.names_shard_channels:
@@ -299,10 +300,9 @@ class CommandSpec:
         return self.key_positions(argv)
 
     def key_positions(self, argv: Sequence[bytes]) -> list[int]:
-        """Positions of every key in a full argument vector (not of channels, which only look like keys).
+        """Return the positions of all keys in `argv`, excluding shard channels.
 
-        A line in which the number of keys makes no sense has none at all, also none at a fixed place: the
-        command itself refuses it.
+        With an invalid key count, no keys are returned, not even fixed ones. The command reports the error.
         """
         found: list[int] = []
         for spec in self._real_keys:
@@ -313,7 +313,7 @@ class CommandSpec:
         return found
 
     def key_uses(self, argv: Sequence[bytes]) -> list[tuple[int, KeyUse]]:
-        """`key_positions`, each with what this command line does with the key."""
+        """Like `key_positions`, but pairs each position with its use."""
         found: list[tuple[int, KeyUse]] = []
         for spec in self._real_keys:
             positions = spec.positions(argv)
@@ -338,7 +338,7 @@ def key_at(position: int, use: KeyUse, *, last: int = 0, step: int = 1, limit: i
 
 
 def one_key(use: KeyUse, *, used_as: Callable[[Sequence[bytes]], KeyUse] | None = None) -> tuple[KeySpec]:
-    """The commonest case: the first argument is the only key."""
+    """The first argument is the only key."""
     return (KeySpec(use, 1, used_as=used_as),)
 
 
@@ -357,7 +357,7 @@ def key_arg(name: str = "key", *, spec: int = 0, multiple: bool = False, optiona
 
 
 def token(name: str, *, optional: bool = False, since: str | None = None) -> Arg:
-    """A bare word, such as NX."""
+    """A keyword without an operand, such as NX."""
     return Arg(name.lower().replace(" ", "-"), "pure-token", token=name, optional=optional, since=since)
 
 

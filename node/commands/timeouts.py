@@ -1,4 +1,4 @@
-"""How long a blocking command waits, as clients write it."""
+"""Parses the timeouts of blocking commands."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ OUT_OF_RANGE = "ERR timeout is out of range"
 
 
 def parse_timeout(text: bytes, now_ms: int) -> int:
-    """Seconds with a fraction, as milliseconds rounded up; 0 means for ever."""
+    """Parse fractional seconds and round up to milliseconds. 0 means no timeout."""
     seconds = parse_float(text)
     if seconds is None:
         return _parse_beyond_doubles(text)
@@ -24,7 +24,7 @@ def parse_timeout(text: bytes, now_ms: int) -> int:
 
 
 def _parse_beyond_doubles(text: bytes) -> int:
-    """A number of seconds that only a long double can hold: too many, or next to none."""
+    """Parse a timeout that needs a long double, so is either out of range or almost zero."""
     seconds = parse_long_double(text)
     if seconds is None:
         raise CommandError(NOT_A_FLOAT)
@@ -34,7 +34,7 @@ def _parse_beyond_doubles(text: bytes) -> int:
 
 
 def parse_timeout_ms(text: bytes, now_ms: int) -> int:
-    """Whole milliseconds; 0 means for ever."""
+    """Parse integer milliseconds. 0 means no timeout."""
     return _checked(require_integer(text, NOT_AN_INTEGER), now_ms)
 
 

@@ -1,0 +1,13 @@
+"""The keys and values of a node. Start with `database.py`, through which commands read and write.
+
+Each layer imports only those listed after it:
+
+- `snapshot.py`, `digest.py`, `dataset_check.py`: operations on the whole dataset.
+- `eviction`: idle times, and choosing keys to evict.
+- `keyspace.py`, `database.py`: all databases, and one of them.
+- `expiry`: finding expired keys and hash fields.
+- `keyspace_state.py`, `observers.py`, `slot_tables.py`, `expiry_mode.py`: shared state and key storage.
+- `types`, then `structures`, then `algorithms`: the value types and their building blocks.
+
+May import `node.resp` and `cluster.slots`.
+"""

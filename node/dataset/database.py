@@ -1,15 +1,16 @@
-"""One numbered database: its keys (`slot_tables.py`), and the one door every write goes through.
+"""One numbered database, and the methods through which commands read and write it.
 
-The door: `for_change` before a value is altered (a snapshot under way first saves the old value),
-`set`/`delete` to replace or remove, `changed` after. WATCH, the count of changes that decides whether
-a command is propagated, and keyspace events hang on it; a command that went around it would be lost
-to all of them.
+A write has two steps:
 
-Expiry is lazy on access and active by `expire_due`. A primary deletes a key whose time has come and tells
-its replicas by a DEL; a replica only hides it and waits for that DEL, so that both hold the same data.
+1. Get the value with `for_change` or a typed variant and modify it, or call `set` or `delete`. These let
+   snapshots in progress save the old value first.
+2. Call `changed`. It triggers WATCH and keyspace events and counts the change. A command that skips it is not
+   propagated.
 
-Where every command passes, the slot of a key without a hash tag is computed on the spot: calling
-`key_slot` would add a tenth to the cost of a GET.
+Keys expire lazily on access and actively in `expire_due`. A primary deletes an expired key and propagates a
+DEL. A replica only hides the key and waits for that DEL, so that both hold the same data.
+
+The hot path computes the slot of an untagged key inline: calling `key_slot` would make a GET 10% slower.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Watcher
 from shoal.node.dataset.slot_tables import (
+    EMPTY_TABLE,
     GROUP_SHIFT,
-    NEVER,
-    NOTHING,
+    NO_EXPIRIES,
     TIMES_GROUPS,
     TIMES_SHIFT,
     SlotTable,
@@ -35,7 +36,7 @@ from shoal.node.dataset.slot_tables import (
 )
 from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.lfu import LfuTable
-from shoal.node.dataset.structures.table import MOST_IN_ONE_DICT
+from shoal.node.dataset.structures.table import MAX_DICT_SIZE
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, PackedHash, WideHash
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -45,14 +46,14 @@ from shoal.node.resp.replies import CommandError
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 CONTENTS = ("tables", "group_counts", "last_access", "expires", "expiring_hashes")
-"""What of a database moves to another with its keys."""
+"""The attributes that move to another database together with the keys."""
 
 K = TypeVar("K", ListValue, SetValue, SortedSet, Stream)
 L = TypeVar("L", bound=Value)
 
 
 class Database(SlotTables):
-    """One numbered database: its keys, when they expire, when they were last used, and who watches them."""
+    """The keys of one database, with their expiry, last access and watchers."""
 
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
         super().__init__()
@@ -65,64 +66,64 @@ class Database(SlotTables):
         self.last_access: list[dict[bytes, int] | None] = [None] * TIMES_GROUPS
         self.expires = ExpiryIndex()
         self.expiring_hashes = ExpiryIndex()
-        """Hashes whose fields expire, by the moment of the next."""
+        """The hashes with expiring fields, by their earliest expiry."""
 
     # --- reading -----------------------------------------------------------------------------------
 
     def read(self, key: bytes) -> Value | None:
-        """The value of a key that has not expired. Counts as an access, a hit or a miss."""
+        """Return the value, or None if missing or expired. Counts an access and a hit or miss."""
         keyspace = self.keyspace
         table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
         value = table.get(key)
-        if value is None or (table.expires and key in table.expires and self._is_over(key, table)):
-            self._missed(key)
+        if value is None or (table.expires and key in table.expires and self._check_expired(key, table)):
+            self._count_miss(key)
             return None
         keyspace.hits += 1
         table.last_access[key] = keyspace.steady_ms
         return value
 
     def read_no_touch(self, key: bytes) -> Value | None:
-        """`read` for a question about the key, such as TYPE: a hit or a miss, but no access."""
+        """Like `read`, but leaves the last access alone, as TYPE and EXISTS do."""
         value = self.peek(key)
         if value is None:
-            self._missed(key)
+            self._count_miss(key)
         else:
             self.keyspace.hits += 1
         return value
 
-    def _missed(self, key: bytes) -> None:
+    def _count_miss(self, key: bytes) -> None:
         keyspace = self.keyspace
         keyspace.misses += 1
         if keyspace.on_miss is not None:
             keyspace.on_miss(self.index, key)
 
     def peek(self, key: bytes) -> Value | None:
-        """The value of a key that has not expired, without counting as an access."""
+        """Like `read`, but counts no access, hit or miss."""
         table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
         value = table.get(key)
-        if value is None or (table.expires and key in table.expires and self._is_over(key, table)):
+        if value is None or (table.expires and key in table.expires and self._check_expired(key, table)):
             return None
         return value
 
     def peek_all(self, slot: int, keys: Sequence[bytes]) -> list[tuple[bytes, Value]]:
-        """The keys of one slot that are there, with their values; as `peek`, but the slot is known."""
+        """`peek` at several keys of one slot. Returns the existing keys with their values."""
         table = self.tables[slot]
         get, expires = table.get, table.expires
         return [
             (key, value)
             for key in keys
-            if (value := get(key)) is not None and (key not in expires or not self._is_over(key, table))
+            if (value := get(key)) is not None and (key not in expires or not self._check_expired(key, table))
         ]
 
     def read_string(self, key: bytes) -> bytes | None:
-        """A string's bytes; WRONGTYPE if the key holds anything else. So for the other `read_…`.
+        """Read a string as `bytes`. Like all typed reads, raises WRONGTYPE for another type.
 
-        The commonest read of all: what it expects to find, it finds without another call.
+        The common case is inlined because this is the hot path of GET.
         """
         table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
         value = table.get(key)
         if type(value) is bytes and not (
-            table.expires and key in table.expires and self._is_over(key, table)
+            table.expires and key in table.expires and self._check_expired(key, table)
         ):
             keyspace = self.keyspace
             keyspace.hits += 1
@@ -136,18 +137,18 @@ class Database(SlotTables):
         raise CommandError(WRONG_TYPE)
 
     def view_string(self, key: bytes) -> StringValue | None:
-        """`read_string` without the copy: for looking at parts of a string, not for keeping it."""
+        """Like `read_string`, but without copying. The caller must not keep or modify the result."""
         value = self.read(key)
         if value is None or type(value) is bytes or type(value) is bytearray:
             return value
         raise CommandError(WRONG_TYPE)
 
     def read_as(self, key: bytes, kind: type[K]) -> K | None:
-        """`read` of a key that must hold a value of this type; WRONGTYPE otherwise."""
+        """`read` a value of the given type, or raise WRONGTYPE."""
         table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
         value = table.get(key)
-        if value is None or (table.expires and key in table.expires and self._is_over(key, table)):
-            self._missed(key)
+        if value is None or (table.expires and key in table.expires and self._check_expired(key, table)):
+            self._count_miss(key)
             return None
         keyspace = self.keyspace
         keyspace.hits += 1
@@ -164,22 +165,22 @@ class Database(SlotTables):
             return for_reading(self, key, value)
         raise CommandError(WRONG_TYPE)
 
-    # --- the door ----------------------------------------------------------------------------------
+    # --- writing -----------------------------------------------------------------------------------
 
     def for_change(self, key: bytes) -> Value | None:
-        """The value about to be altered in place, its old state saved for any snapshot under way.
+        """Return a value to modify in place, after snapshots in progress have saved it.
 
-        Every alteration is followed by `changed`. A container that became empty must be `delete`d.
+        Call `changed` afterwards, and delete a container that became empty.
         """
         table = self.table_for_change(key)
         if table is None:
             return None
-        return self._copied_if_kept(key, table[key]) if self.keyspace.snapshots else table[key]
+        return self._copy_if_held(key, table[key]) if self.keyspace.snapshots else table[key]
 
     def table_for_change(self, key: bytes) -> SlotTable | None:
-        """`for_change`, but the table that holds the key: for who replaces the value or takes it away."""
+        """Like `for_change`, but returns the key's table, for callers that replace or remove the value."""
         table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
-        if key not in table or (table.expires and key in table.expires and self._is_over(key, table)):
+        if key not in table or (table.expires and key in table.expires and self._check_expired(key, table)):
             return None
         keyspace = self.keyspace
         table.last_access[key] = keyspace.steady_ms
@@ -188,13 +189,13 @@ class Database(SlotTables):
         return table
 
     def change_as(self, key: bytes, kind: type[K]) -> K | None:
-        """`for_change` of a key that must hold a value of this type; WRONGTYPE otherwise.
+        """`for_change` for a value of the given type; raises WRONGTYPE for another.
 
-        Nearly every write comes here, so it does not call `for_change`: that is worth three in a hundred.
+        `for_change` is inlined because this is the hot path of most writes.
         """
         table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
         value = table.get(key)
-        if value is None or (table.expires and key in table.expires and self._is_over(key, table)):
+        if value is None or (table.expires and key in table.expires and self._check_expired(key, table)):
             return None
         keyspace = self.keyspace
         table.last_access[key] = keyspace.steady_ms
@@ -203,9 +204,9 @@ class Database(SlotTables):
         return self.writable(key, value) if keyspace.snapshots else value
 
     def change_string(self, key: bytes) -> StringValue | None:
-        """`for_change` of a key that must hold a string; WRONGTYPE otherwise. So for the other `change_…`.
+        """`for_change` for a string; raises WRONGTYPE for another type.
 
-        A `bytearray` may be altered in place; `bytes` are replaced by `set` with `keep_expiry`.
+        A `bytearray` may be modified in place. To replace `bytes`, call `set` with `keep_expiry`.
         """
         value = self.for_change(key)
         if value is None or type(value) is bytes or type(value) is bytearray:
@@ -221,14 +222,14 @@ class Database(SlotTables):
         raise CommandError(WRONG_TYPE)
 
     def set(self, key: bytes, value: Value, *, keep_expiry: bool = False) -> None:
-        """Give a key a value, whatever it held. Its time to live goes, unless kept. `changed` follows."""
+        """Set or overwrite a key. Removes its expiry unless `keep_expiry`. Call `changed` afterwards."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         keyspace = self.keyspace
         for snapshot in keyspace.snapshots:
             snapshot.before_change(self, slot, key)
         table = self.tables[slot]
-        if table.expires and key in table.expires and (not keep_expiry or self._is_over(key, table)):
-            self.expires.discard(slot, key)  # unless it has gone with the key
+        if table.expires and key in table.expires and (not keep_expiry or self._check_expired(key, table)):
+            self.expires.discard(slot, key)  # does nothing if the key has just expired
         if key in table:
             table[key] = value
         else:
@@ -236,7 +237,7 @@ class Database(SlotTables):
         table.last_access[key] = keyspace.steady_ms
 
     def set_until(self, key: bytes, value: Value, at_ms: int) -> None:
-        """`set` with a time to live."""
+        """`set` with an expiry in Unix milliseconds."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         keyspace = self.keyspace
         for snapshot in keyspace.snapshots:
@@ -250,7 +251,7 @@ class Database(SlotTables):
         self._expire_at(slot, key, at_ms)
 
     def set_strings(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
-        """`set` and `changed` for each of several keys, a third cheaper where nobody looks on."""
+        """`set` and `changed` for several keys, with a fast path for when nothing observes them."""
         keyspace = self.keyspace
         if keyspace.snapshots or keyspace.has_listeners or keyspace.on_new_key is not None or self.watchers:
             for key, value in zip(keys, values, strict=True):
@@ -264,19 +265,19 @@ class Database(SlotTables):
             table = tables[slot]
             if any_expires and key in table.expires:
                 self.expires.discard(slot, key)
-            if table is NOTHING:
-                table = self._open(slot)
+            if table is EMPTY_TABLE:
+                table = self._create_table(slot)
             size = len(table)
-            table[key] = value  # one look for the key, be it new or not: what is random is not in the caches
+            table[key] = value  # a single lookup, because each one may miss the CPU cache
             if len(table) != size:
                 counts[slot >> GROUP_SHIFT] += 1
-                if size == MOST_IN_ONE_DICT:
-                    table.put(key, value)  # once more, which makes it wide
+                if size == MAX_DICT_SIZE:
+                    table.put(key, value)  # `put` converts it to a wide table
             table.last_access[key] = steady_ms
         keyspace.changes += len(keys)
 
     def add(self, key: bytes, value: Value) -> bool:
-        """`set` for a key that should be new; False, and nothing is done, if it is there."""
+        """`set` a new key. Returns False and does nothing if the key exists."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         if key in self.tables[slot]:
             return False
@@ -286,12 +287,12 @@ class Database(SlotTables):
         return True
 
     def add_many(self, values: Mapping[bytes, Value]) -> bytes | None:
-        """`add` for keys of any slots, up to one that is there already, which is returned.
+        """`add` keys of any slots. Stops at the first key that exists and returns it.
 
-        This is what loading a snapshot mostly does, so nothing is called for each key.
+        `add` is inlined because this is the hot path of loading a snapshot.
         """
         keyspace, tables, counts = self.keyspace, self.tables, self.group_counts
-        is_watched, steady_ms = (
+        is_observed, steady_ms = (
             bool(keyspace.snapshots) or keyspace.on_new_key is not None,
             keyspace.steady_ms,
         )
@@ -300,7 +301,7 @@ class Database(SlotTables):
             table = tables[slot]
             if key in table:
                 return key
-            if table is NOTHING or len(table) == MOST_IN_ONE_DICT or is_watched:
+            if table is EMPTY_TABLE or len(table) == MAX_DICT_SIZE or is_observed:
                 self.add(key, value)
             else:
                 table[key] = value
@@ -310,50 +311,50 @@ class Database(SlotTables):
 
     def _put_new(self, slot: int, key: bytes, value: Value) -> SlotTable:
         table = self.tables[slot]
-        if table is NOTHING:
-            table = self._open(slot)
+        if table is EMPTY_TABLE:
+            table = self._create_table(slot)
         self.group_counts[slot >> GROUP_SHIFT] += 1
         table.put(key, value)
         if self.keyspace.on_new_key is not None:
             self.keyspace.on_new_key(self.index, key)
         return table
 
-    def _open(self, slot: int) -> SlotTable:
-        """A table for a slot that holds nothing."""
+    def _create_table(self, slot: int) -> SlotTable:
+        """Create the table of an empty slot."""
         group = slot >> TIMES_SHIFT
         last_access = self.last_access[group]
         if last_access is None:
             last_access = self.last_access[group] = self.keyspace.new_access_table()
             self.keyspace.groups_opened += 1
-        table = self.tables[slot] = SlotTable(last_access, self.expires.near(slot))
+        table = self.tables[slot] = SlotTable(last_access, self.expires.group_table(slot))
         return table
 
     def add_all(self, slot: int, values: Mapping[bytes, Value]) -> None:
-        """`set` for many new keys of one slot, at a fraction of the cost. `changed` follows for each."""
+        """`set` many new keys of one slot in bulk. Call `changed` for each afterwards."""
         keyspace = self.keyspace
-        is_looked_on = bool(keyspace.snapshots) or keyspace.on_new_key is not None
-        if is_looked_on or keyspace.lfu_settings is not None:
+        is_observed = bool(keyspace.snapshots) or keyspace.on_new_key is not None
+        if is_observed or keyspace.lfu_settings is not None:
             for key, value in values.items():
                 self.set(key, value)
             return
         table = self.tables[slot]
-        if table is NOTHING:
-            table = self._open(slot)
+        if table is EMPTY_TABLE:
+            table = self._create_table(slot)
         table.put_all(values.items())
         self.group_counts[slot >> GROUP_SHIFT] += len(values)
         table.last_access.update(dict.fromkeys(values, keyspace.steady_ms))
 
     def delete(self, key: bytes) -> bool:
-        """Remove a key; False if there was none (or only an expired one). `changed` follows."""
+        """Remove a key. Returns False if it is missing or expired. Call `changed` afterwards."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         table = self.tables[slot]
-        if key not in table or (table.expires and key in table.expires and self._is_over(key, table)):
+        if key not in table or (table.expires and key in table.expires and self._check_expired(key, table)):
             return False
         self._remove(key, slot)
         return True
 
     def delete_hidden(self, key: bytes) -> bool:
-        """Remove a key that only looks as if it were gone, on a replica, since its time has come."""
+        """Remove a key even if it is expired and only hidden, as on a replica."""
         slot = key_slot(key)
         if key not in self.tables[slot]:
             return False
@@ -361,16 +362,16 @@ class Database(SlotTables):
         return True
 
     def delete_all(self, slot: int, keys: Sequence[bytes]) -> list[bytes]:
-        """`delete` many keys of one slot; returns those that were there. `changed` follows for each."""
-        there = [key for key, _ in self.peek_all(slot, keys)]
-        for key in there:
+        """`delete` keys of one slot and return those that existed. Call `changed` for each afterwards."""
+        existing = [key for key, _ in self.peek_all(slot, keys)]
+        for key in existing:
             self._remove(key, slot)
-        return there
+        return existing
 
     def delete_if_empty(self, key: bytes, value: Sized) -> bool:
-        """Remove a container that lost its last element, with the "del" event; False if it holds some.
+        """Delete an empty container and emit the "del" event. Returns whether it was empty.
 
-        It follows `changed`, which has counted the elements.
+        Call this after `changed`, which counts the removed elements.
         """
         if value:
             return False
@@ -379,10 +380,11 @@ class Database(SlotTables):
         return True
 
     def changed(self, key: bytes, event: str | None, elements: int = 1) -> None:
-        """A key was altered, added or removed. `event` is the keyspace event's name, such as "hset".
+        """Record that a key was modified, added or removed.
 
-        None is for a change that is none to readers, such as a count kept with what was counted.
-        Save points count `elements`. A command must count at least one, or it is not propagated.
+        `event` names the keyspace event, such as "hset". It is None for a change that readers do not notice,
+        such as a cached cardinality. Save points count `elements`. A command must count at least one to be
+        propagated.
         """
         keyspace = self.keyspace
         keyspace.changes += elements
@@ -390,13 +392,13 @@ class Database(SlotTables):
             self.announce(key, event)
 
     def changed_unwatched(self, key: bytes, event: str | None = None, elements: int = 1) -> None:
-        """A change that WATCH does not see: what consumer groups do to a stream, which stays as it was."""
+        """Record a change that does not trigger WATCH, such as one to a stream's consumer groups."""
         self.keyspace.changes += elements
         if event is not None and self.keyspace.on_event is not None:
             self.keyspace.on_event(self.index, event, key)
 
     def announce(self, key: bytes, event: str | None, *, by_command: bool = True) -> None:
-        """Tell of a further event of a change already counted, or of one that no command made: expiry."""
+        """Notify watchers and listeners without counting a change: for a second event, or for expiry."""
         for watcher in self.watchers.get(key, ()):
             watcher.watched_key_changed()
         keyspace = self.keyspace
@@ -406,18 +408,17 @@ class Database(SlotTables):
             keyspace.on_event(self.index, event, key)
 
     def watch(self, key: bytes, watcher: Watcher) -> None:
-        """Tell this watcher of every change to the key, from now on."""
+        """Notify the watcher of every change to the key."""
         self.watchers.setdefault(key, []).append(watcher)
 
     def unwatch(self, key: bytes, watcher: Watcher) -> None:
-        """Tell it no more."""
         watchers = self.watchers[key]
         watchers.remove(watcher)
         if not watchers:
             del self.watchers[key]
 
     def access_table(self, key: bytes) -> dict[bytes, int]:
-        """The table that holds when a key was last used."""
+        """Return the table that holds the key's last access."""
         return self.tables[key_slot(key)].last_access
 
     def restore_access(self, key: bytes, entry: int) -> None:
@@ -431,29 +432,29 @@ class Database(SlotTables):
             table[key] = entry
 
     def replace_access_table(self, group: int, last_access: dict[bytes, int]) -> None:
-        """Put another such table in the place of one."""
+        """Replace the access table of a group of slots."""
         self.last_access[group] = last_access
         for table in self._tables_of_group(group):
             table.last_access = last_access
 
     def _tables_of_group(self, group: int) -> list[SlotTable]:
         tables = self.tables[group << TIMES_SHIFT : (group + 1) << TIMES_SHIFT]
-        return [table for table in tables if table is not NOTHING]
+        return [table for table in tables if table is not EMPTY_TABLE]
 
-    # --- time to live ------------------------------------------------------------------------------
+    # --- expiry and removal ------------------------------------------------------------------------
 
     def expiry(self, key: bytes) -> int | None:
-        """When the key expires, unix milliseconds; None for a key without a time to live."""
+        """Return the key's expiry in Unix milliseconds, or None if it has none."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         return self.tables[slot].expires.get(key)
 
     def remaining_ms(self, key: bytes) -> int:
-        """How long the key has to live, at least a millisecond; 0 for a key without a time to live."""
+        """Return the key's TTL, at least 1, or 0 if it has no expiry."""
         expiry = self.expiry(key)
         return 0 if expiry is None else max(expiry - self.keyspace.now_ms, 1)
 
     def set_expiry(self, key: bytes, at_ms: int | None) -> None:
-        """Give an existing key a time to live, or take it away with None. `changed` follows."""
+        """Set the expiry of an existing key, or remove it with None. Call `changed` afterwards."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         keyspace = self.keyspace
         if keyspace.snapshots:
@@ -465,14 +466,14 @@ class Database(SlotTables):
 
     def _expire_at(self, slot: int, key: bytes, at_ms: int) -> None:
         self.expires.set(slot, key, at_ms)
-        if self.tables[slot].expires is NEVER:  # there was no such table yet
+        if self.tables[slot].expires is NO_EXPIRIES:  # the first expiry in this group of slots
             for table in self._tables_of_group(slot >> TIMES_SHIFT):
-                table.expires = self.expires.near(slot)
+                table.expires = self.expires.group_table(slot)
         if self.keyspace.expiry_mode is ExpiryMode.HIDE:
             self.keyspace.local_expiries[self.index, key] = None
 
     def expire_due(self, limit: int) -> int:
-        """Delete up to `limit` keys whose time has come; returns how many. For a primary only."""
+        """Delete up to `limit` expired keys and return how many. Only a primary calls this."""
         for expired in range(limit):
             found = self.expires.next(self.keyspace.now_ms)
             if found is None:
@@ -486,7 +487,7 @@ class Database(SlotTables):
         if expire_at_ms is not None and expire_at_ms <= self.keyspace.now_ms:
             self._expire(key)
 
-    def _is_over(self, key: bytes, table: SlotTable) -> bool:
+    def _check_expired(self, key: bytes, table: SlotTable) -> bool:
         keyspace = self.keyspace
         if table.expires[key] > keyspace.now_ms or keyspace.expiry_mode is ExpiryMode.IGNORE:
             return False
@@ -507,7 +508,7 @@ class Database(SlotTables):
         return removed
 
     def drop_all(self) -> int:
-        """`flush` as a part of something greater. Snapshots keep the old tables."""
+        """`flush` without calling the change listener. Snapshots keep the old tables."""
         removed = len(self)
         for key in self.watchers:
             if self.peek(key) is not None:
@@ -519,7 +520,7 @@ class Database(SlotTables):
         return removed
 
     def drop(self, key: bytes, event: str) -> None:
-        """Delete a key that goes by itself. Nobody's command did it; replicas are to be told."""
+        """Delete an expired or evicted key. The caller propagates the deletion."""
         self._remove(key, key_slot(key))
         self.announce(key, event, by_command=False)
 
@@ -534,22 +535,22 @@ class Database(SlotTables):
         if self.expiring_hashes.count:
             self.expiring_hashes.discard(slot, key)
         table.last_access.pop(key, None)
-        if not table:  # the last key takes its table with it
-            self.tables[slot] = NOTHING
-            if not table.last_access:  # and those of its group, if that holds no key any more
+        if not table:
+            self.tables[slot] = EMPTY_TABLE
+            if not table.last_access:  # the whole group of slots is empty
                 self.last_access[slot >> TIMES_SHIFT] = None
-                self.expires.forget(slot)
-                self.expiring_hashes.forget(slot)
+                self.expires.release_group(slot)
+                self.expiring_hashes.release_group(slot)
 
     def writable(self, key: bytes, value: L) -> L:
-        """A key's value as one to alter: itself, saved for snapshots, or a copy where one of them keeps it.
+        """Prepare a key's value for modification in place, and return the object to modify.
 
-        Then the key holds the copy.
+        If a snapshot keeps the value instead of saving it at once, the key gets a copy.
         """
         self.save_for_snapshots(key, key_slot(key))
-        return self._copied_if_kept(key, value)
+        return self._copy_if_held(key, value)
 
-    def _copied_if_kept(self, key: bytes, value: L) -> L:
+    def _copy_if_held(self, key: bytes, value: L) -> L:
         if any(snapshot.holds(value) for snapshot in self.keyspace.snapshots):
             value = cast(L, copy_value(value))
             self.tables[key_slot(key)][key] = value

@@ -1,7 +1,7 @@
-"""Looks at a whole dataset for what should never be: DEBUG CHECK-DATASET, and the ends of tests.
+"""Checks the invariants of a whole dataset, for DEBUG CHECK-DATASET and tests.
 
-Every value checks itself. Here is what must hold between a key and the tables of its database: where it is,
-when it was last used, and when it or its fields expire.
+Each value checks itself. This module checks that the keys agree with their database's tables: slot, last
+access, key expiry and field expiry.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.slot_tables import (
+    EMPTY_TABLE,
     GROUP_SHIFT,
-    NEVER,
-    NOTHING,
+    NO_EXPIRIES,
     TIMES_GROUPS,
     TIMES_SHIFT,
     SlotTable,
@@ -23,16 +23,19 @@ from shoal.node.dataset.structures.lfu import LfuTable
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.streams import Stream
 
-NO_TABLES = [NOTHING] * SLOT_COUNT
-"""Those of an empty database."""
+NO_TABLES = [EMPTY_TABLE] * SLOT_COUNT
+"""The tables of an empty database."""
 
 
 def check_dataset(keyspace: Keyspace) -> None:
-    """Raise InvariantError, which names the database and the key, if anything is not as it has to be.
+    """Raise InvariantError, naming the database and key, if an invariant is broken.
 
-    This takes about as long as saving everything.
+    This takes about as long as saving a snapshot.
     """
-    ensure(not NOTHING and not NOTHING.last_access and not NEVER, "what all empty slots share is empty")
+    ensure(
+        not EMPTY_TABLE and not EMPTY_TABLE.last_access and not NO_EXPIRIES,
+        "what all empty slots share is empty",
+    )
     for database in keyspace.databases:
         try:
             _check_tables(database)
@@ -43,13 +46,13 @@ def check_dataset(keyspace: Keyspace) -> None:
         for key in SlotTables.keys(database):
             try:
                 _check_key(database, key)
-            except Exception as error:  # a broken structure may well stop its own check
+            except Exception as error:  # a corrupt structure can crash its own check
                 what = str(error) if isinstance(error, InvariantError) else repr(error)
                 raise InvariantError(f"database {database.index}, key {key[:100]!r}: {what}") from error
 
 
 def _check_tables(database: Database) -> None:
-    """Raise InvariantError unless what is known of groups of slots agrees with their keys."""
+    """Check that the counts and tables of each group of slots match its keys."""
     if database.tables == NO_TABLES:
         is_empty = (
             not any(database.group_counts) and not any(database.last_access) and not database.expires.count
@@ -60,7 +63,7 @@ def _check_tables(database: Database) -> None:
     for group in range(TIMES_GROUPS):
         first = group << TIMES_SHIFT
         tables = [
-            table for table in database.tables[first : first + (1 << TIMES_SHIFT)] if table is not NOTHING
+            table for table in database.tables[first : first + (1 << TIMES_SHIFT)] if table is not EMPTY_TABLE
         ]
         counts[first >> GROUP_SHIFT] += sum(map(len, tables))
         _check_times(database, group, tables)
@@ -71,17 +74,17 @@ def _check_tables(database: Database) -> None:
 
 
 def _check_times(database: Database, group: int, tables: list[SlotTable]) -> None:
-    last_access, expires = database.last_access[group], database.expires.near(group << TIMES_SHIFT)
+    last_access, expires = database.last_access[group], database.expires.group_table(group << TIMES_SHIFT)
     keys = {key for table in tables for key in table}
     ensure(keys == set(last_access or ()), "it is known of all keys, and of no others, when they were used")
     ensure(keys.issuperset(expires), "only keys that are there expire")
-    hashes = database.expiring_hashes.near(group << TIMES_SHIFT)
+    hashes = database.expiring_hashes.group_table(group << TIMES_SHIFT)
     ensure(keys.issuperset(hashes), "only hashes that are there have fields that expire")
     are_linked = all(table.last_access is last_access and table.expires is expires for table in tables)
     ensure(are_linked, "a slot knows the times of its keys")
     if last_access is not None:
-        is_counting = database.keyspace.lfu_settings is not None
-        ensure(isinstance(last_access, LfuTable) == is_counting, "uses are counted if the policy asks for it")
+        is_lfu = database.keyspace.lfu_settings is not None
+        ensure(isinstance(last_access, LfuTable) == is_lfu, "uses are counted if the policy asks for it")
 
 
 def _check_key(database: Database, key: bytes) -> None:
@@ -92,6 +95,6 @@ def _check_key(database: Database, key: bytes) -> None:
         ensure(len(value) > 0 or isinstance(value, Stream), "only strings and streams may be empty")
         value.check()
     if isinstance(value, ExpiringHash) and value.expiries.at:
-        noted = database.expiring_hashes.near(key_slot(key)).get(key)
-        is_noted = noted is not None and noted <= min(value.expiries.at.values())
-        ensure(is_noted, "it is known when the next field of a hash expires")
+        indexed = database.expiring_hashes.group_table(key_slot(key)).get(key)
+        is_indexed = indexed is not None and indexed <= min(value.expiries.at.values())
+        ensure(is_indexed, "it is known when the next field of a hash expires")

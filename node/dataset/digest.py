@@ -1,9 +1,8 @@
-"""Digests that tell whether two servers hold the same data, whatever order they keep it in.
+"""Order-independent digests that show whether two servers hold the same data.
 
-They equal DEBUG DIGEST and DEBUG DIGEST-VALUE of Redis 8.0 and Valkey 8.1 for the same data. (Redis 7.0
-writes a score in 17 digits, so its digest of a score such as 0.1 differs.) Two
-operations on 20 bytes build them: `_add` xors in the SHA-1 of something, so that the order of additions does
-not matter; `_chain` hashes the result again, so that it does.
+They match DEBUG DIGEST and DEBUG DIGEST-VALUE of Redis 8.0 and Valkey 8.1. (Redis 7.0 formats scores with 17
+digits, so it differs for a score such as 0.1.) Two operations build a digest. `_add` XORs in a SHA-1, so
+order does not matter. `_chain` hashes the result again, so order does.
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ from_bytes = int.from_bytes
 
 _SIZE = 20
 _STRING = from_bytes(sha1(bytes(4)).digest())
-"""What the type of a string adds."""
+"""The hash of the type number of strings."""
 _EXPIRES = b"!!expire!!"
 _FIELD_EXPIRES = b"!!hexpire!!"
 
 
 def keyspace_digest(keyspace: Keyspace) -> bytes:
-    """20 bytes over all keys of all databases, expired ones included; zeros when there is none."""
+    """Return the digest of all databases, including expired keys. An empty dataset gives zeros."""
     digest = 0
     for database in keyspace.databases:
         if not len(database):
@@ -49,14 +48,14 @@ def keyspace_digest(keyspace: Keyspace) -> bytes:
 
 
 def _string_entry(key: bytes, value: bytes) -> int:
-    """The same as the general way, in half the time: most keys are strings."""
+    """A fast path for strings without an expiry, the most common keys."""
     digest = from_bytes(sha1(sha1(key).digest()).digest()) ^ _STRING
     digest = from_bytes(sha1(digest.to_bytes(_SIZE)).digest()) ^ from_bytes(sha1(value).digest())
     return from_bytes(sha1(digest.to_bytes(_SIZE)).digest())
 
 
 def value_digest(database: Database, key: bytes) -> bytes:
-    """20 bytes over a key's value and whether it expires, but not its name; zeros for a missing key."""
+    """Return the digest of a key's value and whether it has an expiry. A missing key gives zeros."""
     value = database.peek(key)
     if value is None:
         return bytes(_SIZE)
@@ -64,7 +63,7 @@ def value_digest(database: Database, key: bytes) -> bytes:
 
 
 def contents_digest(value: Value) -> int:
-    """Equal for values of the same contents, in whatever order or form they are kept."""
+    """Return a digest of the value's contents that does not depend on how they are stored."""
     return _add_value(0, value, expires=False)
 
 
@@ -98,7 +97,7 @@ def _add_value(digest: int, value: Value, expires: bool) -> int:
 
 
 def _add_pair(digest: int, name: bytes, content: bytes, *, expires: bool = False) -> int:
-    """Names and contents belong together, and whether they expire; pairs stand in no order."""
+    """Add one of several unordered pairs, including whether it has an expiry."""
     pair = _chain(_chain(0, name), content)
     if expires:
         pair = _add(pair, _FIELD_EXPIRES)

@@ -1,4 +1,4 @@
-"""Who decides that something's time is over."""
+"""How a node treats expired keys and fields, which depends on its role."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import Enum
 
 
 class ExpiryMode(Enum):
-    """What an access does with a key whose time has come."""
+    """What an access does with an expired key."""
 
     DELETE = "a primary deletes it and propagates DEL"
     HIDE = "a replica, or a primary whose writes are paused, answers as if it were gone"

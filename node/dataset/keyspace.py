@@ -1,8 +1,6 @@
-"""All databases of a node, and what is common to them: the time, the counters, who is told of changes.
+"""The keyspace: all databases of a node, and the operations that span several of them.
 
-There are two clocks, and the owner sets both once per turn. `now_ms` is the time of day in unix milliseconds,
-by which keys expire and streams number their entries. It jumps when the machine's clock is corrected.
-`steady_ms` never does: it says how long ago something was.
+Its clocks, counters and listeners are in the base class, in `keyspace_state.py`.
 """
 
 from __future__ import annotations
@@ -49,24 +47,24 @@ class Keyspace(KeyspaceState):
             if database.expiry(key) is not None:
                 queue[index, key] = None
 
-    def set_lfu(self, rules: LfuSettings | None) -> None:
-        """From now on keep how often keys are used (LFU), or with None when they last were (LRU)."""
-        if rules is self.lfu_settings:
+    def set_lfu(self, settings: LfuSettings | None) -> None:
+        """Convert all access tables to LFU counters, or with None to plain access times."""
+        if settings is self.lfu_settings:
             return
-        self.lfu_settings = rules
+        self.lfu_settings = settings
         for database in self.databases:
             for group, last_access in enumerate(database.last_access):
                 if last_access is not None:
                     times = last_access.times() if isinstance(last_access, LfuTable) else last_access
-                    made = times if rules is None else LfuTable(rules, times.items())
-                    database.replace_access_table(group, made)
+                    converted = times if settings is None else LfuTable(settings, times.items())
+                    database.replace_access_table(group, converted)
 
     def empty_copy(self) -> Keyspace:
-        """A keyspace as large, for data on their way into this one."""
-        twin = Keyspace(len(self.databases))
-        twin.now_ms, twin.steady_ms = self.now_ms, self.steady_ms
-        twin.set_lfu(self.lfu_settings)
-        return twin
+        """Return an empty keyspace with the same databases and clocks, to load data for `adopt` or `merge`."""
+        copy = Keyspace(len(self.databases))
+        copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
+        copy.set_lfu(self.lfu_settings)
+        return copy
 
     def flush(self) -> int:
         """Drop every key of every database; returns how many."""
@@ -76,7 +74,7 @@ class Keyspace(KeyspaceState):
         return removed
 
     def shares_keys_with(self, other: Keyspace) -> bool:
-        """Whether a key of another keyspace as large is in the same database here."""
+        """Whether any key exists in the same database of both keyspaces."""
         return any(
             mine.peek(key) is not None
             for mine, theirs in zip(self.databases, other.databases, strict=True)
@@ -85,7 +83,7 @@ class Keyspace(KeyspaceState):
         )
 
     def merge(self, other: Keyspace) -> None:
-        """Add every key of another keyspace as large; it replaces what is there. That is no use of a key."""
+        """Add all keys of `other`, replacing existing ones. Each key keeps its last access."""
         other.set_lfu(self.lfu_settings)
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for table in theirs.tables:
@@ -96,8 +94,8 @@ class Keyspace(KeyspaceState):
                     mine.restore_access(key, theirs.access_table(key)[key])
 
     def adopt(self, other: Keyspace) -> None:
-        """Take over the contents of a keyspace as large, which is of no use after it. Clients stay."""
-        other.set_lfu(self.lfu_settings)  # the policy may have changed while they were loaded
+        """Replace the contents with those of `other`, which must not be used afterwards."""
+        other.set_lfu(self.lfu_settings)  # the policy may have changed during loading
         self.flush()
         self.local_expiries.clear()
         self.functions = other.functions
@@ -110,9 +108,9 @@ class Keyspace(KeyspaceState):
         self.changes += 1
 
     def swap(self, first: int, second: int) -> None:
-        """SWAPDB: exchange the contents of two databases; clients stay with their number.
+        """Exchange the contents of two databases, for SWAPDB. Clients keep their database number.
 
-        A watched key changes if either database holds it: one whose time has come is not held.
+        A watched key counts as changed if it exists in either database and is not expired.
         """
         a, b = self.databases[first], self.databases[second]
         touched = [

@@ -1,4 +1,4 @@
-"""Those who want to know what happens to keys, as the keyspace sees them."""
+"""The interfaces through which the keyspace reports changes."""
 
 from __future__ import annotations
 
@@ -9,33 +9,33 @@ from shoal.node.dataset.types.values import Value
 
 
 class Watcher(Protocol):
-    """Whoever wants to know that a key was changed: a client's WATCH, the clients that wait for the key."""
+    """Observes single keys, for WATCH and blocked clients."""
 
     def watched_key_changed(self) -> None:
         """Called once per change, in the middle of the command that makes it."""
 
 
 class ChangeListener(Protocol):
-    """Whoever wants to know of every change to every key."""
+    """Observes all keys, for client-side caching."""
 
     def __call__(self, key: bytes | None, *, by_command: bool) -> None:
-        """A key was changed, by the running command or by nobody (it expired). None: every key is gone."""
+        """Called after a change. `key` is None for a flush; `by_command` is False for expiry or eviction."""
 
 
 class Snapshot(Protocol):
-    """A walk over the keyspace as it was at one moment."""
+    """A snapshot in progress."""
 
     total: int
-    """How many keys there were."""
+    """The number of keys when the snapshot started."""
     keys_written: int
-    """How many of them are told so far, in their turn or because they were about to change."""
+    """The number of keys written so far, in order or ahead of a change."""
 
     @property
     def copied(self) -> int:
-        """What was told because it was about to change, in bytes."""
+        """The bytes written early because their keys were about to change."""
 
     def before_change(self, database: SlotTables, slot: int, key: bytes) -> None:
         """Called before a key is altered, added or removed, so that its old value can be kept."""
 
     def holds(self, value: Value) -> bool:
-        """Whether the walk goes on with this very object, so that nobody may alter it any more."""
+        """Whether the snapshot still needs this object, which must then not be modified."""

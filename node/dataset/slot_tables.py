@@ -1,10 +1,10 @@
-"""The keys of a database: one table per hash slot.
+"""The keys of a database, in one table per hash slot.
 
-A table per slot, in cluster mode and out of it, makes a slot's keys, their count, their deletion and
-their migration cost what the slot holds and no more. Slots that hold nothing share one empty table, and
-counts by groups of 128 slots let a walk over the whole keyspace skip what is empty.
+Listing, counting, deleting or migrating a slot therefore takes time proportional to its size. The layout is
+the same without cluster mode. Empty slots share one table, and a key count for every 128 slots lets iteration
+skip empty ranges.
 
-Only `Database` puts keys here and takes them out; what follows from that is its business.
+Only `Database` adds and removes keys, because it also maintains expiry and notifies observers.
 """
 
 from __future__ import annotations
@@ -20,40 +20,40 @@ GROUP_SHIFT = 7
 
 TIMES_SHIFT = 5
 TIMES_GROUPS = SLOT_COUNT >> TIMES_SHIFT
-"""When keys were last used, and when they expire, is kept for 32 slots together, in 512 tables for either.
+"""Each group of 32 slots shares one table of access times and one of expiries, which makes 512 of each.
 
-A dict that is full is laid out anew all at once: 16 ms with 350,000 entries, twice that with twice as many.
-In 512 of them nothing takes so long: of twenty million keys each holds forty thousand, which take 1 ms. Still
-more would take more memory where there are few keys, and be in the processor's caches less often.
+A dict resizes all at once: 16 ms for 350,000 entries, growing linearly. With 512 tables and 20 million keys,
+each holds 40,000 and resizes in 1 ms. More tables would waste memory on small datasets and miss the CPU cache
+more often.
 """
 
 
 class SlotTable(Table[Value]):
-    """A slot's keys and values, and where to look up what else is known of its keys."""
+    """A slot's keys and values, with references to the tables of its group."""
 
     __slots__ = ("expires", "last_access")
 
     def __init__(self, last_access: dict[bytes, int], expires: Mapping[bytes, int]) -> None:
         super().__init__()
         self.last_access = last_access
-        """When its keys, and those of slots beside it, were last used; see `Keyspace.set_lfu`."""
+        """The last access of each key in the group; see `Keyspace.set_lfu`."""
         self.expires = expires
-        """When they expire, as far as they do."""
+        """The expiry of each key in the group that has one."""
 
 
 class WideSlotTable(WideTable[Value], SlotTable):
-    """The keys and values of a slot that holds many, as under one hash tag."""
+    """A slot with many keys, for example under one hash tag."""
 
     __slots__ = ()
 
 
 SlotTable.wide = WideSlotTable
 
-NEVER: dict[bytes, int] = {}
-"""When the keys of slots expire that hold none that does. Nobody puts anything into it."""
+NO_EXPIRIES: dict[bytes, int] = {}
+"""Shared by all groups without expiries. Must stay empty."""
 
-NOTHING = SlotTable({}, NEVER)
-"""The table of every slot that holds nothing. Nobody puts anything into it."""
+EMPTY_TABLE = SlotTable({}, NO_EXPIRIES)
+"""Shared by all empty slots. Must stay empty."""
 
 
 class SlotTables:
@@ -63,15 +63,15 @@ class SlotTables:
         self.clear_tables()
 
     def clear_tables(self) -> None:
-        """Begin anew with empty tables. Who walks over the old ones keeps them."""
-        self.tables: list[SlotTable] = [NOTHING] * SLOT_COUNT
+        """Start over with empty tables. Snapshots in progress keep the old ones."""
+        self.tables: list[SlotTable] = [EMPTY_TABLE] * SLOT_COUNT
         self.group_counts = [0] * (SLOT_COUNT >> GROUP_SHIFT)
 
     def __len__(self) -> int:
         return sum(self.group_counts)
 
     def stored(self, key: bytes) -> Value | None:
-        """What is under a key, be its time over or not."""
+        """Return the key's value even if it is expired."""
         return self.tables[key_slot(key)].get(key)
 
     def among(self, slot: int, keys: Mapping[bytes, Value]) -> list[bytes]:
@@ -91,7 +91,7 @@ class SlotTables:
         return None
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """About `count` keys from the cursor on; 0 starts and ends. The cursor holds slot and place in it."""
+        """Return the next cursor and about `count` keys. A cursor holds a slot and a position within it."""
         slot, inner = cursor & (SLOT_COUNT - 1), cursor >> 14
         found: list[bytes] = []
         while len(found) < count:

@@ -1,4 +1,4 @@
-"""Commands on whole databases: emptying and exchanging them."""
+"""FLUSHDB, FLUSHALL and SWAPDB."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
     history=FLUSH_HISTORY,
 )
 def flushall(call: Call, *mode: bytes) -> Reply:
-    """Replicas hear of it even if we hold nothing: they might hold something."""
+    """Propagated even if the dataset is empty, because a replica's may not be."""
     _require_flush_mode(mode)
     _count_flushed(call, mode, call.keyspace.flush())
     call.propagate(b"FLUSHALL", *mode)

@@ -1,4 +1,4 @@
-"""Commands on a key's time to live."""
+"""Key expiry: EXPIRE, TTL, their variants, and PERSIST."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NO_EXPIRY = -1
     group="generic",
     since="1.0.0",
     complexity="O(1)",
-    summary="Lets a key live for some seconds from now.",
+    summary="Sets a key's expiry in seconds.",
     keys=UPDATED,
     arguments=(key_arg(), Arg("seconds", "integer"), EXPIRE_CONDITION),
     history=CONDITIONS_CAME,
@@ -48,7 +48,7 @@ def expire(call: Call, key: bytes, seconds: bytes, *conditions: bytes) -> Reply:
     group="generic",
     since="2.6.0",
     complexity="O(1)",
-    summary="Lets a key live for some milliseconds from now.",
+    summary="Sets a key's expiry in milliseconds.",
     keys=UPDATED,
     arguments=(key_arg(), Arg("milliseconds", "integer"), EXPIRE_CONDITION),
     history=CONDITIONS_CAME,
@@ -65,7 +65,7 @@ def pexpire(call: Call, key: bytes, milliseconds: bytes, *conditions: bytes) -> 
     group="generic",
     since="1.2.0",
     complexity="O(1)",
-    summary="Lets a key live until a moment given in unix seconds.",
+    summary="Sets a key's expiry as Unix time in seconds.",
     keys=UPDATED,
     arguments=(key_arg(), Arg("unix-time-seconds", "unix-time"), EXPIRE_CONDITION),
     history=CONDITIONS_CAME,
@@ -82,7 +82,7 @@ def expireat(call: Call, key: bytes, unix_seconds: bytes, *conditions: bytes) ->
     group="generic",
     since="2.6.0",
     complexity="O(1)",
-    summary="Lets a key live until a moment given in unix milliseconds.",
+    summary="Sets a key's expiry as Unix time in milliseconds.",
     keys=UPDATED,
     arguments=(key_arg(), Arg("unix-time-milliseconds", "unix-time"), EXPIRE_CONDITION),
     history=CONDITIONS_CAME,
@@ -93,7 +93,7 @@ def pexpireat(call: Call, key: bytes, unix_milliseconds: bytes, *conditions: byt
 
 
 def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Reply:
-    """Set a key's expiry, or delete it if that is past. Replicas get what was decided, as absolute time."""
+    """Set the expiry, or delete the key if it is in the past. Propagates PEXPIREAT or DEL."""
     db, keyspace = call.db, call.keyspace
     if db.peek(key) is None or (conditions and not _allowed(db.expiry(key), at_ms, conditions)):
         return 0
@@ -110,12 +110,12 @@ def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Re
 
 
 def has_passed(call: Call, at_ms: int) -> bool:
-    """Whether a time to live is over before it begins. Only a primary may conclude so."""
+    """Whether a new expiry is in the past and the key should be deleted. Only a primary decides that."""
     return at_ms <= call.now_ms and call.keyspace.expiry_mode is ExpiryMode.DELETE
 
 
 def _allowed(current_ms: int | None, at_ms: int, conditions: Set[bytes]) -> bool:
-    """Whether NX, XX, GT and LT let the expiry change; a key without one counts as living for ever."""
+    """Evaluate NX, XX, GT and LT. A key without an expiry has an infinite TTL."""
     if current_ms is None:
         return not conditions & {b"XX", b"GT"}
     return not (
@@ -132,7 +132,7 @@ def _allowed(current_ms: int | None, at_ms: int, conditions: Set[bytes]) -> bool
     group="generic",
     since="2.2.0",
     complexity="O(1)",
-    summary="Takes a key's time to live away.",
+    summary="Removes a key's expiry.",
     keys=UPDATED,
     arguments=(key_arg(),),
 )
@@ -144,7 +144,7 @@ def persist(call: Call, key: bytes) -> Reply:
     return 1
 
 
-# --- asking --------------------------------------------------------------------------------------------
+# --- reading -------------------------------------------------------------------------------------------
 
 
 @command(
@@ -154,7 +154,7 @@ def persist(call: Call, key: bytes) -> Reply:
     group="generic",
     since="1.0.0",
     complexity="O(1)",
-    summary="Returns how many seconds a key has left to live.",
+    summary="Returns a key's TTL in seconds.",
     keys=ACCESSED,
     arguments=(key_arg(),),
     tips=("nondeterministic_output",),
@@ -172,7 +172,7 @@ def ttl(call: Call, key: bytes) -> Reply:
     group="generic",
     since="2.6.0",
     complexity="O(1)",
-    summary="Returns how many milliseconds a key has left to live.",
+    summary="Returns a key's TTL in milliseconds.",
     keys=ACCESSED,
     arguments=(key_arg(),),
     tips=("nondeterministic_output",),
@@ -189,7 +189,7 @@ def pttl(call: Call, key: bytes) -> Reply:
     group="generic",
     since="7.0.0",
     complexity="O(1)",
-    summary="Returns the unix second at which a key expires.",
+    summary="Returns a key's expiry as Unix time in seconds.",
     keys=ACCESSED,
     arguments=(key_arg(),),
 )
@@ -205,7 +205,7 @@ def expiretime(call: Call, key: bytes) -> Reply:
     group="generic",
     since="7.0.0",
     complexity="O(1)",
-    summary="Returns the unix millisecond at which a key expires.",
+    summary="Returns a key's expiry as Unix time in milliseconds.",
     keys=ACCESSED,
     arguments=(key_arg(),),
 )

@@ -1,4 +1,4 @@
-"""Commands on keys whatever they hold: removing, renaming, copying, asking."""
+"""DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY and MOVE."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ NONE = Status(b"none")
     flags=Flag.WRITE,
     group="generic",
     since="1.0.0",
-    complexity="O(N) for N keys; the memory of a collection is freed in O(M) for its M elements.",
-    summary="Deletes keys and returns how many there were.",
+    complexity="O(N) for N keys, plus O(M) to free a collection of M elements.",
+    summary="Deletes keys and returns how many existed.",
     keys=all_keys(KeyUse.RM | KeyUse.DELETE),
     arguments=SOME_KEYS,
     tips=SUM_OF_SHARDS,
@@ -47,8 +47,8 @@ def del_(call: Call, *keys: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="generic",
     since="4.0.0",
-    complexity="As DEL: memory is freed at once.",
-    summary="Deletes keys and returns how many there were.",
+    complexity="O(N) for N keys, plus O(M) to free a collection of M elements.",
+    summary="Deletes keys and returns how many existed.",
     keys=all_keys(KeyUse.RM | KeyUse.DELETE),
     arguments=SOME_KEYS,
     tips=SUM_OF_SHARDS,
@@ -72,7 +72,7 @@ def unlink(call: Call, *keys: bytes) -> Reply:
     group="generic",
     since="1.0.0",
     complexity="O(N) for N keys.",
-    summary="Returns how many of the keys exist; a key named twice counts twice.",
+    summary="Returns how many of the given keys exist, counting duplicates.",
     keys=all_keys(KeyUse.RO),
     arguments=SOME_KEYS,
     tips=SUM_OF_SHARDS,
@@ -89,7 +89,7 @@ def exists(call: Call, *keys: bytes) -> Reply:
     group="generic",
     since="3.2.1",
     complexity="O(N) for N keys.",
-    summary="Marks keys as just used and returns how many exist.",
+    summary="Updates the last access of keys and returns how many exist.",
     keys=all_keys(KeyUse.RO),
     arguments=SOME_KEYS,
     tips=SUM_OF_SHARDS,
@@ -105,7 +105,7 @@ def touch(call: Call, *keys: bytes) -> Reply:
     group="generic",
     since="1.0.0",
     complexity="O(1)",
-    summary="Returns the type of the value a key holds, or none.",
+    summary="Returns the type of a key's value.",
     keys=one_key(KeyUse.RO),
     arguments=(key_arg(),),
 )
@@ -123,8 +123,8 @@ def type_(call: Call, key: bytes) -> Reply:
     flags=Flag.WRITE,
     group="generic",
     since="1.0.0",
-    complexity="O(1), and the freeing of what the new name held.",
-    summary="Gives a key another name; what had that name before is lost.",
+    complexity="O(1), plus O(M) to free an overwritten collection of M elements.",
+    summary="Changes a key's name, replacing any key with the new name.",
     keys=(key_at(1, KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE), key_at(2, KeyUse.OW | KeyUse.UPDATE)),
     arguments=(key_arg(), key_arg("newkey", spec=1)),
 )
@@ -144,7 +144,7 @@ def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
     group="generic",
     since="1.0.0",
     complexity="O(1)",
-    summary="Gives a key another name, unless a key of that name exists.",
+    summary="Changes a key's name unless the new name is taken.",
     keys=(key_at(1, KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE), key_at(2, KeyUse.OW | KeyUse.INSERT)),
     arguments=(key_arg(), key_arg("newkey", spec=1)),
     history=(("3.2.0", "A key renamed to its own name is no error."),),
@@ -168,7 +168,7 @@ def _rename(db: Database, key: bytes, new_key: bytes, value: Value) -> None:
 
 
 def place(db: Database, key: bytes, value: Value, expiry: int | None) -> None:
-    """Store a value as a new key, with the time to live it had elsewhere. `changed` follows."""
+    """Store a value under a key with the given expiry, replacing any old key. Call `changed` afterwards."""
     db.delete(key)
     db.set(key, value)
     watch_fields(db, key, value)
@@ -186,7 +186,7 @@ def place(db: Database, key: bytes, value: Value, expiry: int | None) -> None:
     group="generic",
     since="6.2.0",
     complexity="O(N) for N elements of a collection, O(1) for a string.",
-    summary="Copies a key's value and time to live to another key.",
+    summary="Copies a key's value and expiry to another key.",
     keys=(key_at(1, KeyUse.RO | KeyUse.ACCESS), key_at(2, KeyUse.OW | KeyUse.UPDATE)),
     arguments=(
         key_arg("source"),
@@ -223,7 +223,7 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
     group="generic",
     since="1.0.0",
     complexity="O(1)",
-    summary="Moves a key to another database, unless that has a key of the same name.",
+    summary="Transfers a key to another database unless it exists there.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("db", "integer")),
 )

@@ -1,4 +1,4 @@
-"""OBJECT, DUMP and RESTORE: a key's value from the inside, and as bytes that travel."""
+"""OBJECT, DUMP and RESTORE."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ NONDETERMINISTIC = ("nondeterministic_output",)
 
 # --- OBJECT --------------------------------------------------------------------------------------------
 
-container("OBJECT", group="generic", since="2.2.3", summary="Looks at a value from the inside.")
+container(
+    "OBJECT", group="generic", since="2.2.3", summary="Groups the subcommands that inspect a key's value."
+)
 help_command("OBJECT", since="6.2.0")
 
 
@@ -42,7 +44,7 @@ help_command("OBJECT", since="6.2.0")
     group="generic",
     since="2.2.3",
     complexity="O(1)",
-    summary="Names the encoding Redis would choose for a key's value.",
+    summary="Returns the encoding that Redis would use for a key's value.",
     keys=SECOND_WORD,
     arguments=(key_arg(),),
     tips=NONDETERMINISTIC,
@@ -59,7 +61,7 @@ def object_encoding(call: Call, key: bytes) -> Reply:
     group="generic",
     since="2.2.3",
     complexity="O(1)",
-    summary="Returns how often a key's value is referred to: once.",
+    summary="Returns a value's reference count, which is always 1.",
     keys=SECOND_WORD,
     arguments=(key_arg(),),
     tips=NONDETERMINISTIC,
@@ -75,7 +77,7 @@ def object_refcount(call: Call, key: bytes) -> Reply:
     group="generic",
     since="2.2.3",
     complexity="O(1)",
-    summary="Returns how many seconds ago a key was last used.",
+    summary="Returns a key's idle time in seconds.",
     keys=SECOND_WORD,
     arguments=(key_arg(),),
     tips=NONDETERMINISTIC,
@@ -95,7 +97,7 @@ def object_idletime(call: Call, key: bytes) -> Reply:
     group="generic",
     since="4.0.0",
     complexity="O(1)",
-    summary="Returns how often a key is used; needs an LFU eviction policy.",
+    summary="Returns a key's access counter under an LFU eviction policy.",
     keys=SECOND_WORD,
     arguments=(key_arg(),),
     tips=NONDETERMINISTIC,
@@ -119,7 +121,7 @@ def object_freq(call: Call, key: bytes) -> Reply:
     group="generic",
     since="2.6.0",
     complexity="O(N) for a value of N bytes.",
-    summary="Returns a key's value in a form that RESTORE takes.",
+    summary="Returns a key's value as a payload for RESTORE.",
     keys=one_key(KeyUse.RO | KeyUse.ACCESS),
     arguments=(key_arg(),),
     tips=NONDETERMINISTIC,
@@ -152,22 +154,22 @@ RESTORE_HISTORY = (
     group="generic",
     since="2.6.0",
     complexity="O(N) for a value of N bytes, O(N*log(N)) for a sorted set.",
-    summary="Creates a key from what DUMP returned.",
+    summary="Creates a key from a DUMP payload.",
     keys=one_key(KeyUse.OW | KeyUse.UPDATE),
     arguments=RESTORE_ARGS,
     acl={"keyspace", "dangerous"},
     history=RESTORE_HISTORY,
 )
-def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *words: bytes) -> Reply:
+def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) -> Reply:
     db = call.db
-    options = _parse_restore_options(words)
+    options = _parse_restore_options(args)
     if not options.replace and db.peek(key) is not None:
         raise CommandError(dump_payload.BUSY_KEY)
-    lifetime = require_integer(ttl)
-    if lifetime < 0:
+    ttl_ms = require_integer(ttl)
+    if ttl_ms < 0:
         raise CommandError(dump_payload.INVALID_TTL)
     value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
-    expiry = min(lifetime + (0 if options.absolute else call.now_ms), INT64_MAX) if lifetime else None
+    expiry = min(ttl_ms + (0 if options.absolute else call.now_ms), INT64_MAX) if ttl_ms else None
     if expiry is not None and has_passed(call, expiry):
         if db.delete(key):
             db.changed(key, "del")
@@ -182,10 +184,10 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *words: bytes) -
     if call.keyspace.on_restored is not None:
         call.keyspace.on_restored(key, value)
     if call.keyspace.restores_as_commands and dump_payload.has_deadlines(value):
-        for command_words in restoring(key, value, expiry):
-            call.propagate(*command_words)
+        for argv in restoring(key, value, expiry):
+            call.propagate(*argv)
     elif expiry is not None and not options.absolute:
-        call.propagate(b"RESTORE", key, b"%d" % expiry, payload, *words, b"ABSTTL")
+        call.propagate(b"RESTORE", key, b"%d" % expiry, payload, *args, b"ABSTTL")
     return OK
 
 
@@ -195,16 +197,16 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *words: bytes) -
     flags=Flag.WRITE | Flag.DENYOOM | Flag.ASKING,
     group="server",
     since="3.0.0",
-    complexity="As RESTORE.",
-    summary="RESTORE into a slot that is being imported; MIGRATE sends it.",
+    complexity="O(N) for a value of N bytes, O(N*log(N)) for a sorted set.",
+    summary="Creates a key from a DUMP payload, even in an importing slot.",
     keys=one_key(KeyUse.OW | KeyUse.UPDATE),
     arguments=RESTORE_ARGS,
     acl={"keyspace", "dangerous"},
     history=RESTORE_HISTORY,
     internal=True,
 )
-def restore_asking(call: Call, key: bytes, ttl: bytes, payload: bytes, *words: bytes) -> Reply:
-    return restore(call, key, ttl, payload, *words)
+def restore_asking(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) -> Reply:
+    return restore(call, key, ttl, payload, *args)
 
 
 @dataclass(slots=True)
@@ -215,11 +217,11 @@ class _RestoreOptions:
     frequency: int | None = None
 
 
-def _parse_restore_options(words: tuple[bytes, ...]) -> _RestoreOptions:
+def _parse_restore_options(args: tuple[bytes, ...]) -> _RestoreOptions:
     options = _RestoreOptions()
-    rest = iter(words)
-    for word in rest:
-        match word.upper():
+    rest = iter(args)
+    for arg in rest:
+        match arg.upper():
             case b"REPLACE":
                 options.replace = True
             case b"ABSTTL":

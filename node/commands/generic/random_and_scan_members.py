@@ -1,4 +1,4 @@
-"""Members drawn at random from a set, hash or sorted set, and members scanned by a cursor."""
+"""SRANDMEMBER, HRANDFIELD and ZRANDMEMBER; SSCAN, HSCAN and ZSCAN."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from shoal.node.resp.replies import CommandError, PairList, Reply
 
 _READ = one_key(KeyUse.RO | KeyUse.ACCESS)
 _UNPREDICTABLE = ("nondeterministic_output",)
-_SCAN_COMPLEXITY = "O(1) for one call that returns a few; O(N) for all the calls that return N members."
+_SCAN_COMPLEXITY = "O(1) per call, O(N) for a full scan of N members."
 
 
 def _count_with(pairs_token: str) -> Arg:
     return block("options", Arg("count", "integer"), token(pairs_token, optional=True), optional=True)
 
 
-# --- drawing ---------------------------------------------------------------------------------------
+# --- sampling --------------------------------------------------------------------------------------
 
 
 @command(
@@ -34,7 +34,7 @@ def _count_with(pairs_token: str) -> Arg:
     group="set",
     since="1.0.0",
     complexity="O(N) for N members returned.",
-    summary="Returns members drawn at random; a negative count may draw the same one again.",
+    summary="Returns random members, with repeats if the count is negative.",
     keys=_READ,
     arguments=(key_arg(), Arg("count", "integer", optional=True, since="2.6.0")),
     tips=_UNPREDICTABLE,
@@ -47,7 +47,7 @@ def srandmember(call: Call, key: bytes, *count: bytes) -> Reply:
     value = call.db.read_as(key, SetValue)
     if wanted is None:
         return None if value is None else value.random_key(call.rng)
-    return [] if value is None else list(_draw(call, value, wanted))
+    return [] if value is None else list(_sample(call, value, wanted))
 
 
 @command(
@@ -57,7 +57,7 @@ def srandmember(call: Call, key: bytes, *count: bytes) -> Reply:
     group="hash",
     since="6.2.0",
     complexity="O(N) for N fields returned.",
-    summary="Returns fields drawn at random; a negative count may draw the same one again.",
+    summary="Returns random hash fields, with repeats if the count is negative.",
     keys=_READ,
     arguments=(key_arg(), _count_with("WITHVALUES")),
     tips=_UNPREDICTABLE,
@@ -70,7 +70,7 @@ def hrandfield(call: Call, key: bytes, *options: bytes) -> Reply:
     value = call.db.read_hash(key)
     if value is None:
         return []
-    fields = _draw(call, value, count)
+    fields = _sample(call, value, count)
     if with_values:
         return PairList([*fields], [value[field] for field in fields])
     return list(fields)
@@ -83,7 +83,7 @@ def hrandfield(call: Call, key: bytes, *options: bytes) -> Reply:
     group="sorted-set",
     since="6.2.0",
     complexity="O(N) for N members returned.",
-    summary="Returns members drawn at random; a negative count may draw the same one again.",
+    summary="Returns random members, with repeats if the count is negative.",
     keys=_READ,
     arguments=(key_arg(), _count_with("WITHSCORES")),
     tips=_UNPREDICTABLE,
@@ -96,18 +96,18 @@ def zrandmember(call: Call, key: bytes, *options: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return []
-    members = _draw(call, value.scores, count)
+    members = _sample(call, value.scores, count)
     if with_scores:
         return PairList([*members], [value.scores[member] for member in members])
     return list(members)
 
 
-def _draw(call: Call, table: Table[float] | HashValue | SetValue, count: int) -> list[bytes]:
-    """Keys of a table at random; none for a client that is not to be sent so many, and is hung up on."""
+def _sample(call: Call, table: Table[float] | HashValue | SetValue, count: int) -> list[bytes]:
+    """Sample keys, unless the reply would exceed the client's output limit and disconnect it."""
     return table.random_picks(call.rng, count) if call.may_answer_with(-count) else []
 
 
-# --- scanning: a missing key answers even to bad options, as in Redis ------------------------------
+# --- scanning: as in Redis, options are not validated if the key is missing ------------------------
 
 
 @command(
@@ -117,18 +117,18 @@ def _draw(call: Call, table: Table[float] | HashValue | SetValue, count: int) ->
     group="set",
     since="2.8.0",
     complexity=_SCAN_COMPLEXITY,
-    summary="Returns some members of a set, and the cursor to go on from.",
+    summary="Returns the next cursor and a batch of set members.",
     keys=_READ,
     arguments=(key_arg(), *SCAN_ARGS),
     tips=_UNPREDICTABLE,
 )
-def sscan(call: Call, key: bytes, cursor: bytes, *words: bytes) -> Reply:
-    place = parse_cursor(cursor)
+def sscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
+    position = parse_cursor(cursor)
     value = call.db.read_as(key, SetValue)
     if value is None:
         return [b"0", []]
-    place, members = _scan(value, place, parse_scan_options(words))
-    return [b"%d" % place, list(members)]
+    position, members = _scan(value, position, parse_scan_options(args))
+    return [b"%d" % position, list(members)]
 
 
 @command(
@@ -138,20 +138,20 @@ def sscan(call: Call, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     group="hash",
     since="2.8.0",
     complexity=_SCAN_COMPLEXITY,
-    summary="Returns some fields of a hash with their values, and the cursor to go on from.",
+    summary="Returns the next cursor and a batch of hash fields with their values.",
     keys=_READ,
     arguments=(key_arg(), *SCAN_ARGS, token("NOVALUES", optional=True)),
     tips=_UNPREDICTABLE,
 )
-def hscan(call: Call, key: bytes, cursor: bytes, *words: bytes) -> Reply:
-    place = parse_cursor(cursor)
+def hscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
+    position = parse_cursor(cursor)
     value = call.db.read_hash(key)
     if value is None:
         return [b"0", []]
-    options = parse_scan_options(words, of_hash=True)
-    place, fields = _scan(value, place, options)
-    found = [word for field in fields for word in (field, value[field])] if options.with_values else fields
-    return [b"%d" % place, found]
+    options = parse_scan_options(args, of_hash=True)
+    position, fields = _scan(value, position, options)
+    found = [arg for field in fields for arg in (field, value[field])] if options.with_values else fields
+    return [b"%d" % position, found]
 
 
 @command(
@@ -161,26 +161,26 @@ def hscan(call: Call, key: bytes, cursor: bytes, *words: bytes) -> Reply:
     group="sorted-set",
     since="2.8.0",
     complexity=_SCAN_COMPLEXITY,
-    summary="Returns some members of a sorted set with their scores, and the cursor to go on from.",
+    summary="Returns the next cursor and a batch of sorted set members with their scores.",
     keys=_READ,
     arguments=(key_arg(), *SCAN_ARGS),
     tips=_UNPREDICTABLE,
 )
-def zscan(call: Call, key: bytes, cursor: bytes, *words: bytes) -> Reply:
-    place = parse_cursor(cursor)
+def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
+    position = parse_cursor(cursor)
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return [b"0", []]
     scores = value.scores
-    place, members = _scan(scores, place, parse_scan_options(words))
-    return [b"%d" % place, [word for member in members for word in (member, format_float(scores[member]))]]
+    position, members = _scan(scores, position, parse_scan_options(args))
+    return [b"%d" % position, [arg for member in members for arg in (member, format_float(scores[member]))]]
 
 
 def _scan(
-    table: Table[float] | HashValue | SetValue, place: int, options: ScanOptions
+    table: Table[float] | HashValue | SetValue, position: int, options: ScanOptions
 ) -> tuple[int, list[bytes]]:
-    """One step from the cursor: where to go on, and the keys that the options let through."""
-    place, keys = table.scan(place, options.count)
+    """Scan one batch. Returns the next cursor and the keys that match the pattern."""
+    position, keys = table.scan(position, options.count)
     if options.pattern is not None:
         keys = list(filter(compile_glob(options.pattern), keys))
-    return place, keys
+    return position, keys

@@ -1,4 +1,4 @@
-"""Commands that walk over all keys of a database."""
+"""SCAN, KEYS, RANDOMKEY and DBSIZE."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ RANDOM_KEY_ATTEMPTS = 100
     flags=Flag.READONLY,
     group="generic",
     since="2.8.0",
-    complexity="O(1) per call; O(N) for a whole walk over N keys.",
-    summary="Returns some keys, and the cursor to go on from.",
+    complexity="O(1) per call, O(N) for a full scan of N keys.",
+    summary="Returns the next cursor and a batch of keys.",
     arguments=(*SCAN_ARGS, Arg("type", token="TYPE", optional=True, since="6.0.0")),
     tips=("nondeterministic_output", "request_policy:special", "response_policy:special"),
     history=(("6.0.0", "The option `TYPE`."),),
 )
-def scan(call: Call, cursor: bytes, *words: bytes) -> Reply:
+def scan(call: Call, cursor: bytes, *args: bytes) -> Reply:
     start = parse_cursor(cursor)
-    options = parse_scan_options(words, with_type=True)
+    options = parse_scan_options(args, with_type=True)
     following, keys = call.db.scan(start, options.count)
-    return [b"%d" % following, [*_chosen(call.db, keys, options)]]
+    return [b"%d" % following, [*_filter_keys(call.db, keys, options)]]
 
 
-def _chosen(db: Database, keys: list[bytes], options: ScanOptions) -> list[bytes]:
+def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[bytes]:
     """The keys that match, are of the type asked for and have not expired."""
     if options.pattern is not None:
         keys = list(filter(compile_glob(options.pattern), keys))
@@ -62,7 +62,7 @@ def keys(call: Call, pattern: bytes) -> Reply:
     every = call.db.keys()
     found = list(every if pattern == b"*" else filter(compile_glob(pattern), every))
     if call.db.expires.next(call.now_ms) is None:
-        return found  # the time of none is over
+        return found  # no key is expired
     return [key for key in found if call.db.peek(key) is not None]
 
 
@@ -73,11 +73,11 @@ def keys(call: Call, pattern: bytes) -> Reply:
     group="generic",
     since="1.0.0",
     complexity="O(1)",
-    summary="Returns a key drawn at random.",
+    summary="Returns a randomly chosen key.",
     tips=("request_policy:all_shards", "response_policy:special", "nondeterministic_output"),
 )
 def randomkey(call: Call) -> Reply:
-    """A primary deletes the expired keys it draws. A replica hides them, so its tries are bounded."""
+    """A primary deletes the expired keys it picks. A replica only hides them, so it limits its attempts."""
     db, attempts = call.db, 0
     key = db.random_key(call.rng)
     while key is not None and db.peek(key) is None and attempts < RANDOM_KEY_ATTEMPTS:
@@ -93,7 +93,7 @@ def randomkey(call: Call) -> Reply:
     group="server",
     since="1.0.0",
     complexity="O(1)",
-    summary="Returns the number of keys in the database.",
+    summary="Returns how many keys the selected database has.",
     acl={"keyspace"},
     tips=("request_policy:all_shards", "response_policy:agg_sum"),
 )

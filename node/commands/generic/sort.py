@@ -1,4 +1,4 @@
-"""SORT and SORT_RO: the elements of a list, set or sorted set in another order, or others in their place."""
+"""SORT and SORT_RO."""
 
 from __future__ import annotations
 
@@ -33,18 +33,15 @@ from shoal.node.resp.replies import CommandError, Reply
 NOT_A_SCORE = "ERR One or more scores can't be converted into double"
 THE_ELEMENT = b"#"
 
-_READ_AT_ONCE = 512
+_BATCH_SIZE = 512
 _EXACT = 1 << 53
-"""Up to here each integer is a double of its own."""
+"""A double represents every integer up to this exactly."""
 
-_COMPLEXITY = (
-    "O(N+M*log(M)) for N elements to sort and M returned; O(N) where nothing is to be sorted, as with a "
-    "BY that names no element."
-)
+_COMPLEXITY = "O(N+M*log(M)) for N elements and M returned, O(N) if BY skips sorting."
 _ACL = {"set", "sortedset", "list", "dangerous"}
 _SOURCE = key_at(1, KeyUse.RO | KeyUse.ACCESS)
 _PATTERNS = KeySpec(KeyUse.RO | KeyUse.ACCESS, NOWHERE_FIXED)
-"""The keys that BY and GET read are named by the elements."""
+"""The keys that BY and GET read depend on the elements."""
 _ARGUMENTS = (
     key_arg(),
     Arg("pattern", "pattern", token="BY", optional=True, key_spec=1),
@@ -56,18 +53,18 @@ _ARGUMENTS = (
 
 
 def _store_position(argv: Sequence[bytes]) -> list[int]:
-    """Where the key after STORE stands: after the last one, if there are several."""
+    """Return the position of the key after the last STORE."""
     found: list[int] = []
     position = 2
     while position < len(argv):
-        word = argv[position].upper()
-        if word == b"STORE" and position + 1 < len(argv):
+        arg = argv[position].upper()
+        if arg == b"STORE" and position + 1 < len(argv):
             found = [position + 1]
-        position += 1 + _WORDS_AFTER.get(word, 0)
+        position += 1 + _OPERANDS.get(arg, 0)
     return found
 
 
-_WORDS_AFTER = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
+_OPERANDS = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
 _DESTINATION = KeySpec(KeyUse.OW | KeyUse.UPDATE, NOWHERE_FIXED, search=_store_position)
 
 
@@ -78,17 +75,17 @@ _DESTINATION = KeySpec(KeyUse.OW | KeyUse.UPDATE, NOWHERE_FIXED, search=_store_p
     group="generic",
     since="1.0.0",
     complexity=_COMPLEXITY,
-    summary="Sorts the elements of a list, set or sorted set, and answers with them or stores them.",
+    summary="Returns or stores a collection's elements in sorted order.",
     keys=(_SOURCE, _PATTERNS, _DESTINATION),
     arguments=(*_ARGUMENTS, Arg("destination", "key", token="STORE", optional=True, key_spec=2)),
     acl=_ACL,
 )
 def sort(call: Call, key: bytes, *options: bytes) -> Reply:
-    wanted = _parse(call, (b"SORT", key, *options), may_store=True)
-    found = _sorted(call, key, wanted)
-    if wanted.destination is None:
+    request = _parse(call, (b"SORT", key, *options), may_store=True)
+    found = _sorted(call, key, request)
+    if request.destination is None:
         return found
-    return _store(call, wanted.destination, found)
+    return _store(call, request.destination, found)
 
 
 @command(
@@ -98,7 +95,7 @@ def sort(call: Call, key: bytes, *options: bytes) -> Reply:
     group="generic",
     since="7.0.0",
     complexity=_COMPLEXITY,
-    summary="Sorts the elements of a list, set or sorted set and answers with them.",
+    summary="Returns a collection's elements in sorted order.",
     keys=(_SOURCE, _PATTERNS),
     arguments=_ARGUMENTS,
     acl=_ACL,
@@ -108,12 +105,10 @@ def sort_ro(call: Call, key: bytes, *options: bytes) -> Reply:
 
 
 @dataclass(slots=True)
-class _Wanted:
-    """What SORT was asked for."""
-
+class _SortOptions:
     by: bytes | None = None
     keep_order: bool = False
-    """BY names no element, so that there is nothing to sort by."""
+    """Set if the BY pattern has no `*`, which skips sorting."""
     get: list[bytes] = field(default_factory=list)
     offset: int = 0
     count: int = -1
@@ -122,44 +117,44 @@ class _Wanted:
     destination: bytes | None = None
 
 
-def _parse(call: Call, words: tuple[bytes, ...], *, may_store: bool) -> _Wanted:
+def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOptions:
     """Read the options of a command line; CommandError for an unknown, unfinished or forbidden one."""
-    wanted = _Wanted()
-    rest = list(reversed(words[2:]))
+    request = _SortOptions()
+    rest = list(reversed(args[2:]))
     while rest:
-        word = rest.pop().upper()
-        if word in (b"ASC", b"DESC"):
-            wanted.descending = word == b"DESC"
-        elif word == b"ALPHA":
-            wanted.alpha = True
-        elif word == b"LIMIT" and len(rest) >= 2:
-            wanted.offset, wanted.count = require_integer(rest.pop()), require_integer(rest.pop())
-        elif word == b"STORE" and rest and may_store:
-            wanted.destination = rest.pop()
-        elif word == b"BY" and rest:
-            wanted.by = rest.pop()
-            if b"*" not in wanted.by:
-                wanted.keep_order = True
+        arg = rest.pop().upper()
+        if arg in (b"ASC", b"DESC"):
+            request.descending = arg == b"DESC"
+        elif arg == b"ALPHA":
+            request.alpha = True
+        elif arg == b"LIMIT" and len(rest) >= 2:
+            request.offset, request.count = require_integer(rest.pop()), require_integer(rest.pop())
+        elif arg == b"STORE" and rest and may_store:
+            request.destination = rest.pop()
+        elif arg == b"BY" and rest:
+            request.by = rest.pop()
+            if b"*" not in request.by:
+                request.keep_order = True
             else:
-                _check_may_follow("BY", call, words)
-        elif word == b"GET" and rest:
-            _check_may_follow("GET", call, words)
-            wanted.get.append(rest.pop())
+                _check_pattern_allowed("BY", call, args)
+        elif arg == b"GET" and rest:
+            _check_pattern_allowed("GET", call, args)
+            request.get.append(rest.pop())
         else:
             raise CommandError(SYNTAX_ERROR)
-    return wanted
+    return request
 
 
-def _check_may_follow(option: str, call: Call, words: tuple[bytes, ...]) -> None:
-    """Raise where keys that elements name may be elsewhere, or not for this client to read."""
+def _check_pattern_allowed(option: str, call: Call, args: tuple[bytes, ...]) -> None:
+    """Reject a pattern whose keys may be on another node or forbidden to this client."""
     if call.is_clustered:
         raise CommandError(f"ERR {option} option of SORT denied in Cluster mode.")
-    if not call.may_read_every_key(*words):
+    if not call.may_read_every_key(*args):
         raise CommandError(f"ERR {option} option of SORT denied due to insufficient ACL permissions.")
 
 
-def _sorted(call: Call, key: bytes, wanted: _Wanted) -> list[bytes | None]:
-    """The elements asked for in the order asked for, or what GET names in their place."""
+def _sorted(call: Call, key: bytes, request: _SortOptions) -> list[bytes | None]:
+    """Sort the key's elements, then apply LIMIT and GET."""
     value = call.db.read(key)
     elements: list[bytes]
     match value:
@@ -171,49 +166,49 @@ def _sorted(call: Call, key: bytes, wanted: _Wanted) -> list[bytes | None]:
             elements = [member for _, member in value]
         case _:
             raise CommandError(WRONG_TYPE)
-    if wanted.keep_order and isinstance(value, SetValue):
-        # A set has no order to keep. The one it is walked in may differ on a replica.
-        long_calls.sort(elements, reverse=wanted.descending)
-    elif wanted.keep_order:
-        if wanted.descending:
+    if request.keep_order and isinstance(value, SetValue):
+        # A set's iteration order may differ on a replica, so it is sorted anyway.
+        long_calls.sort(elements, reverse=request.descending)
+    elif request.keep_order:
+        if request.descending:
             elements.reverse()
     else:
-        _sort(call, elements, wanted)
-    first = max(wanted.offset, 0)
-    chosen = elements[first:] if wanted.count < 0 else elements[first : first + wanted.count]
-    if not wanted.get:
+        _sort(call, elements, request)
+    first = max(request.offset, 0)
+    chosen = elements[first:] if request.count < 0 else elements[first : first + request.count]
+    if not request.get:
         return list(chosen)
-    return [_look_up(call, pattern, element) for element in chosen for pattern in wanted.get]
+    return [_look_up(call, pattern, element) for element in chosen for pattern in request.get]
 
 
-def _sort(call: Call, elements: list[bytes], wanted: _Wanted) -> None:
-    """By bytes or by number, of the elements or of what BY names; equal numbers by the elements' bytes."""
-    weigh = partial(_look_up, call, wanted.by) if wanted.by is not None else None
-    if weigh is None and wanted.alpha:
-        long_calls.sort(elements, reverse=wanted.descending)
+def _sort(call: Call, elements: list[bytes], request: _SortOptions) -> None:
+    """Sort by the elements or their BY weights. The elements' bytes break ties between numbers."""
+    weigh = partial(_look_up, call, request.by) if request.by is not None else None
+    if weigh is None and request.alpha:
+        long_calls.sort(elements, reverse=request.descending)
     elif weigh is None and (integers := _plain_integers(elements)) is not None:
-        long_calls.sort(integers, reverse=wanted.descending)
+        long_calls.sort(integers, reverse=request.descending)
         elements[:] = long_calls.in_parts(map(b"%d".__mod__, integers))
     elif weigh is None:
         weighed = [(_number(element), element) for element in elements]
-        long_calls.sort(weighed, reverse=wanted.descending)
+        long_calls.sort(weighed, reverse=request.descending)
         elements[:] = [element for _, element in weighed]
-    elif wanted.alpha:
+    elif request.alpha:
         weights = {element: weigh(element) for element in elements}
-        elements.sort(key=lambda element: _none_first(weights[element]), reverse=wanted.descending)
+        elements.sort(key=lambda element: _none_first(weights[element]), reverse=request.descending)
     else:
         numbers = {element: _number(weigh(element)) for element in elements}
-        elements.sort(key=lambda element: (numbers[element], element), reverse=wanted.descending)
+        elements.sort(key=lambda element: (numbers[element], element), reverse=request.descending)
 
 
 def _plain_integers(elements: list[bytes]) -> list[int] | None:
-    """The elements as numbers if all are integers that doubles hold, spelled in the usual way; or None.
+    """Return the elements as integers if all are canonical and exact as doubles, else None.
 
-    Then numbers can be sorted in place of texts, and equal ones are equal texts.
+    The integers can then be sorted instead of the strings, because equal integers have equal strings.
     """
     numbers: list[int] = []
-    for start in range(0, len(elements), _READ_AT_ONCE):
-        part = elements[start : start + _READ_AT_ONCE]
+    for start in range(0, len(elements), _BATCH_SIZE):
+        part = elements[start : start + _BATCH_SIZE]
         try:
             found = [*map(int, part)]
         except ValueError:
@@ -229,7 +224,7 @@ def _none_first(weight: bytes | None) -> tuple[bool, bytes]:
 
 
 def _number(text: bytes | None) -> float:
-    """A weight as a number, as leniently as C reads one; what is missing or empty weighs nothing."""
+    """Parse a weight as leniently as C does. A missing or empty weight is 0."""
     text = text.partition(b"\0")[0] if text is not None else b""
     if not text:
         return 0.0
@@ -240,25 +235,25 @@ def _number(text: bytes | None) -> float:
 
 
 def _look_up(call: Call, pattern: bytes, element: bytes) -> bytes | None:
-    """What a pattern names for an element: the string or the hash's field (`key->field`), or the element.
+    """Resolve a BY or GET pattern to a string, a hash field (`key->field`) or the element itself (`#`).
 
-    The first `*` stands for the element; the field follows the first `->` behind it, if it is not empty.
+    The element replaces the first `*`. Any non-empty text after the next `->` is the field.
     """
     if pattern == THE_ELEMENT:
         return element
     before, star, after = pattern.partition(b"*")
     if not star:
         return None
-    behind, _, name = after.partition(b"->")
+    key_suffix, _, name = after.partition(b"->")
     if not name:
         value = call.db.read(before + element + after)
         return bytes(value) if isinstance(value, bytes | bytearray) else None
-    fields = call.db.read(before + element + behind)
+    fields = call.db.read(before + element + key_suffix)
     return fields.get(name) if isinstance(fields, HashValue) else None
 
 
 def _store(call: Call, destination: bytes, found: list[bytes | None]) -> int:
-    """Make the result a list; without one, the destination goes. What GET did not find becomes empty."""
+    """Store the result as a list, with missing values as empty strings. An empty result deletes the key."""
     if found:
         call.db.set(destination, ListValue(element or b"" for element in found))
         call.db.changed(destination, "sortstore", len(found))

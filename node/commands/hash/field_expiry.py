@@ -1,4 +1,4 @@
-"""Commands on the times to live of a hash's fields."""
+"""Field expiry: HEXPIRE, HTTL, their variants, and HPERSIST."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
-from shoal.node.commands.hash.options import FIELDS, fields_of, moment
+from shoal.node.commands.hash.options import FIELDS, fields_of, parse_expiry
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
 from shoal.node.dataset.expiry.field_expiry import watch_fields
@@ -19,7 +19,7 @@ _WRITES = Flag.WRITE | Flag.FAST
 _READS = Flag.READONLY | Flag.FAST
 _CONDITION = one_of("condition", token("NX"), token("XX"), token("GT"), token("LT"), optional=True)
 _CONDITIONS = frozenset([b"NX", b"XX", b"GT", b"LT"])
-_COMPLEXITY = "O(N) for N fields named."
+_COMPLEXITY = "O(N) for N given fields."
 
 NO_FIELD, NO_EXPIRY = -2, -1
 REFUSED, DONE, DELETED = 0, 1, 2
@@ -34,12 +34,12 @@ REFUSED, DONE, DELETED = 0, 1, 2
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Lets fields of a hash live for some seconds from now.",
+    summary="Sets the expiry of hash fields in seconds.",
     keys=_UPDATED,
     arguments=(key_arg(), Arg("seconds", "integer"), _CONDITION, FIELDS),
 )
-def hexpire(call: Call, key: bytes, seconds: bytes, *words: bytes) -> Reply:
-    return _expire_fields(call, "hexpire", key, (seconds, 1000, call.now_ms), words)
+def hexpire(call: Call, key: bytes, seconds: bytes, *args: bytes) -> Reply:
+    return _expire_fields(call, "hexpire", key, (seconds, 1000, call.now_ms), args)
 
 
 @command(
@@ -49,12 +49,12 @@ def hexpire(call: Call, key: bytes, seconds: bytes, *words: bytes) -> Reply:
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Lets fields of a hash live for some milliseconds from now.",
+    summary="Sets the expiry of hash fields in milliseconds.",
     keys=_UPDATED,
     arguments=(key_arg(), Arg("milliseconds", "integer"), _CONDITION, FIELDS),
 )
-def hpexpire(call: Call, key: bytes, milliseconds: bytes, *words: bytes) -> Reply:
-    return _expire_fields(call, "hpexpire", key, (milliseconds, 1, call.now_ms), words)
+def hpexpire(call: Call, key: bytes, milliseconds: bytes, *args: bytes) -> Reply:
+    return _expire_fields(call, "hpexpire", key, (milliseconds, 1, call.now_ms), args)
 
 
 @command(
@@ -64,12 +64,12 @@ def hpexpire(call: Call, key: bytes, milliseconds: bytes, *words: bytes) -> Repl
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Lets fields of a hash live until a moment given in unix seconds.",
+    summary="Sets the expiry of hash fields as Unix time in seconds.",
     keys=_UPDATED,
     arguments=(key_arg(), Arg("unix-time-seconds", "unix-time"), _CONDITION, FIELDS),
 )
-def hexpireat(call: Call, key: bytes, unix_seconds: bytes, *words: bytes) -> Reply:
-    return _expire_fields(call, "hexpireat", key, (unix_seconds, 1000, 0), words)
+def hexpireat(call: Call, key: bytes, unix_seconds: bytes, *args: bytes) -> Reply:
+    return _expire_fields(call, "hexpireat", key, (unix_seconds, 1000, 0), args)
 
 
 @command(
@@ -79,52 +79,52 @@ def hexpireat(call: Call, key: bytes, unix_seconds: bytes, *words: bytes) -> Rep
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Lets fields of a hash live until a moment given in unix milliseconds.",
+    summary="Sets the expiry of hash fields as Unix time in milliseconds.",
     keys=_UPDATED,
     arguments=(key_arg(), Arg("unix-time-milliseconds", "unix-time"), _CONDITION, FIELDS),
 )
-def hpexpireat(call: Call, key: bytes, unix_milliseconds: bytes, *words: bytes) -> Reply:
-    return _expire_fields(call, "hpexpireat", key, (unix_milliseconds, 1, 0), words)
+def hpexpireat(call: Call, key: bytes, unix_milliseconds: bytes, *args: bytes) -> Reply:
+    return _expire_fields(call, "hpexpireat", key, (unix_milliseconds, 1, 0), args)
 
 
 def _expire_fields(
-    call: Call, name: str, key: bytes, time: tuple[bytes, int, int], words: Sequence[bytes]
+    call: Call, name: str, key: bytes, time: tuple[bytes, int, int], args: Sequence[bytes]
 ) -> list[Reply]:
-    """`time` is a number, how many milliseconds its unit has, and since when it counts."""
+    """`time` is (amount, milliseconds per unit, base time in milliseconds)."""
     value = call.db.change_hash(key)
-    at_ms = moment(*time, name)
-    conditions = words[:1] if words[0].upper() in _CONDITIONS else ()
+    at_ms = parse_expiry(*time, name)
+    conditions = args[:1] if args[0].upper() in _CONDITIONS else ()
     fields = fields_of(
-        words[len(conditions) :], not_positive="ERR Parameter `numFields` should be greater than 0"
+        args[len(conditions) :], not_positive="ERR Parameter `numFields` should be greater than 0"
     )
     if value is None:
         return [NO_FIELD] * len(fields)
     condition = conditions[0].upper() if conditions else b""
     replies: list[Reply] = []
     done: list[bytes] = []
-    is_over = has_passed(call, at_ms)
+    is_expired = has_passed(call, at_ms)
     for field in fields:
         if field not in value:
             replies.append(NO_FIELD)
-        elif not _allows(condition, deadline(value, field), at_ms):
+        elif not _allows(condition, field_expiry(value, field), at_ms):
             replies.append(REFUSED)
         else:
-            replies.append(DELETED if is_over else DONE)
+            replies.append(DELETED if is_expired else DONE)
             done.append(field)
-            if is_over:
+            if is_expired:
                 value.discard(field)
             else:
                 value.expiring().expiries.set(field, at_ms)
-    if done and is_over:
+    if done and is_expired:
         fields_deleted(call, key, value, done, len(done))
     elif done:
-        deadlines_changed(call, key, value, "hexpire", len(done))
+        expiries_changed(call, key, value, "hexpire", len(done))
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, *conditions, b"FIELDS", b"%d" % len(done), *done)
     return replies
 
 
 def _allows(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
-    """A field that never expires is one whose deadline is later than any."""
+    """Evaluate NX, XX, GT or LT. A field without an expiry has an infinite TTL."""
     match condition:
         case b"NX":
             return old_ms is None
@@ -137,19 +137,19 @@ def _allows(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
     return True
 
 
-def deadline(value: HashValue, field: bytes) -> int | None:
-    """When a field expires, unix milliseconds; None if it does not."""
+def field_expiry(value: HashValue, field: bytes) -> int | None:
+    """Return a field's expiry in Unix milliseconds, or None if it has none."""
     return value.expiries.at.get(field) if isinstance(value, ExpiringHash) else None
 
 
-def deadlines_changed(call: Call, key: bytes, value: HashValue, event: str, count: int) -> None:
-    """`count` fields got or lost their times to live."""
+def expiries_changed(call: Call, key: bytes, value: HashValue, event: str, count: int) -> None:
+    """Record that the expiry of `count` fields was set or removed."""
     watch_fields(call.db, key, value)
     call.db.changed(key, event, count)
 
 
 def fields_deleted(call: Call, key: bytes, value: HashValue, fields: Sequence[bytes], count: int) -> None:
-    """A command removed `count` of these fields. The event and the propagated command are those of HDEL."""
+    """Record that `count` of these fields were removed, with the event and propagation of HDEL."""
     call.db.changed(key, "hdel", count)
     call.db.delete_if_empty(key, value)
     call.propagate(b"HDEL", key, *fields)
@@ -162,13 +162,13 @@ def fields_deleted(call: Call, key: bytes, value: HashValue, fields: Sequence[by
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Takes the times to live of fields of a hash away.",
+    summary="Removes the expiry of hash fields.",
     keys=_UPDATED,
     arguments=(key_arg(), FIELDS),
 )
-def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
+def hpersist(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.change_hash(key)
-    fields = fields_of(words)
+    fields = fields_of(args)
     if value is None:
         return [NO_FIELD] * len(fields)
     replies: list[Reply] = []
@@ -179,25 +179,27 @@ def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
             is_changed = isinstance(value, ExpiringHash) and value.expiries.discard(field)
             replies.append(DONE if is_changed else NO_EXPIRY)
     if DONE in replies:
-        deadlines_changed(call, key, value, "hpersist", 1)  # Redis counts this command once
+        expiries_changed(call, key, value, "hpersist", 1)  # Redis counts this command once
     return replies
 
 
-# --- asking --------------------------------------------------------------------------------------------
+# --- reading -------------------------------------------------------------------------------------------
 
 
 def _rounded_up(milliseconds: int) -> int:
     return (milliseconds + 999) // 1000
 
 
-def _ask(call: Call, key: bytes, words: Sequence[bytes], *, since_ms: int, in_seconds: bool) -> list[Reply]:
+def _read_expiries(
+    call: Call, key: bytes, args: Sequence[bytes], *, since_ms: int, in_seconds: bool
+) -> list[Reply]:
     value = call.db.read_hash(key)
-    fields = fields_of(words)
+    fields = fields_of(args)
     if value is None:
         return [NO_FIELD] * len(fields)
     replies: list[Reply] = []
     for field in fields:
-        at_ms = deadline(value, field)
+        at_ms = field_expiry(value, field)
         if field not in value:
             replies.append(NO_FIELD)
         elif at_ms is None:
@@ -214,13 +216,13 @@ def _ask(call: Call, key: bytes, words: Sequence[bytes], *, since_ms: int, in_se
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Returns how many seconds fields of a hash have to live.",
+    summary="Returns the seconds left until hash fields expire.",
     keys=_READ,
     arguments=(key_arg(), FIELDS),
     tips=("nondeterministic_output",),
 )
-def httl(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _ask(call, key, words, since_ms=call.now_ms, in_seconds=True)
+def httl(call: Call, key: bytes, *args: bytes) -> Reply:
+    return _read_expiries(call, key, args, since_ms=call.now_ms, in_seconds=True)
 
 
 @command(
@@ -230,13 +232,13 @@ def httl(call: Call, key: bytes, *words: bytes) -> Reply:
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Returns how many milliseconds fields of a hash have to live.",
+    summary="Returns the milliseconds left until hash fields expire.",
     keys=_READ,
     arguments=(key_arg(), FIELDS),
     tips=("nondeterministic_output",),
 )
-def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _ask(call, key, words, since_ms=call.now_ms, in_seconds=False)
+def hpttl(call: Call, key: bytes, *args: bytes) -> Reply:
+    return _read_expiries(call, key, args, since_ms=call.now_ms, in_seconds=False)
 
 
 @command(
@@ -246,12 +248,12 @@ def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Returns when fields of a hash expire, in unix seconds.",
+    summary="Returns the expiry of hash fields as Unix time in seconds.",
     keys=_READ,
     arguments=(key_arg(), FIELDS),
 )
-def hexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _ask(call, key, words, since_ms=0, in_seconds=True)
+def hexpiretime(call: Call, key: bytes, *args: bytes) -> Reply:
+    return _read_expiries(call, key, args, since_ms=0, in_seconds=True)
 
 
 @command(
@@ -261,9 +263,14 @@ def hexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
     group="hash",
     since="7.4.0",
     complexity=_COMPLEXITY,
-    summary="Returns when fields of a hash expire, in unix milliseconds.",
+    summary="Returns the expiry of hash fields as Unix time in milliseconds.",
     keys=_READ,
     arguments=(key_arg(), FIELDS),
 )
-def hpexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _ask(call, key, words, since_ms=0, in_seconds=False)
+def hpexpiretime(call: Call, key: bytes, *args: bytes) -> Reply:
+    return _read_expiries(call, key, args, since_ms=0, in_seconds=False)
+
+
+# Aliases for plug-ins.
+deadline = field_expiry
+deadlines_changed = expiries_changed

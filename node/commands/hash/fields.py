@@ -1,4 +1,4 @@
-"""Commands on hashes."""
+"""HSET, HGET, HDEL, HINCRBY and the other commands on hash fields and their values."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _FIELD_VALUES = (key_arg(), block("field_value", Arg("field"), Arg("value"), mul
     group="hash",
     since="2.0.0",
     complexity="O(N) for N fields set.",
-    summary="Sets fields of a hash, which is created if needed, and returns how many of them are new.",
+    summary="Sets hash fields and returns how many are new.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=_FIELD_VALUES,
     history=(("4.0.0", "Takes more than one `field` and `value`."),),
@@ -49,7 +49,7 @@ def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
     group="hash",
     since="2.0.0",
     complexity="O(N) for N fields set.",
-    summary="Sets fields of a hash, which is created if needed.",
+    summary="Sets hash fields.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=_FIELD_VALUES,
     deprecated_since="4.0.0",
@@ -87,7 +87,7 @@ def _create(call: Call, key: bytes) -> HashValue:
     group="hash",
     since="2.0.0",
     complexity="O(1)",
-    summary="Sets a field of a hash if it has no such field yet.",
+    summary="Sets a hash field unless it exists.",
     keys=one_key(KeyUse.RW | KeyUse.INSERT),
     arguments=(key_arg(), Arg("field"), Arg("value")),
 )
@@ -106,8 +106,8 @@ def hsetnx(call: Call, key: bytes, field: bytes, content: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="hash",
     since="2.0.0",
-    complexity="O(N) for N fields named.",
-    summary="Removes fields of a hash and returns how many there were.",
+    complexity="O(N) for N given fields.",
+    summary="Removes hash fields and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), Arg("field", multiple=True)),
     history=(("2.4.0", "Takes more than one `field`."),),
@@ -130,7 +130,7 @@ def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
     group="hash",
     since="2.0.0",
     complexity="O(1)",
-    summary="Adds an integer to the integer in a field, which counts as 0 if it does not exist.",
+    summary="Adds an integer to a hash field, starting from 0 if it is missing.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("field"), Arg("increment", "integer")),
 )
@@ -155,7 +155,7 @@ def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
     group="hash",
     since="2.6.0",
     complexity="O(1)",
-    summary="Adds a floating point number to the number in a field, which counts as 0 if it does not exist.",
+    summary="Adds a floating-point number to a hash field, starting from 0 if it is missing.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("field"), Arg("increment", "double")),
 )
@@ -192,7 +192,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
     group="hash",
     since="2.0.0",
     complexity="O(1)",
-    summary="Returns the value of a field.",
+    summary="Returns a hash field's value.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("field")),
 )
@@ -207,8 +207,8 @@ def hget(call: Call, key: bytes, field: bytes) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     group="hash",
     since="2.0.0",
-    complexity="O(N) for N fields named.",
-    summary="Returns the values of several fields.",
+    complexity="O(N) for N given fields.",
+    summary="Returns the value of each given hash field.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("field", multiple=True)),
 )
@@ -293,7 +293,7 @@ def hlen(call: Call, key: bytes) -> Reply:
     group="hash",
     since="2.0.0",
     complexity="O(1)",
-    summary="Tells whether a hash has a field.",
+    summary="Returns whether a hash has a field.",
     keys=one_key(KeyUse.RO),
     arguments=(key_arg(), Arg("field")),
 )
@@ -309,7 +309,7 @@ def hexists(call: Call, key: bytes, field: bytes) -> Reply:
     group="hash",
     since="3.2.0",
     complexity="O(1)",
-    summary="Returns how many bytes the value of a field has.",
+    summary="Returns the size of a hash field's value in bytes.",
     keys=one_key(KeyUse.RO),
     arguments=(key_arg(), Arg("field")),
 )

@@ -1,4 +1,4 @@
-"""Commands that read or write fields of a hash and say in the same breath how long these live."""
+"""HGETEX, HGETDEL and HSETEX."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
-from shoal.node.commands.hash.field_expiry import deadlines_changed, fields_deleted
+from shoal.node.commands.hash.field_expiry import expiries_changed, fields_deleted
 from shoal.node.commands.hash.options import (
     EXPIRATION_OR_KEEPTTL,
     EXPIRATION_OR_PERSIST,
     FIELDS,
     TIME_WORDS,
     fields_of,
-    moment_of,
+    parse_expiry_option,
 )
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
@@ -24,7 +24,7 @@ from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, new_hash
 from shoal.node.resp.replies import CommandError, Reply, quoted
 
 _WRONG_NUMBER = "ERR wrong number of arguments for 'hsetex' command"
-_MOST_FIELDS = (1 << 31) - 1
+_MAX_FIELDS = (1 << 31) - 1
 
 
 @command(
@@ -33,20 +33,20 @@ _MOST_FIELDS = (1 << 31) - 1
     flags=Flag.WRITE | Flag.FAST,
     group="hash",
     since="8.0.0",
-    complexity="O(N) for N fields named.",
-    summary="Returns the values of fields of a hash and sets, changes or removes their times to live.",
+    complexity="O(N) for N given fields.",
+    summary="Returns the values of hash fields and can set or remove their expiry.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), EXPIRATION_OR_PERSIST, FIELDS),
 )
-def hgetex(call: Call, key: bytes, *words: bytes) -> Reply:
+def hgetex(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.change_hash(key)
-    option = words[0].upper()
+    option = args[0].upper()
     at_ms, skip = None, 0
     if option in TIME_WORDS:
-        at_ms, skip = moment_of(option, words[1], call.now_ms, "hgetex"), 2
+        at_ms, skip = parse_expiry_option(option, args[1], call.now_ms, "hgetex"), 2
     elif option == b"PERSIST":
         skip = 1
-    fields = fields_of(words[skip:])
+    fields = fields_of(args[skip:])
     if value is None:
         return [None] * len(fields)
     if at_ms is not None and has_passed(call, at_ms):
@@ -56,23 +56,23 @@ def hgetex(call: Call, key: bytes, *words: bytes) -> Reply:
         for field in fields:
             if field in value:
                 value.expiring().expiries.set(field, at_ms)
-        deadlines_changed(call, key, value, "hexpire", found)
+        expiries_changed(call, key, value, "hexpire", found)
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *fields)
     elif option == b"PERSIST" and (found := _persist(value, fields)):
-        deadlines_changed(call, key, value, "hpersist", found)
+        expiries_changed(call, key, value, "hpersist", found)
         call.propagate(b"HPERSIST", key, b"FIELDS", b"%d" % len(fields), *fields)
     return replies
 
 
 def _persist(value: HashValue, fields: Sequence[bytes]) -> int:
-    """Take times to live away; returns how many there were."""
+    """Remove the fields' expiries and return how many had one."""
     if not isinstance(value, ExpiringHash):
         return 0
     return sum(value.expiries.discard(field) for field in fields)
 
 
 def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[bytes]) -> list[Reply]:
-    """The fields' values, one that is named twice the second time as missing."""
+    """Delete the fields and return their values. A repeated field is null the second time."""
     replies: list[Reply] = []
     for field in fields:
         replies.append(value.get(field))
@@ -88,23 +88,21 @@ def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[b
     flags=Flag.WRITE | Flag.FAST,
     group="hash",
     since="8.0.0",
-    complexity="O(N) for N fields named.",
-    summary="Returns the values of fields of a hash and removes these.",
+    complexity="O(N) for N given fields.",
+    summary="Removes hash fields and returns their values.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE),
     arguments=(key_arg(), FIELDS),
 )
-def hgetdel(call: Call, key: bytes, *words: bytes) -> Reply:
+def hgetdel(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.change_hash(key)
-    fields = fields_of(words)
+    fields = fields_of(args)
     if value is None:
         return [None] * len(fields)
     return _get_and_delete(call, key, value, fields)
 
 
 @dataclass(slots=True)
-class _Setting:
-    """What HSETEX was told."""
-
+class _HsetexRequest:
     pairs: Sequence[bytes] = ()
     at_ms: int | None = None
     keeps_ttl: bool = False
@@ -122,7 +120,7 @@ class _Setting:
     group="hash",
     since="8.0.0",
     complexity="O(N) for N fields set.",
-    summary="Sets fields of a hash and how long they live, if all of them, or none, are there already.",
+    summary="Sets hash fields, with an optional condition and expiry.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -136,27 +134,27 @@ class _Setting:
         ),
     ),
 )
-def hsetex(call: Call, key: bytes, *words: bytes) -> Reply:
-    setting = _parse_setting(words, call.now_ms)
+def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
+    request = _parse_hsetex(args, call.now_ms)
     value = call.db.change_hash(key)
-    fields, at_ms = setting.fields, setting.at_ms
-    if setting.condition == b"FXX" and (value is None or not all(field in value for field in fields)):
+    fields, at_ms = request.fields, request.at_ms
+    if request.condition == b"FXX" and (value is None or not all(field in value for field in fields)):
         return 0
-    if setting.condition == b"FNX" and value is not None and any(field in value for field in fields):
+    if request.condition == b"FNX" and value is not None and any(field in value for field in fields):
         return 0
     if value is None:
         value = new_hash()
         call.db.set(key, value)
-    if setting.keeps_ttl:
-        for field, content in zip(fields, setting.pairs[1::2], strict=True):
+    if request.keeps_ttl:
+        for field, content in zip(fields, request.pairs[1::2], strict=True):
             value.replace(field, content)
     else:
-        value.put_pairs(setting.pairs)
+        value.put_pairs(request.pairs)
     call.db.changed(key, "hset", len(fields))
     if at_ms is None:
         watch_fields(call.db, key, value)
         if not (isinstance(value, ExpiringHash) and value.expiries.at):
-            call.propagate(b"HSET", key, *setting.pairs)  # for replicas that know no field TTLs
+            call.propagate(b"HSET", key, *request.pairs)  # for replicas that know no field TTLs
     elif has_passed(call, at_ms):
         for field in fields:
             value.discard(field)
@@ -164,45 +162,45 @@ def hsetex(call: Call, key: bytes, *words: bytes) -> Reply:
     else:
         for field in fields:
             value.expiring().expiries.set(field, at_ms)
-        deadlines_changed(call, key, value, "hexpire", 0)
-        call.propagate(b"HSETEX", key, b"PXAT", b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *setting.pairs)
+        expiries_changed(call, key, value, "hexpire", 0)
+        call.propagate(b"HSETEX", key, b"PXAT", b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *request.pairs)
     return 1
 
 
-def _parse_setting(words: Sequence[bytes], now_ms: int) -> _Setting:
-    setting = _Setting()
-    rest = iter(enumerate(words))
-    for position, word in rest:
-        name = word.upper()
+def _parse_hsetex(args: Sequence[bytes], now_ms: int) -> _HsetexRequest:
+    request = _HsetexRequest()
+    rest = iter(enumerate(args))
+    for position, arg in rest:
+        name = arg.upper()
         if name == b"FIELDS":
-            setting.pairs = _pairs(words[position + 1 :])
-            return setting
+            request.pairs = _pairs(args[position + 1 :])
+            return request
         if name in (b"FNX", b"FXX"):
-            if setting.condition:
+            if request.condition:
                 raise CommandError("ERR Only one of FXX or FNX arguments can be specified")
-            setting.condition = name
+            request.condition = name
         elif name in TIME_WORDS or name == b"KEEPTTL":
-            if setting.at_ms is not None or setting.keeps_ttl:
+            if request.at_ms is not None or request.keeps_ttl:
                 raise CommandError("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified")
             if name == b"KEEPTTL":
-                setting.keeps_ttl = True
+                request.keeps_ttl = True
             else:
                 digits = next(rest, (0, None))[1]
                 if digits is None:
                     raise CommandError("ERR missing expire time")
-                setting.at_ms = moment_of(name, digits, now_ms, "hsetex")
+                request.at_ms = parse_expiry_option(name, digits, now_ms, "hsetex")
         else:
-            raise CommandError(b"ERR unknown argument: " + quoted(word))
+            raise CommandError(b"ERR unknown argument: " + quoted(arg))
     raise CommandError("ERR missing FIELDS argument")
 
 
-def _pairs(words: Sequence[bytes]) -> Sequence[bytes]:
-    """The fields and values of `<number> <field> <value> …`, which is all that is left."""
-    if len(words) < 3:
+def _pairs(args: Sequence[bytes]) -> Sequence[bytes]:
+    """Parse the trailing `numfields field value [field value …]`."""
+    if len(args) < 3:
         raise CommandError(_WRONG_NUMBER)
-    number = parse_integer(words[0])
-    if number is None or not 1 <= number <= _MOST_FIELDS:
+    number = parse_integer(args[0])
+    if number is None or not 1 <= number <= _MAX_FIELDS:
         raise CommandError("ERR invalid number of fields")
-    if 2 * number != len(words) - 1:
+    if 2 * number != len(args) - 1:
         raise CommandError(_WRONG_NUMBER)
-    return words[1:]
+    return args[1:]

@@ -1,4 +1,4 @@
-"""How commands on the fields of a hash say which fields they mean, and until when these live."""
+"""Parsers for the FIELDS list and the expiry options of hash commands."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import CommandError
 
 LATEST_MS = (1 << 46) - 1
-"""The last moment a field can expire at: Redis keeps the upper bits for later use."""
+"""The latest expiry of a field. Redis reserves the upper bits."""
 
 NOT_POSITIVE = "ERR Number of fields must be a positive integer"
 
@@ -24,11 +24,11 @@ EXPIRATION_OR_PERSIST = one_of("expiration", *_TIMES, token("PERSIST"), optional
 EXPIRATION_OR_KEEPTTL = one_of("expiration", *_TIMES, token("KEEPTTL"), optional=True)
 
 TIME_WORDS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
-"""By the option's word: how many milliseconds its unit has, and whether it counts from now."""
+"""For each option: milliseconds per unit, and whether it is relative to now."""
 
 
 def fields_of(words: Sequence[bytes], *, not_positive: str = NOT_POSITIVE) -> Sequence[bytes]:
-    """The fields of `FIELDS <number> <field> …`, which is all that is left of a command."""
+    """Parse the trailing `FIELDS numfields field [field …]`."""
     if len(words) < 2 or words[0].upper() != b"FIELDS":
         raise CommandError("ERR Mandatory argument FIELDS is missing or not at the right position")
     number = parse_integer(words[1])
@@ -39,8 +39,8 @@ def fields_of(words: Sequence[bytes], *, not_positive: str = NOT_POSITIVE) -> Se
     return words[2:]
 
 
-def moment(digits: bytes, unit_ms: int, base_ms: int, command: str) -> int:
-    """A deadline in unix milliseconds from a number of units since `base_ms`."""
+def parse_expiry(digits: bytes, unit_ms: int, base_ms: int, command: str) -> int:
+    """Convert a number of units after `base_ms` to an expiry in Unix milliseconds."""
     number = require_integer(digits)
     if number < 0:
         raise CommandError("ERR invalid expire time, must be >= 0")
@@ -49,7 +49,12 @@ def moment(digits: bytes, unit_ms: int, base_ms: int, command: str) -> int:
     return number * unit_ms + base_ms
 
 
-def moment_of(word: bytes, digits: bytes, now_ms: int, command: str) -> int:
-    """A deadline from one of the `TIME_WORDS` and its number."""
+def parse_expiry_option(word: bytes, digits: bytes, now_ms: int, command: str) -> int:
+    """Convert EX, PX, EXAT or PXAT and its amount to an expiry in Unix milliseconds."""
     unit_ms, is_relative = TIME_WORDS[word]
-    return moment(digits, unit_ms, now_ms if is_relative else 0, command)
+    return parse_expiry(digits, unit_ms, now_ms if is_relative else 0, command)
+
+
+# Aliases for plug-ins.
+moment = parse_expiry
+moment_of = parse_expiry_option

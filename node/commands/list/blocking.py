@@ -1,4 +1,4 @@
-"""Commands on lists that wait for an element where there is none."""
+"""BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ _DOUBLE_SINCE_6_0 = (("6.0.0", "Takes a `timeout` with a fraction."),)
     flags=_BLOCKING,
     group="list",
     since="2.0.0",
-    complexity="O(N) for N keys named.",
-    summary="Pops the first element of the first of several lists that has any, and waits for one.",
+    complexity="O(N) for N given keys.",
+    summary="Pops the head of the first non-empty list, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
     arguments=(key_arg(multiple=True), _TIMEOUT),
     history=_DOUBLE_SINCE_6_0,
@@ -50,8 +50,8 @@ def blpop(call: Call, *keys_and_timeout: bytes) -> Reply:
     flags=_BLOCKING,
     group="list",
     since="2.0.0",
-    complexity="O(N) for N keys named.",
-    summary="Pops the last element of the first of several lists that has any, and waits for one.",
+    complexity="O(N) for N given keys.",
+    summary="Pops the tail of the first non-empty list, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
     arguments=(key_arg(multiple=True), _TIMEOUT),
     history=_DOUBLE_SINCE_6_0,
@@ -78,8 +78,8 @@ def _pop(call: Call, keys_and_timeout: tuple[bytes, ...], *, left: bool) -> Repl
     flags=Flag.WRITE | Flag.BLOCKING,
     group="list",
     since="7.0.0",
-    complexity="O(N+M) for N keys named and M elements popped.",
-    summary="Pops elements from the first of several lists that has any, and waits for one.",
+    complexity="O(N+M) for N given keys and M elements popped.",
+    summary="Pops elements from the first non-empty list, blocking while all are empty.",
     keys=(counted_keys(POP, count_at=2),),
     arguments=(
         _TIMEOUT,
@@ -113,7 +113,7 @@ def blmpop(call: Call, timeout: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     group="list",
     since="6.2.0",
     complexity="O(1)",
-    summary="Moves an element from an end of one list to an end of another, and waits for one.",
+    summary="Moves an element between the ends of two lists, blocking while the source is empty.",
     keys=FROM_ONE_TO_ANOTHER,
     arguments=(
         key_arg("source"),
@@ -144,7 +144,7 @@ def blmove(
     group="list",
     since="2.2.0",
     complexity="O(1)",
-    summary="Moves the last element of a list to the head of another, and waits for one.",
+    summary="Moves a list's tail to another list's head, blocking while the source is empty.",
     keys=FROM_ONE_TO_ANOTHER,
     arguments=(key_arg("source"), key_arg("destination", spec=1), _TIMEOUT),
     history=_DOUBLE_SINCE_6_0,

@@ -1,4 +1,4 @@
-"""Commands on what is inside a list: length, ranges, and elements by index or by value."""
+"""LLEN, LRANGE, LTRIM, LINDEX, LSET, LINSERT, LREM and LPOS."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def llen(call: Call, key: bytes) -> Reply:
     flags=Flag.READONLY,
     group="list",
     since="1.0.0",
-    complexity="O(S+N) for N elements returned, S elements away from the nearer end.",
+    complexity="O(S+N) for N elements returned at distance S from the nearer end.",
     summary="Returns the elements of a list between two indexes.",
     keys=one_key(_READ),
     arguments=_START_STOP,
@@ -60,7 +60,7 @@ def lrange(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
     group="list",
     since="1.0.0",
     complexity="O(N) for N elements removed.",
-    summary="Removes the elements of a list that are not between two indexes.",
+    summary="Trims a list to a range of indexes.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=_START_STOP,
 )
@@ -75,7 +75,7 @@ def ltrim(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
         first, last = size, size - 1
     value.trim(first, last)
     if value.size == size:
-        call.db.announce(key, "ltrim")  # to WATCH and to listeners, as in Redis, though nothing is replicated
+        call.db.announce(key, "ltrim")  # as in Redis, although nothing is propagated
     else:
         call.db.changed(key, "ltrim", size - value.size)
         call.db.delete_if_empty(key, value)
@@ -97,7 +97,7 @@ def _within(size: int, start: int, stop: int) -> tuple[int, int]:
     flags=Flag.READONLY,
     group="list",
     since="1.0.0",
-    complexity="O(N) for an element N away from the nearer end.",
+    complexity="O(N) for an element at distance N from the nearer end.",
     summary="Returns the element at an index of a list.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("index", "integer")),
@@ -106,10 +106,10 @@ def lindex(call: Call, key: bytes, index: bytes) -> Reply:
     value = call.db.read_as(key, ListValue)
     if value is None:
         return None
-    place = require_integer(index)
-    if place < 0:
-        place += len(value)
-    return value[place] if 0 <= place < len(value) else None
+    position = require_integer(index)
+    if position < 0:
+        position += len(value)
+    return value[position] if 0 <= position < len(value) else None
 
 
 @command(
@@ -118,7 +118,7 @@ def lindex(call: Call, key: bytes, index: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="list",
     since="1.0.0",
-    complexity="O(N) for an element N away from the nearer end.",
+    complexity="O(N) for an element at distance N from the nearer end.",
     summary="Replaces the element at an index of a list.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("index", "integer"), Arg("element")),
@@ -127,12 +127,12 @@ def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
     value = call.db.change_as(key, ListValue)
     if value is None:
         raise CommandError("ERR no such key")
-    place = require_integer(index)
-    if place < 0:
-        place += len(value)
-    if not 0 <= place < len(value):
+    position = require_integer(index)
+    if position < 0:
+        position += len(value)
+    if not 0 <= position < len(value):
         raise CommandError("ERR index out of range")
-    value[place] = element
+    value[position] = element
     call.db.changed(key, "lset")
     return OK
 
@@ -143,8 +143,8 @@ def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="list",
     since="2.2.0",
-    complexity="O(N) for N elements met before the pivot.",
-    summary="Adds an element before or after the first one that equals the pivot.",
+    complexity="O(N) for N elements before the pivot.",
+    summary="Adds a list element next to the first occurrence of a pivot.",
     keys=one_key(KeyUse.RW | KeyUse.INSERT),
     arguments=(key_arg(), one_of("where", token("BEFORE"), token("AFTER")), Arg("pivot"), Arg("element")),
 )
@@ -155,10 +155,10 @@ def linsert(call: Call, key: bytes, where: bytes, pivot: bytes, element: bytes) 
     value = call.db.change_as(key, ListValue)
     if value is None:
         return 0
-    place = next(value.places_of(pivot), None)
-    if place is None:
+    position = next(value.places_of(pivot), None)
+    if position is None:
         return -1
-    value.insert(place if side == b"BEFORE" else place + 1, element)
+    value.insert(position if side == b"BEFORE" else position + 1, element)
     call.db.changed(key, "linsert")
     return len(value)
 
@@ -170,7 +170,7 @@ def linsert(call: Call, key: bytes, where: bytes, pivot: bytes, element: bytes) 
     group="list",
     since="1.0.0",
     complexity="O(N) for a list of N elements.",
-    summary="Removes elements equal to a given one, from the head or, with a negative count, from the tail.",
+    summary="Removes occurrences of an element, starting from either end of a list.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), Arg("count", "integer"), Arg("element")),
 )
@@ -193,7 +193,7 @@ def lrem(call: Call, key: bytes, count: bytes, element: bytes) -> Reply:
     group="list",
     since="6.0.6",
     complexity="O(N) for N elements compared, at most MAXLEN.",
-    summary="Returns the index, or the indexes, of elements equal to a given one.",
+    summary="Returns the positions at which an element occurs in a list.",
     keys=one_key(_READ),
     arguments=(
         key_arg(),
@@ -211,12 +211,12 @@ def lpos(call: Call, key: bytes, element: bytes, *options: bytes) -> Reply:
     matches = value.places_of(element, from_tail=rank < 0, most=max_length or len(value))
     wanted = 1 if count is None else (count or len(value))
     skipped = min(abs(rank) - 1, len(value))
-    places = list(islice(matches, skipped, skipped + min(wanted, len(value))))
+    positions = list(islice(matches, skipped, skipped + min(wanted, len(value))))
     if rank < 0:
-        places = [len(value) - 1 - place for place in places]
+        positions = [len(value) - 1 - position for position in positions]
     if count is None:
-        return places[0] if places else None
-    return list(places)
+        return positions[0] if positions else None
+    return list(positions)
 
 
 def _parse_lpos(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:

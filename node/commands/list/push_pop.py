@@ -1,4 +1,4 @@
-"""Commands on lists: pushing, popping and moving at the ends, reading and changing inside."""
+"""LPUSH, LPOP, LMPOP, LMOVE and their variants."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def parse_side(word: bytes) -> bool:
     group="list",
     since="1.0.0",
     complexity="O(N) for N elements pushed.",
-    summary="Adds elements at the head of a list, which is created if needed.",
+    summary="Adds elements at the head of a list, creating it if needed.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
     history=(("2.4.0", "Takes more than one `element`."),),
@@ -70,7 +70,7 @@ def lpush(call: Call, key: bytes, *elements: bytes) -> Reply:
     group="list",
     since="1.0.0",
     complexity="O(N) for N elements pushed.",
-    summary="Adds elements at the tail of a list, which is created if needed.",
+    summary="Adds elements at the tail of a list, creating it if needed.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
     history=(("2.4.0", "Takes more than one `element`."),),
@@ -91,7 +91,7 @@ def rpush(call: Call, key: bytes, *elements: bytes) -> Reply:
     group="list",
     since="2.2.0",
     complexity="O(N) for N elements pushed.",
-    summary="Adds elements at the head of a list if there is one.",
+    summary="Adds elements at the head of an existing list.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
     history=(("4.0.0", "Takes more than one `element`."),),
@@ -107,7 +107,7 @@ def lpushx(call: Call, key: bytes, *elements: bytes) -> Reply:
     group="list",
     since="2.2.0",
     complexity="O(N) for N elements pushed.",
-    summary="Adds elements at the tail of a list if there is one.",
+    summary="Adds elements at the tail of an existing list.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
     history=(("4.0.0", "Takes more than one `element`."),),
@@ -177,7 +177,7 @@ def _pop_several(call: Call, name: str, key: bytes, count: tuple[bytes, ...], *,
 
 
 def pop_elements(call: Call, key: bytes, value: ListValue, count: int, *, left: bool) -> list[bytes]:
-    """Take up to `count` elements from an end; the key goes with its last element."""
+    """Pop up to `count` elements, and delete the key if the list becomes empty."""
     elements = value.take(count, left=left)
     if elements:
         _popped(call, key, value, "lpop" if left else "rpop", len(elements))
@@ -196,8 +196,8 @@ def _popped(call: Call, key: bytes, value: ListValue, event: str, count: int) ->
     flags=Flag.WRITE,
     group="list",
     since="7.0.0",
-    complexity="O(N+M) for N keys named and M elements popped.",
-    summary="Pops elements from the first of several lists that has any.",
+    complexity="O(N+M) for N given keys and M elements popped.",
+    summary="Pops elements from the first non-empty list.",
     keys=(counted_keys(POP, count_at=1),),
     arguments=(
         Arg("numkeys", "integer"),
@@ -229,7 +229,7 @@ def lmpop(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     group="list",
     since="6.2.0",
     complexity="O(1)",
-    summary="Moves an element from an end of one list to an end of another, or of the same, and returns it.",
+    summary="Moves an element between the ends of two lists and returns it.",
     keys=FROM_ONE_TO_ANOTHER,
     arguments=(key_arg("source"), key_arg("destination", spec=1), side_arg("wherefrom"), side_arg("whereto")),
 )

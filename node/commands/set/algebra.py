@@ -1,4 +1,4 @@
-"""Commands that combine sets: union, intersection and difference, answered or stored."""
+"""SUNION, SINTER, SDIFF, their STORE variants, and SINTERCARD."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _OVERWRITE_FROM_SETS = (key_at(1, KeyUse.OW | KeyUse.UPDATE), key_at(2, _READ, l
     group="set",
     since="1.0.0",
     complexity="O(N) for N members in all the sets.",
-    summary="Returns the members of any of the sets.",
+    summary="Returns the members that are in any of the sets.",
     keys=all_keys(_READ),
     arguments=_KEYS,
     tips=("nondeterministic_output_order",),
@@ -45,8 +45,8 @@ def sunion(call: Call, *keys: bytes) -> Reply:
     flags=Flag.READONLY,
     group="set",
     since="1.0.0",
-    complexity="O(N*M) for M sets, the smallest of N members.",
-    summary="Returns the members of all of the sets.",
+    complexity="O(N*M) for M sets, where the smallest has N members.",
+    summary="Returns the members that are in all of the sets.",
     keys=all_keys(_READ),
     arguments=_KEYS,
     tips=("nondeterministic_output_order",),
@@ -62,7 +62,7 @@ def sinter(call: Call, *keys: bytes) -> Reply:
     group="set",
     since="1.0.0",
     complexity="O(N) for N members in all the sets.",
-    summary="Returns the members of the first set that none of the others has.",
+    summary="Returns the members that are only in the first set.",
     keys=all_keys(_READ),
     arguments=_KEYS,
     tips=("nondeterministic_output_order",),
@@ -77,8 +77,8 @@ def sdiff(call: Call, *keys: bytes) -> Reply:
     flags=Flag.READONLY,
     group="set",
     since="7.0.0",
-    complexity="O(N*M) for M sets, the smallest of N members.",
-    summary="Returns how many members all of the sets have in common, counting no further than a limit.",
+    complexity="O(N*M) for M sets, where the smallest has N members.",
+    summary="Returns the size of a set intersection, up to an optional limit.",
     keys=(counted_keys(_READ, count_at=1),),
     arguments=(
         Arg("numkeys", "integer"),
@@ -99,7 +99,7 @@ def sintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     group="set",
     since="1.0.0",
     complexity="O(N) for N members in all the sets.",
-    summary="Stores the members of any of the sets in a key.",
+    summary="Stores the members that are in any of the sets.",
     keys=_OVERWRITE_FROM_SETS,
     arguments=_DESTINATION_AND_KEYS,
 )
@@ -113,8 +113,8 @@ def sunionstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="set",
     since="1.0.0",
-    complexity="O(N*M) for M sets, the smallest of N members.",
-    summary="Stores the members of all of the sets in a key.",
+    complexity="O(N*M) for M sets, where the smallest has N members.",
+    summary="Stores the members that are in all of the sets.",
     keys=_OVERWRITE_FROM_SETS,
     arguments=_DESTINATION_AND_KEYS,
 )
@@ -129,7 +129,7 @@ def sinterstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
     group="set",
     since="1.0.0",
     complexity="O(N) for N members in all the sets.",
-    summary="Stores the members of the first set that none of the others has in a key.",
+    summary="Stores the members that are only in the first set.",
     keys=_OVERWRITE_FROM_SETS,
     arguments=_DESTINATION_AND_KEYS,
 )
@@ -147,22 +147,21 @@ def _of(members: set[bytes]) -> SetValue:
 
 
 def union(sets: Sequence[SetValue]) -> set[bytes]:
-    """Members of any of the sets."""
     return set[bytes]().union(*sets)
 
 
 def stored_union(sets: Sequence[SetValue]) -> SetValue:
-    """`union` as a value of its own: a copy of the largest set, which shares most of it, and the others."""
+    """Return the union as a new value. It starts from a copy-on-write copy of the largest set."""
     largest = max(sets, key=len)
-    made = largest.copied()
+    result = largest.copied()
     for other in sets:
         if other is not largest:
-            made.put_all(zip(other, repeat(0)))
-    return made
+            result.put_all(zip(other, repeat(0)))
+    return result
 
 
 def intersection(sets: Sequence[SetValue]) -> Iterator[bytes]:
-    """Members of all of the sets, one by one: a walk over the smallest that asks the others."""
+    """Yield the intersection by iterating over the smallest set and probing the others."""
     smallest, *others = sorted(sets, key=len)
     common = common_keys(smallest, others[0]) if others else iter(smallest)
     for other in others[1:]:
@@ -171,10 +170,9 @@ def intersection(sets: Sequence[SetValue]) -> Iterator[bytes]:
 
 
 def difference(sets: Sequence[SetValue]) -> set[bytes]:
-    """Members of the first set alone.
+    """Subtract the other sets from the first, by iteration or lookup, whichever is faster.
 
-    Each other set is walked, or asked about what is left, whichever is quicker: never more steps than
-    there are members in all the sets.
+    The number of steps never exceeds the total number of members.
     """
     left = set(sets[0])
     for other in sets[1:]:

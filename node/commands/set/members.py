@@ -1,4 +1,4 @@
-"""Commands on sets: adding, removing, moving, asking, and drawing a member out."""
+"""SADD, SREM, SMOVE, SPOP, SMEMBERS, SISMEMBER, SMISMEMBER and SCARD."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from shoal.node.resp.replies import CommandError, Reply, SetReply
 _READ = KeyUse.RO | KeyUse.ACCESS
 _TAKE = KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE
 _MEMBERS = (key_arg(), Arg("member", multiple=True))
-_NAMED_AT_ONCE = 1024
-"""How many popped members one SREM names, so that no command to replicas grows without limit."""
+_MEMBERS_PER_SREM = 1024
+"""Bounds the size of each SREM that SPOP propagates."""
 
 
 @command(
@@ -23,8 +23,8 @@ _NAMED_AT_ONCE = 1024
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="set",
     since="1.0.0",
-    complexity="O(N) for N members named.",
-    summary="Adds members to a set, which is created if needed, and returns how many are new.",
+    complexity="O(N) for N given members.",
+    summary="Adds members to a set and returns how many are new.",
     keys=one_key(KeyUse.RW | KeyUse.INSERT),
     arguments=_MEMBERS,
     history=(("2.4.0", "Takes more than one `member`."),),
@@ -48,8 +48,8 @@ def sadd(call: Call, key: bytes, *members: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="set",
     since="1.0.0",
-    complexity="O(N) for N members named.",
-    summary="Removes members of a set and returns how many there were.",
+    complexity="O(N) for N given members.",
+    summary="Removes members from a set and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=_MEMBERS,
     history=(("2.4.0", "Takes more than one `member`."),),
@@ -72,7 +72,7 @@ def srem(call: Call, key: bytes, *members: bytes) -> Reply:
     group="set",
     since="1.0.0",
     complexity="O(1)",
-    summary="Moves a member from one set to another.",
+    summary="Transfers a member between two sets.",
     keys=(key_at(1, _TAKE), key_at(2, KeyUse.RW | KeyUse.INSERT)),
     arguments=(key_arg("source"), key_arg("destination", spec=1), Arg("member")),
 )
@@ -103,7 +103,7 @@ def smove(call: Call, source: bytes, destination: bytes, member: bytes) -> Reply
     group="set",
     since="1.0.0",
     complexity="O(N) for N members popped.",
-    summary="Removes and returns members drawn at random.",
+    summary="Removes and returns random members of a set.",
     keys=one_key(_TAKE),
     arguments=(key_arg(), Arg("count", "integer", optional=True, since="3.2.0")),
     tips=("nondeterministic_output",),
@@ -123,19 +123,19 @@ def spop(call: Call, key: bytes, *count: bytes) -> Reply:
         call.db.delete_if_empty(key, value)
         return member
     members = value.random_keys(call.rng, wanted)
-    _remove_drawn(call, key, value, members)
+    _remove_sampled(call, key, value, members)
     return SetReply(list(members))
 
 
-def _remove_drawn(call: Call, key: bytes, value: SetValue, members: list[bytes]) -> None:
-    """Remove what chance chose, and tell replicas the choice instead of letting them draw again."""
+def _remove_sampled(call: Call, key: bytes, value: SetValue, members: list[bytes]) -> None:
+    """Remove the sampled members and propagate them by name, so that replicas remove the same ones."""
     if not members:
         return
     if len(members) == len(value):
         call.propagate(b"DEL", key)
     else:
-        for start in range(0, len(members), _NAMED_AT_ONCE):
-            call.propagate(b"SREM", key, *members[start : start + _NAMED_AT_ONCE])
+        for start in range(0, len(members), _MEMBERS_PER_SREM):
+            call.propagate(b"SREM", key, *members[start : start + _MEMBERS_PER_SREM])
     for member in members:
         value.discard(member)
     call.db.changed(key, "spop", len(members))
@@ -166,7 +166,7 @@ def smembers(call: Call, key: bytes) -> Reply:
     group="set",
     since="1.0.0",
     complexity="O(1)",
-    summary="Tells whether a set has a member.",
+    summary="Returns whether a set contains a member.",
     keys=one_key(KeyUse.RO),
     arguments=(key_arg(), Arg("member")),
 )
@@ -181,8 +181,8 @@ def sismember(call: Call, key: bytes, member: bytes) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     group="set",
     since="6.2.0",
-    complexity="O(N) for N members named.",
-    summary="Tells of several members whether a set has them.",
+    complexity="O(N) for N given members.",
+    summary="Returns whether a set contains each of the given members.",
     keys=one_key(_READ),
     arguments=_MEMBERS,
 )

@@ -1,4 +1,4 @@
-"""Commands that combine sorted sets, or sets whose members then score 1: union, intersection, difference."""
+"""ZUNION, ZINTER, ZDIFF, their STORE variants, and ZINTERCARD. Members of a plain set score 1."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _AGGREGATES: dict[bytes, Aggregate] = {b"SUM": add, b"MIN": lesser, b"MAX": grea
 
 @dataclass(slots=True)
 class Combination:
-    """What a command line asks to be combined, and how."""
+    """The sources and options of one command."""
 
     sources: list[Source]
     aggregate: Aggregate = add
@@ -48,34 +48,34 @@ class Combination:
 def parse_combination(
     call: Call, name: str, numkeys: bytes, rest: Sequence[bytes], options: frozenset[bytes]
 ) -> Combination:
-    """Parse `numkeys key [key …]` and those of WEIGHTS, AGGREGATE, WITHSCORES and LIMIT the command knows."""
+    """Parse `numkeys key [key …]` and the options that are allowed by `options`."""
     size = require_integer(numkeys)
     if size < 1:
         raise CommandError(f"ERR at least 1 input key is needed for '{name}' command")
     if size > len(rest):
         raise CommandError(SYNTAX_ERROR)
-    asked = Combination([_read_source(call, key) for key in rest[:size]])
-    place = size
-    while place < len(rest):
-        word, left = rest[place].upper(), len(rest) - place - 1
-        if word not in options:
+    request = Combination([_read_source(call, key) for key in rest[:size]])
+    position = size
+    while position < len(rest):
+        arg, left = rest[position].upper(), len(rest) - position - 1
+        if arg not in options:
             raise CommandError(SYNTAX_ERROR)
-        if word == b"WITHSCORES":
-            asked.with_scores = True
-            place += 1
-        elif word == b"WEIGHTS" and left >= size:
-            for source, weight in zip(asked.sources, rest[place + 1 :], strict=False):
+        if arg == b"WITHSCORES":
+            request.with_scores = True
+            position += 1
+        elif arg == b"WEIGHTS" and left >= size:
+            for source, weight in zip(request.sources, rest[position + 1 :], strict=False):
                 source.weight = require_float(weight, "ERR weight value is not a float")
-            place += 1 + size
-        elif word == b"AGGREGATE" and left and rest[place + 1].upper() in _AGGREGATES:
-            asked.aggregate = _AGGREGATES[rest[place + 1].upper()]
-            place += 2
-        elif word == b"LIMIT" and left:
-            asked.limit = require_count(rest[place + 1], "ERR LIMIT can't be negative")
-            place += 2
+            position += 1 + size
+        elif arg == b"AGGREGATE" and left and rest[position + 1].upper() in _AGGREGATES:
+            request.aggregate = _AGGREGATES[rest[position + 1].upper()]
+            position += 2
+        elif arg == b"LIMIT" and left:
+            request.limit = require_count(rest[position + 1], "ERR LIMIT can't be negative")
+            position += 2
         else:
             raise CommandError(SYNTAX_ERROR)
-    return asked
+    return request
 
 
 def _read_source(call: Call, key: bytes) -> Source:
@@ -109,10 +109,10 @@ _WEIGHTED = frozenset({b"WEIGHTS", b"AGGREGATE"})
 _SCORED = frozenset({b"WITHSCORES"})
 
 
-# --- answered --------------------------------------------------------------------------------------
+# --- returned --------------------------------------------------------------------------------------
 
 
-def _answer(scores: dict[bytes, float], with_scores: bool) -> Reply:
+def _reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
     ordered = [(score, member) for member, score in scores.items()]
     long_calls.sort(ordered)
     members = [member for _, member in ordered]
@@ -126,13 +126,13 @@ def _answer(scores: dict[bytes, float], with_scores: bool) -> Reply:
     group="sorted-set",
     since="6.2.0",
     complexity="O(N)+O(M*log(M)) for N members in all the sources and M in the result.",
-    summary="Returns the members of any of the sorted sets, with their scores combined.",
+    summary="Returns the members that are in any of the sorted sets, combining their scores.",
     keys=_READ_KEYS,
     arguments=(*_READ_ARGUMENTS, *_WEIGHTS, _WITHSCORES),
 )
 def zunion(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zunion", numkeys, rest, _WEIGHTED | _SCORED)
-    return _answer(union(asked.sources, asked.aggregate), asked.with_scores)
+    request = parse_combination(call, "zunion", numkeys, rest, _WEIGHTED | _SCORED)
+    return _reply(union(request.sources, request.aggregate), request.with_scores)
 
 
 @command(
@@ -141,14 +141,14 @@ def zunion(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     flags=Flag.READONLY,
     group="sorted-set",
     since="6.2.0",
-    complexity="O(N*K)+O(M*log(M)) for K sources, the smallest of N members, and M members in the result.",
-    summary="Returns the members of all of the sorted sets, with their scores combined.",
+    complexity="O(N*K)+O(M*log(M)) for K sources, N members in the smallest and M in the result.",
+    summary="Returns the members that are in all of the sorted sets, combining their scores.",
     keys=_READ_KEYS,
     arguments=(*_READ_ARGUMENTS, *_WEIGHTS, _WITHSCORES),
 )
 def zinter(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zinter", numkeys, rest, _WEIGHTED | _SCORED)
-    return _answer(dict(intersection(asked.sources, asked.aggregate)), asked.with_scores)
+    request = parse_combination(call, "zinter", numkeys, rest, _WEIGHTED | _SCORED)
+    return _reply(dict(intersection(request.sources, request.aggregate)), request.with_scores)
 
 
 @command(
@@ -158,13 +158,13 @@ def zinter(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     group="sorted-set",
     since="6.2.0",
     complexity="O(L + M*log(M)) for L members in all the sources and M in the result.",
-    summary="Returns the members of the first sorted set that none of the others has.",
+    summary="Returns the members that are only in the first sorted set.",
     keys=_READ_KEYS,
     arguments=(*_READ_ARGUMENTS, _WITHSCORES),
 )
 def zdiff(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zdiff", numkeys, rest, _SCORED)
-    return _answer(difference(asked.sources), asked.with_scores)
+    request = parse_combination(call, "zdiff", numkeys, rest, _SCORED)
+    return _reply(difference(request.sources), request.with_scores)
 
 
 @command(
@@ -173,15 +173,15 @@ def zdiff(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     flags=Flag.READONLY,
     group="sorted-set",
     since="7.0.0",
-    complexity="O(N*K) for K sources, the smallest of N members.",
-    summary="Returns how many members all of the sorted sets have in common, counted up to a limit.",
+    complexity="O(N*K) for K sources, where the smallest has N members.",
+    summary="Returns the size of a sorted set intersection, up to an optional limit.",
     keys=_READ_KEYS,
     arguments=(*_READ_ARGUMENTS, Arg("limit", "integer", token="LIMIT", optional=True)),
 )
 def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zintercard", numkeys, rest, frozenset({b"LIMIT"}))
-    common = intersection(asked.sources, asked.aggregate)
-    return sum(1 for _ in islice(common, asked.limit or None))
+    request = parse_combination(call, "zintercard", numkeys, rest, frozenset({b"LIMIT"}))
+    common = intersection(request.sources, request.aggregate)
+    return sum(1 for _ in islice(common, request.limit or None))
 
 
 # --- stored ----------------------------------------------------------------------------------------
@@ -194,13 +194,13 @@ def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
     group="sorted-set",
     since="2.0.0",
     complexity="O(N)+O(M*log(M)) for N members in all the sources and M in the result.",
-    summary="Stores the members of any of the sorted sets, with their scores combined.",
+    summary="Stores the members that are in any of the sorted sets, combining their scores.",
     keys=_STORE_KEYS,
     arguments=(*_STORE_ARGUMENTS, *_WEIGHTS),
 )
 def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zunionstore", numkeys, rest, _WEIGHTED)
-    result = SortedSet.of(union(asked.sources, asked.aggregate))
+    request = parse_combination(call, "zunionstore", numkeys, rest, _WEIGHTED)
+    result = SortedSet.of(union(request.sources, request.aggregate))
     return store_result(call, destination, result, "zunionstore")
 
 
@@ -210,14 +210,14 @@ def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
     flags=Flag.WRITE | Flag.DENYOOM,
     group="sorted-set",
     since="2.0.0",
-    complexity="O(N*K)+O(M*log(M)) for K sources, the smallest of N members, and M members in the result.",
-    summary="Stores the members of all of the sorted sets, with their scores combined.",
+    complexity="O(N*K)+O(M*log(M)) for K sources, N members in the smallest and M in the result.",
+    summary="Stores the members that are in all of the sorted sets, combining their scores.",
     keys=_STORE_KEYS,
     arguments=(*_STORE_ARGUMENTS, *_WEIGHTS),
 )
 def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zinterstore", numkeys, rest, _WEIGHTED)
-    result = SortedSet.of(dict(intersection(asked.sources, asked.aggregate)))
+    request = parse_combination(call, "zinterstore", numkeys, rest, _WEIGHTED)
+    result = SortedSet.of(dict(intersection(request.sources, request.aggregate)))
     return store_result(call, destination, result, "zinterstore")
 
 
@@ -228,11 +228,11 @@ def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
     group="sorted-set",
     since="6.2.0",
     complexity="O(L + M*log(M)) for L members in all the sources and M in the result.",
-    summary="Stores the members of the first sorted set that none of the others has.",
+    summary="Stores the members that are only in the first sorted set.",
     keys=_STORE_KEYS,
     arguments=_STORE_ARGUMENTS,
 )
 def zdiffstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
-    asked = parse_combination(call, "zdiffstore", numkeys, rest, frozenset())
-    result = SortedSet.of(difference(asked.sources))
+    request = parse_combination(call, "zdiffstore", numkeys, rest, frozenset())
+    result = SortedSet.of(difference(request.sources))
     return store_result(call, destination, result, "zdiffstore")

@@ -1,4 +1,4 @@
-"""Commands on sorted sets that wait for a member where there is none."""
+"""BZPOPMIN, BZPOPMAX and BZMPOP."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _DOUBLE_SINCE_6_0 = (("6.0.0", "Takes a `timeout` with a fraction."),)
     group="sorted-set",
     since="5.0.0",
     complexity="O(log(N)) for a sorted set of N members.",
-    summary="Pops the member with the lowest score of the first sorted set that has any, and waits for one.",
+    summary="Pops the minimum of the first non-empty sorted set, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
     arguments=(key_arg(multiple=True), _TIMEOUT),
     history=_DOUBLE_SINCE_6_0,
@@ -41,7 +41,7 @@ def bzpopmin(call: Call, *keys_and_timeout: bytes) -> Reply:
     group="sorted-set",
     since="5.0.0",
     complexity="O(log(N)) for a sorted set of N members.",
-    summary="Pops the member with the highest score of the first sorted set that has any, and waits for one.",
+    summary="Pops the maximum of the first non-empty sorted set, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
     arguments=(key_arg(multiple=True), _TIMEOUT),
     history=_DOUBLE_SINCE_6_0,
@@ -68,8 +68,8 @@ def _pop(call: Call, keys_and_timeout: tuple[bytes, ...], *, highest: bool) -> R
     flags=Flag.WRITE | Flag.BLOCKING,
     group="sorted-set",
     since="7.0.0",
-    complexity="O(K) + O(M*log(N)) for K keys named and M members popped, from a sorted set of N.",
-    summary="Pops members at either end of the first of several sorted sets that has any, and waits for one.",
+    complexity="O(K) + O(M*log(N)) for K given keys and M members popped from a sorted set of N.",
+    summary="Pops members from the first non-empty sorted set, blocking while all are empty.",
     keys=(counted_keys(POP, count_at=2),),
     arguments=(
         _TIMEOUT,

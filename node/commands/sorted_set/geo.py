@@ -1,4 +1,4 @@
-"""Commands on places: a sorted set whose scores are places, see `algorithms/geohash.py`."""
+"""GEOADD, GEOPOS, GEOHASH and GEODIST. Positions are sorted set scores, see `algorithms/geohash.py`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _READ = KeyUse.RO | KeyUse.ACCESS
 
 
 def parse_place(longitude: bytes, latitude: bytes) -> Place:
-    """Two numbers as a place that scores can stand for."""
+    """Parse coordinates and check that a score can encode them."""
     place = Place(require_float(longitude), require_float(latitude))
     if abs(place.longitude) > LONGITUDE_LIMIT or abs(place.latitude) > LATITUDE_LIMIT:
         raise CommandError(f"ERR invalid longitude,latitude pair {place.longitude:.6f},{place.latitude:.6f}")
@@ -37,7 +37,7 @@ def parse_place(longitude: bytes, latitude: bytes) -> Place:
 
 
 def parse_unit(word: bytes) -> float:
-    """How many metres the unit has."""
+    """Return the length of the unit in metres."""
     metres = _UNITS.get(word.lower())
     if metres is None:
         raise CommandError("ERR unsupported unit provided. please use M, KM, FT, MI")
@@ -64,8 +64,8 @@ def show_place(place: Place) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="geo",
     since="3.2.0",
-    complexity="O(log(N)) for each place added, in a sorted set of N members.",
-    summary="Adds members with their places, or moves them.",
+    complexity="O(log(N)) per member added, for a sorted set of N members.",
+    summary="Sets the coordinates of members, adding those that are missing.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -81,10 +81,10 @@ def show_place(place: Place) -> Reply:
     ),
     history=(("6.2.0", "Knows `CH`, `NX` and `XX`."),),
 )
-def geoadd(call: Call, key: bytes, *words: bytes) -> Reply:
-    """What is propagated is ZADD."""
-    options = tuple(takewhile(lambda word: word.upper() in _ADD_OPTIONS, words))
-    triples = words[len(options) :]
+def geoadd(call: Call, key: bytes, *args: bytes) -> Reply:
+    """Propagated as ZADD."""
+    options = tuple(takewhile(lambda arg: arg.upper() in _ADD_OPTIONS, args))
+    triples = args[len(options) :]
     if len(triples) % 3 or {b"NX", b"XX"} <= {option.upper() for option in options}:
         raise CommandError(SYNTAX_ERROR)
     pairs: list[bytes] = []
@@ -109,7 +109,7 @@ def _places(call: Call, key: bytes, members: tuple[bytes, ...]) -> list[Place | 
     flags=Flag.READONLY,
     group="geo",
     since="3.2.0",
-    complexity="O(N) for N members named.",
+    complexity="O(N) for N given members.",
     summary="Returns the longitudes and latitudes of members.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("member", multiple=True)),
@@ -124,8 +124,8 @@ def geopos(call: Call, key: bytes, *members: bytes) -> Reply:
     flags=Flag.READONLY,
     group="geo",
     since="3.2.0",
-    complexity="O(log(N)) for each member named, in a sorted set of N.",
-    summary="Returns the places of members as standard geohashes.",
+    complexity="O(M*log(N)) for M given members and a sorted set of N.",
+    summary="Returns the coordinates of members as standard geohashes.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("member", multiple=True)),
 )

@@ -29,7 +29,7 @@ from shoal.node.resp.replies import CommandError, Reply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
 _STORE = KeyUse.OW | KeyUse.UPDATE
-_COMPLEXITY = "O(N+log(M)) for N members in the cells around the area, of M in the sorted set."
+_COMPLEXITY = "O(N+log(M)) for N members in the cells around the area and M in the sorted set."
 _UNITS_SINCE = ("7.0.0", "Units may be in upper case.")
 _ANY_SINCE = ("6.2.0", "Knows `ANY` with `COUNT`.")
 _ORDER = one_of("order", token("ASC"), token("DESC"), optional=True)
@@ -68,18 +68,18 @@ _STORE_OPTIONS = (
 
 @dataclass(slots=True)
 class Search:
-    """What is looked for, and what is answered."""
+    """The parsed arguments of a search."""
 
     name: str
     centre: Place | None = None
-    """None where it is a member of a key that does not exist."""
+    """None if the centre is a member of a missing key."""
     has_centre: bool = False
     radius: float | None = None
     box: tuple[float, float] | None = None
     unit: float = 1.0
-    """Metres."""
+    """In metres."""
     count: int = 0
-    """0 is for all."""
+    """0 means no limit."""
     any: bool = False
     order: bytes | None = None
     with_distance: bool = False
@@ -121,11 +121,11 @@ class Found:
     arguments=(key_arg(), *_SHAPE, *_PARTS),
     history=(_UNITS_SINCE,),
 )
-def geosearch(call: Call, key: bytes, *words: bytes) -> Reply:
+def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     search = Search("geosearch")
-    _parse(search, value, words, _GEOSEARCH_OPTIONS | _PART_OPTIONS)
-    return _answer(call, search, value)
+    _parse(search, value, args, _GEOSEARCH_OPTIONS | _PART_OPTIONS)
+    return _run_search(call, search, value)
 
 
 @command(
@@ -145,11 +145,11 @@ def geosearch(call: Call, key: bytes, *words: bytes) -> Reply:
     ),
     history=(_UNITS_SINCE,),
 )
-def geosearchstore(call: Call, destination: bytes, source: bytes, *words: bytes) -> Reply:
+def geosearchstore(call: Call, destination: bytes, source: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(source, SortedSet)
     search = Search("geosearchstore", destination=destination)
-    _parse(search, value, words, _GEOSEARCH_OPTIONS | _PART_OPTIONS | {b"STOREDIST": 0})
-    return _answer(call, search, value)
+    _parse(search, value, args, _GEOSEARCH_OPTIONS | _PART_OPTIONS | {b"STOREDIST": 0})
+    return _run_search(call, search, value)
 
 
 _RADIUS = (Arg("radius", "double"), UNIT)
@@ -159,21 +159,21 @@ _AROUND_MEMBER = (key_arg(), Arg("member"), *_RADIUS)
 
 def _keys_from(first_option: int) -> tuple[KeySpec, ...]:
     stores = [
-        KeySpec(_STORE, first_option, keyword=word, search=partial(_last_after, word, first_option))
-        for word in (b"STORE", b"STOREDIST")
+        KeySpec(_STORE, first_option, keyword=arg, search=partial(_last_after, arg, first_option))
+        for arg in (b"STORE", b"STOREDIST")
     ]
     return (key_at(1, _READ), *stores)
 
 
 def _last_after(option: bytes, first_option: int, argv: Sequence[bytes]) -> list[int]:
-    """Where the key after an option stands: of several the last, for that is the one which is written."""
+    """Return the position of the key after the option's last occurrence, the one that takes effect."""
     found: list[int] = []
     position = first_option
     while position < len(argv):
-        word = argv[position].upper()
-        if word == option and position + 1 < len(argv):
+        arg = argv[position].upper()
+        if arg == option and position + 1 < len(argv):
             found = [position + 1]
-        position += 2 if word in (b"STORE", b"STOREDIST", b"COUNT") else 1
+        position += 2 if arg in (b"STORE", b"STOREDIST", b"COUNT") else 1
     return found
 
 
@@ -184,7 +184,7 @@ def _last_after(option: bytes, first_option: int, argv: Sequence[bytes]) -> list
     group="geo",
     since="3.2.0",
     complexity=_COMPLEXITY,
-    summary="Returns or stores the members inside a circle around a place.",
+    summary="Returns or stores the members within a radius of a point.",
     keys=_keys_from(6),
     arguments=(*_AROUND_PLACE, *_PARTS, _count("6.2.0"), _ORDER, *_STORE_OPTIONS),
     history=(_ANY_SINCE, _UNITS_SINCE),
@@ -192,10 +192,10 @@ def _last_after(option: bytes, first_option: int, argv: Sequence[bytes]) -> list
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
 )
 def georadius(
-    call: Call, key: bytes, longitude: bytes, latitude: bytes, radius: bytes, unit: bytes, *words: bytes
+    call: Call, key: bytes, longitude: bytes, latitude: bytes, radius: bytes, unit: bytes, *args: bytes
 ) -> Reply:
     place = (longitude, latitude)
-    return _around_place(call, key, place, (radius, unit), words, _PART_OPTIONS | _STORING_OPTIONS)
+    return _around_place(call, key, place, (radius, unit), args, _PART_OPTIONS | _STORING_OPTIONS)
 
 
 @command(
@@ -205,7 +205,7 @@ def georadius(
     group="geo",
     since="3.2.10",
     complexity=_COMPLEXITY,
-    summary="Returns the members inside a circle around a place.",
+    summary="Returns the members within a radius of a point.",
     keys=one_key(_READ),
     arguments=(*_AROUND_PLACE, *_PARTS, _count("6.2.0"), _ORDER),
     history=(_ANY_SINCE,),
@@ -213,9 +213,9 @@ def georadius(
     replaced_by="`GEOSEARCH` with the `BYRADIUS` argument",
 )
 def georadius_ro(
-    call: Call, key: bytes, longitude: bytes, latitude: bytes, radius: bytes, unit: bytes, *words: bytes
+    call: Call, key: bytes, longitude: bytes, latitude: bytes, radius: bytes, unit: bytes, *args: bytes
 ) -> Reply:
-    return _around_place(call, key, (longitude, latitude), (radius, unit), words, _PART_OPTIONS)
+    return _around_place(call, key, (longitude, latitude), (radius, unit), args, _PART_OPTIONS)
 
 
 @command(
@@ -225,7 +225,7 @@ def georadius_ro(
     group="geo",
     since="3.2.0",
     complexity=_COMPLEXITY,
-    summary="Returns or stores the members inside a circle around one of them.",
+    summary="Returns or stores the members within a radius of a given member.",
     keys=_keys_from(5),
     arguments=(*_AROUND_MEMBER, *_PARTS, _count(), _ORDER, *_STORE_OPTIONS),
     history=(_UNITS_SINCE,),
@@ -233,9 +233,9 @@ def georadius_ro(
     replaced_by="`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
 def georadiusbymember(
-    call: Call, key: bytes, member: bytes, radius: bytes, unit: bytes, *words: bytes
+    call: Call, key: bytes, member: bytes, radius: bytes, unit: bytes, *args: bytes
 ) -> Reply:
-    return _around_member(call, key, member, (radius, unit), words, _PART_OPTIONS | _STORING_OPTIONS)
+    return _around_member(call, key, member, (radius, unit), args, _PART_OPTIONS | _STORING_OPTIONS)
 
 
 @command(
@@ -245,20 +245,20 @@ def georadiusbymember(
     group="geo",
     since="3.2.10",
     complexity=_COMPLEXITY,
-    summary="Returns the members inside a circle around one of them.",
+    summary="Returns the members within a radius of a given member.",
     keys=one_key(_READ),
     arguments=(*_AROUND_MEMBER, *_PARTS, _count(), _ORDER),
     deprecated_since="6.2.0",
     replaced_by="`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
 )
 def georadiusbymember_ro(
-    call: Call, key: bytes, member: bytes, radius: bytes, unit: bytes, *words: bytes
+    call: Call, key: bytes, member: bytes, radius: bytes, unit: bytes, *args: bytes
 ) -> Reply:
-    return _around_member(call, key, member, (radius, unit), words, _PART_OPTIONS)
+    return _around_member(call, key, member, (radius, unit), args, _PART_OPTIONS)
 
 
 Options = dict[bytes, int]
-"""The options of a command, and how many words follow each."""
+"""The allowed options and the number of operands of each."""
 
 
 def _around_place(
@@ -266,14 +266,14 @@ def _around_place(
     key: bytes,
     place: tuple[bytes, bytes],
     radius: tuple[bytes, bytes],
-    words: tuple[bytes, ...],
+    args: tuple[bytes, ...],
     options: Options,
 ) -> Reply:
     value = call.db.read_as(key, SortedSet)
     search = Search("georadius", parse_place(*place), has_centre=True)
     _parse_radius(search, radius)
-    _parse(search, value, words, options)
-    return _answer(call, search, value)
+    _parse(search, value, args, options)
+    return _run_search(call, search, value)
 
 
 def _around_member(
@@ -281,7 +281,7 @@ def _around_member(
     key: bytes,
     member: bytes,
     radius: tuple[bytes, bytes],
-    words: tuple[bytes, ...],
+    args: tuple[bytes, ...],
     options: Options,
 ) -> Reply:
     value = call.db.read_as(key, SortedSet)
@@ -289,8 +289,8 @@ def _around_member(
     if value is not None:
         search.centre = _place_of_member(value, member)
         _parse_radius(search, radius)
-    _parse(search, value, words, options)
-    return _answer(call, search, value)
+    _parse(search, value, args, options)
+    return _run_search(call, search, value)
 
 
 # --- options ---------------------------------------------------------------------------------------
@@ -302,36 +302,36 @@ _STORING_OPTIONS: Options = {b"STORE": 1, b"STOREDIST": 1}
 _GEOSEARCH_OPTIONS: Options = {b"FROMMEMBER": 1, b"FROMLONLAT": 2, b"BYRADIUS": 2, b"BYBOX": 3}
 
 
-def _parse(search: Search, value: SortedSet | None, words: tuple[bytes, ...], options: Options) -> None:
-    """Read the options in order; CommandError for the first that makes no sense, then for what is missing."""
+def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], options: Options) -> None:
+    """Parse the options in order. An invalid option is reported before a missing one."""
     at = 0
     from_member = from_place = False
-    while at < len(words):
-        word = words[at].upper()
-        size = options.get(word)
-        if size is None or at + size >= len(words):
+    while at < len(args):
+        arg = args[at].upper()
+        size = options.get(arg)
+        if size is None or at + size >= len(args):
             raise CommandError(SYNTAX_ERROR)
-        rest = words[at + 1 : at + 1 + size]
-        if word == b"FROMMEMBER" and not from_place:
+        rest = args[at + 1 : at + 1 + size]
+        if arg == b"FROMMEMBER" and not from_place:
             search.centre = None if value is None else _place_of_member(value, rest[0])
             search.has_centre = from_member = True
-        elif word == b"FROMLONLAT" and not from_member:
+        elif arg == b"FROMLONLAT" and not from_member:
             search.centre = parse_place(*rest)
             search.has_centre = from_place = True
-        elif word == b"BYRADIUS" and search.box is None:
+        elif arg == b"BYRADIUS" and search.box is None:
             _parse_radius(search, rest)
-        elif word == b"BYBOX" and search.radius is None:
+        elif arg == b"BYBOX" and search.radius is None:
             _parse_box(search, rest)
-        elif word in _GEOSEARCH_OPTIONS:
+        elif arg in _GEOSEARCH_OPTIONS:
             raise CommandError(SYNTAX_ERROR)
         else:
-            _parse_part(search, word, rest)
+            _parse_part(search, arg, rest)
         at += 1 + size
     _check(search)
 
 
-def _parse_part(search: Search, word: bytes, rest: Sequence[bytes]) -> None:
-    match word:
+def _parse_part(search: Search, arg: bytes, rest: Sequence[bytes]) -> None:
+    match arg:
         case b"WITHDIST":
             search.with_distance = True
         case b"WITHHASH":
@@ -341,30 +341,30 @@ def _parse_part(search: Search, word: bytes, rest: Sequence[bytes]) -> None:
         case b"ANY":
             search.any = True
         case b"ASC" | b"DESC":
-            search.order = word
+            search.order = arg
         case b"COUNT":
             search.count = require_integer(rest[0])
             if search.count <= 0:
                 raise CommandError("ERR COUNT must be > 0")
         case b"STORE" | b"STOREDIST":
             search.destination = rest[0] if rest else search.destination
-            search.store_distance = word == b"STOREDIST"
+            search.store_distance = arg == b"STOREDIST"
 
 
-def _parse_radius(search: Search, words: Sequence[bytes]) -> None:
-    search.radius = require_float(words[0], "ERR need numeric radius")
+def _parse_radius(search: Search, args: Sequence[bytes]) -> None:
+    search.radius = require_float(args[0], "ERR need numeric radius")
     if search.radius < 0:
         raise CommandError("ERR radius cannot be negative")
-    search.unit = parse_unit(words[1])
+    search.unit = parse_unit(args[1])
 
 
-def _parse_box(search: Search, words: Sequence[bytes]) -> None:
-    width = require_float(words[0], "ERR need numeric width")
-    height = require_float(words[1], "ERR need numeric height")
+def _parse_box(search: Search, args: Sequence[bytes]) -> None:
+    width = require_float(args[0], "ERR need numeric width")
+    height = require_float(args[1], "ERR need numeric height")
     if width < 0 or height < 0:
         raise CommandError("ERR height or width cannot be negative")
     search.box = (width, height)
-    search.unit = parse_unit(words[2])
+    search.unit = parse_unit(args[2])
 
 
 def _check(search: Search) -> None:
@@ -390,15 +390,15 @@ def _place_of_member(value: SortedSet, member: bytes) -> Place:
 # --- searching -------------------------------------------------------------------------------------
 
 
-def _answer(call: Call, search: Search, value: SortedSet | None) -> Reply:
-    found = [] if value is None else _found(search, value)
+def _run_search(call: Call, search: Search, value: SortedSet | None) -> Reply:
+    found = [] if value is None else _find_matches(search, value)
     if search.destination is not None:
         return _store(call, search, search.destination, found)
-    return [_shown(search, one) for one in found]
+    return [_format_match(search, one) for one in found]
 
 
-def _found(search: Search, value: SortedSet) -> list[Found]:
-    """The members asked for. The nearest come first if only so many are wanted, unless any will do."""
+def _find_matches(search: Search, value: SortedSet) -> list[Found]:
+    """Find, sort and limit the matches. COUNT without ANY implies ascending order."""
     order = search.order or (b"ASC" if search.count and not search.any else None)
     found = _inside(search.area, value, search.count if search.any else 0)
     if order is not None:
@@ -412,7 +412,7 @@ def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
     cells = area.cells()
     for at, cell in enumerate(cells):
         if at > 1 and cell == cells[at - 1]:
-            continue  # an area that goes round the earth has the same cell on both sides
+            continue  # an area that wraps around the earth has the same cell on both sides
         first, stop = cell.scores
         ranks = value.ranks_of_scores(ScoreRange(float(first), float(stop), high_open=True))
         for member, score in value.at(ranks):
@@ -425,7 +425,7 @@ def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
     return found
 
 
-def _shown(search: Search, one: Found) -> Reply:
+def _format_match(search: Search, one: Found) -> Reply:
     parts: list[Reply] = [one.member]
     if search.with_distance:
         parts.append(show_distance(one.metres / search.unit))
@@ -437,7 +437,7 @@ def _shown(search: Search, one: Found) -> Reply:
 
 
 def _store(call: Call, search: Search, destination: bytes, found: list[Found]) -> int:
-    """Make the result a sorted set, with places or distances as scores; without one, the destination goes."""
+    """Store the matches with geohashes or distances as scores. An empty result deletes the key."""
     if found:
         scores = {
             one.member: one.metres / search.unit if search.store_distance else one.score for one in found

@@ -1,4 +1,4 @@
-"""Commands on sorted sets: adding, removing, scores and ranks."""
+"""ZADD, ZINCRBY, ZREM, ZCARD, ZSCORE, ZMSCORE, ZRANK and ZREVRANK."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
 _WITH_SCORE = token("WITHSCORE", optional=True)
-_KNOWS_WITH_SCORE = (("7.2.0", "Knows `WITHSCORE`."),)
+_WITH_SCORE_HISTORY = (("7.2.0", "Knows `WITHSCORE`."),)
 NOT_A_NUMBER = "ERR resulting score is not a number (NaN)"
 _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
 
@@ -29,8 +29,8 @@ _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="sorted-set",
     since="1.2.0",
-    complexity="O(log(N)) for each member named, in a sorted set of N.",
-    summary="Adds members or changes their scores, under conditions if given.",
+    complexity="O(M*log(N)) for M given members and a sorted set of N.",
+    summary="Adds sorted set members or updates their scores, with optional conditions.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -47,9 +47,9 @@ _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
     ),
 )
 def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> Reply:
-    """Nearly every one adds one member without options, which takes half of what the others do."""
+    """The common case, one member without options, has a fast path."""
     if more or (score := parse_float(first)) is None:
-        return _add_as_asked(call, key, (first, second, *more))
+        return _add_with_options(call, key, (first, second, *more))
     db = call.db
     value = db.change_as(key, SortedSet)
     if value is None:
@@ -59,20 +59,20 @@ def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> R
     if is_new is None:
         return 0
     keyspace = db.keyspace
-    keyspace.changes += 1  # `changed`, on the spot
+    keyspace.changes += 1  # `changed`, inlined
     if keyspace.has_listeners or db.watchers:
         db.announce(key, "zadd")
     return 1 if is_new else 0
 
 
-def _add_as_asked(call: Call, key: bytes, words: tuple[bytes, ...]) -> Reply:
+def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
     """ZADD of any number of members, with any options."""
     options: list[bytes] = []
-    for word in words:
-        if (option := word.upper()) not in _ADD_OPTIONS:
+    for arg in args:
+        if (option := arg.upper()) not in _ADD_OPTIONS:
             break
         options.append(option)
-    pairs = words[len(options) :]
+    pairs = args[len(options) :]
     _check_add_options(options, len(pairs))
     additions = [(require_float(pairs[i]), pairs[i + 1]) for i in range(0, len(pairs), 2)]
     added, updated, score = _add(call, key, options, additions)
@@ -83,8 +83,8 @@ def _add_as_asked(call: Call, key: bytes, words: tuple[bytes, ...]) -> Reply:
     return added + updated if b"CH" in options else added
 
 
-def _check_add_options(options: Collection[bytes], words_left: int) -> None:
-    if not words_left or words_left % 2:
+def _check_add_options(options: Collection[bytes], args_left: int) -> None:
+    if not args_left or args_left % 2:
         raise CommandError(SYNTAX_ERROR)
     if not options:
         return
@@ -92,14 +92,14 @@ def _check_add_options(options: Collection[bytes], words_left: int) -> None:
         raise CommandError("ERR XX and NX options at the same time are not compatible")
     if sum(option in options for option in (b"NX", b"GT", b"LT")) > 1:
         raise CommandError("ERR GT, LT, and/or NX options at the same time are not compatible")
-    if b"INCR" in options and words_left > 2:
+    if b"INCR" in options and args_left > 2:
         raise CommandError("ERR INCR option supports a single increment-element pair")
 
 
 def _add(
     call: Call, key: bytes, options: Collection[bytes], additions: list[tuple[float, bytes]]
 ) -> tuple[int, int, float | None]:
-    """How many members were added and how many updated, and the last score that the options let through."""
+    """Return the numbers of added and updated members, and the last score that was accepted."""
     value = call.db.change_as(key, SortedSet)
     added = updated = 0
     accepted: float | None = None
@@ -123,7 +123,7 @@ def _add(
 
 
 def _score_allowed(old: float | None, score: float, options: Collection[bytes]) -> float | None:
-    """The score a member with the score `old` (None: a new member) gets; None if the options refuse."""
+    """Apply the options. Returns the new score, or None to skip. `old` is None for a new member."""
     if old is None:
         return None if b"XX" in options else score
     if b"NX" in options:
@@ -143,13 +143,13 @@ def _score_allowed(old: float | None, score: float, options: Collection[bytes]) 
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="sorted-set",
     since="1.2.0",
-    complexity="O(log(N)) in a sorted set of N members.",
-    summary="Adds to the score of a member, which counts as 0 if it does not exist.",
+    complexity="O(log(N)) for a sorted set of N members.",
+    summary="Adds a number to a member's score, starting from 0 if it is missing.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("increment", "integer"), Arg("member")),
 )
 def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
-    """What `ZADD key INCR increment member` does, in three quarters of the time."""
+    """A faster equivalent of `ZADD key INCR increment member`."""
     score = require_float(increment)
     db = call.db
     value = db.change_as(key, SortedSet)
@@ -172,8 +172,8 @@ def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="sorted-set",
     since="1.2.0",
-    complexity="O(M*log(N)) for M members named, in a sorted set of N.",
-    summary="Removes members and returns how many there were.",
+    complexity="O(M*log(N)) for M given members and a sorted set of N.",
+    summary="Removes members from a sorted set and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), Arg("member", multiple=True)),
     history=(("2.4.0", "Takes more than one member."),),
@@ -215,7 +215,7 @@ def zcard(call: Call, key: bytes) -> Reply:
     group="sorted-set",
     since="1.2.0",
     complexity="O(1)",
-    summary="Returns the score of a member.",
+    summary="Returns a sorted set member's score.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("member")),
 )
@@ -230,8 +230,8 @@ def zscore(call: Call, key: bytes, member: bytes) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     group="sorted-set",
     since="6.2.0",
-    complexity="O(N) for N members named.",
-    summary="Returns the scores of several members.",
+    complexity="O(N) for N given members.",
+    summary="Returns the score of each given sorted set member.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("member", multiple=True)),
 )
@@ -248,14 +248,14 @@ def zmscore(call: Call, key: bytes, *members: bytes) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     group="sorted-set",
     since="2.0.0",
-    complexity="O(log(N)) in a sorted set of N members.",
-    summary="Returns the place of a member, counted from the lowest score.",
+    complexity="O(log(N)) for a sorted set of N members.",
+    summary="Returns a member's rank, counted from the lowest score.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("member"), _WITH_SCORE),
-    history=_KNOWS_WITH_SCORE,
+    history=_WITH_SCORE_HISTORY,
 )
 def zrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
-    return _place(call, "zrank", key, member, options, from_top=False)
+    return _rank(call, "zrank", key, member, options, from_top=False)
 
 
 @command(
@@ -264,17 +264,17 @@ def zrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     group="sorted-set",
     since="2.0.0",
-    complexity="O(log(N)) in a sorted set of N members.",
-    summary="Returns the place of a member, counted from the highest score.",
+    complexity="O(log(N)) for a sorted set of N members.",
+    summary="Returns a member's rank, counted from the highest score.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("member"), _WITH_SCORE),
-    history=_KNOWS_WITH_SCORE,
+    history=_WITH_SCORE_HISTORY,
 )
 def zrevrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
-    return _place(call, "zrevrank", key, member, options, from_top=True)
+    return _rank(call, "zrevrank", key, member, options, from_top=True)
 
 
-def _place(
+def _rank(
     call: Call, name: str, key: bytes, member: bytes, options: tuple[bytes, ...], *, from_top: bool
 ) -> Reply:
     if len(options) > 1:
@@ -285,5 +285,5 @@ def _place(
     rank = None if value is None else value.rank(member)
     if value is None or rank is None:
         return NULL_ARRAY if options else None
-    place = len(value) - 1 - rank if from_top else rank
-    return [place, value.scores[member]] if options else place
+    position = len(value) - 1 - rank if from_top else rank
+    return [position, value.scores[member]] if options else position

@@ -1,4 +1,4 @@
-"""Commands that pop the members with the lowest or highest scores."""
+"""ZPOPMIN, ZPOPMAX and ZMPOP."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def parse_end(word: bytes) -> bool:
     flags=Flag.WRITE | Flag.FAST,
     group="sorted-set",
     since="5.0.0",
-    complexity="O(M*log(N)) for M members popped, from a sorted set of N.",
+    complexity="O(M*log(N)) for M members popped from a sorted set of N.",
     summary="Removes and returns the members with the lowest scores.",
     keys=one_key(POP),
     arguments=(key_arg(), Arg("count", "integer", optional=True)),
@@ -43,7 +43,7 @@ def zpopmin(call: Call, key: bytes, *count: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="sorted-set",
     since="5.0.0",
-    complexity="O(M*log(N)) for M members popped, from a sorted set of N.",
+    complexity="O(M*log(N)) for M members popped from a sorted set of N.",
     summary="Removes and returns the members with the highest scores.",
     keys=one_key(POP),
     arguments=(key_arg(), Arg("count", "integer", optional=True)),
@@ -59,7 +59,7 @@ def _pop_one(call: Call, key: bytes, highest: bool) -> Reply:
         return []
     popped = value.pop(highest)
     keyspace = db.keyspace
-    keyspace.changes += 1  # `changed`, on the spot
+    keyspace.changes += 1  # `changed`, inlined
     if keyspace.has_listeners or db.watchers:
         db.announce(key, "zpopmax" if highest else "zpopmin")
     if not value.scores:
@@ -81,7 +81,7 @@ def _pop_several(call: Call, key: bytes, count: tuple[bytes, ...], *, highest: b
 def pop_members(
     call: Call, key: bytes, value: SortedSet, count: int, *, highest: bool
 ) -> list[tuple[bytes, float]]:
-    """Take up to `count` members from an end; the key goes with its last member."""
+    """Pop up to `count` members, and delete the key if the set becomes empty."""
     size = len(value)
     count = min(count, size)
     ranks = range(size - 1, size - 1 - count, -1) if highest else range(count)
@@ -99,8 +99,8 @@ def pop_members(
     flags=Flag.WRITE,
     group="sorted-set",
     since="7.0.0",
-    complexity="O(K) + O(M*log(N)) for K keys named and M members popped, from a sorted set of N.",
-    summary="Pops members at either end of the first of several sorted sets that has any.",
+    complexity="O(K) + O(M*log(N)) for K given keys and M members popped from a sorted set of N.",
+    summary="Pops the lowest or highest members from the first non-empty sorted set.",
     keys=(counted_keys(POP, count_at=1),),
     arguments=(
         Arg("numkeys", "integer"),

@@ -1,4 +1,4 @@
-"""Commands that count or remove the members of a sorted set in a range."""
+"""ZCOUNT, ZLEXCOUNT and the three ZREMRANGEBY commands."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ _MEMBERS = (key_arg(), Arg("min"), Arg("max"))
     flags=Flag.READONLY | Flag.FAST,
     group="sorted-set",
     since="2.0.0",
-    complexity="O(log(N)) in a sorted set of N members.",
-    summary="Counts the members in a range of scores.",
+    complexity="O(log(N)) for a sorted set of N members.",
+    summary="Returns how many members are in a score range.",
     keys=one_key(_READ),
     arguments=_SCORES,
 )
@@ -41,8 +41,8 @@ def zcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     flags=Flag.READONLY | Flag.FAST,
     group="sorted-set",
     since="2.8.9",
-    complexity="O(log(N)) in a sorted set of N members.",
-    summary="Counts the members between two byte strings, where all scores are equal.",
+    complexity="O(log(N)) for a sorted set of N members.",
+    summary="Returns how many members lie between two strings, assuming equal scores.",
     keys=one_key(_READ),
     arguments=_MEMBERS,
 )
@@ -58,7 +58,7 @@ def zlexcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     flags=Flag.WRITE,
     group="sorted-set",
     since="2.0.0",
-    complexity="O(log(N)+M) for M members removed, from a sorted set of N.",
+    complexity="O(log(N)+M) for M members removed from a sorted set of N.",
     summary="Removes the members in a range of ranks.",
     keys=one_key(_REMOVE),
     arguments=(key_arg(), Arg("start", "integer"), Arg("stop", "integer")),
@@ -74,7 +74,7 @@ def zremrangebyrank(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
     flags=Flag.WRITE,
     group="sorted-set",
     since="1.2.0",
-    complexity="O(log(N)+M) for M members removed, from a sorted set of N.",
+    complexity="O(log(N)+M) for M members removed from a sorted set of N.",
     summary="Removes the members in a range of scores.",
     keys=one_key(_REMOVE),
     arguments=_SCORES,
@@ -90,8 +90,8 @@ def zremrangebyscore(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     flags=Flag.WRITE,
     group="sorted-set",
     since="2.8.9",
-    complexity="O(log(N)+M) for M members removed, from a sorted set of N.",
-    summary="Removes the members between two byte strings, where all scores are equal.",
+    complexity="O(log(N)+M) for M members removed from a sorted set of N.",
+    summary="Removes the members between two strings, assuming equal scores.",
     keys=one_key(_REMOVE),
     arguments=_MEMBERS,
 )

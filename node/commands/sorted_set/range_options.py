@@ -1,4 +1,4 @@
-"""The ranges sorted set commands are asked for: their ends, their options, and the ranks they come to."""
+"""Parses sorted set ranges and their options, and resolves them to ranks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from shoal.node.resp.replies import CommandError
 
 
 class By(Enum):
-    """What the two ends of a range are."""
+    """The kind of a range's bounds."""
 
     RANK = "rank"
     SCORE = "score"
@@ -24,7 +24,7 @@ _BY_TOKENS = {b"BYSCORE": By.SCORE, b"BYLEX": By.LEX}
 
 
 class RangeQuery(NamedTuple):
-    """A range of one sorted set, the order it is wanted in, and the part of it that LIMIT leaves."""
+    """A range with its direction, LIMIT and WITHSCORES."""
 
     ends: tuple[int, int] | ScoreRange | LexRange
     reverse: bool
@@ -33,7 +33,7 @@ class RangeQuery(NamedTuple):
     with_scores: bool
 
     def select(self, value: SortedSet) -> range:
-        """The ranks asked for, falling if reversed."""
+        """Return the selected ranks, descending if reversed."""
         if self.offset < 0:
             return range(0)
         ranks = self._ranks(value)
@@ -65,23 +65,23 @@ def parse_query(
 ) -> RangeQuery:
     """Parse `start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`.
 
-    `by` and `reverse` are what the command's name says; None leaves it to the options.
+    `by` and `reverse` are implied by the command's name. None leaves them to the options.
     """
-    offset, limit, with_scores, place = 0, -1, False, 0
-    while place < len(options):
-        word = options[place].upper()
-        if word == b"WITHSCORES" and not storing:
+    offset, limit, with_scores, position = 0, -1, False, 0
+    while position < len(options):
+        arg = options[position].upper()
+        if arg == b"WITHSCORES" and not storing:
             with_scores = True
-        elif word == b"LIMIT" and place + 2 < len(options):
-            offset, limit = require_integer(options[place + 1]), require_integer(options[place + 2])
-            place += 2
-        elif word == b"REV" and reverse is None:
+        elif arg == b"LIMIT" and position + 2 < len(options):
+            offset, limit = require_integer(options[position + 1]), require_integer(options[position + 2])
+            position += 2
+        elif arg == b"REV" and reverse is None:
             reverse = True
-        elif word in _BY_TOKENS and by is None:
-            by = _BY_TOKENS[word]
+        elif arg in _BY_TOKENS and by is None:
+            by = _BY_TOKENS[arg]
         else:
             raise CommandError(SYNTAX_ERROR)
-        place += 1
+        position += 1
     by, reverse = by or By.RANK, bool(reverse)
     if by is By.RANK:
         if limit != -1:
@@ -101,7 +101,7 @@ def _parse_ranks(start: bytes, stop: bytes) -> tuple[int, int]:
 
 
 def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
-    """Two scores, each with a leading `(` if it is itself outside."""
+    """Parse two scores. A leading `(` makes a bound exclusive."""
     low_open, high_open = low[:1] == b"(", high[:1] == b"("
     lowest = parse_range_end(low[1:] if low_open else low)
     highest = parse_range_end(high[1:] if high_open else high)
@@ -111,7 +111,7 @@ def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
 
 
 def parse_lex_range(low: bytes, high: bytes) -> LexRange:
-    """Two members, each after `[` or, if it is itself outside, `(`; `-` and `+` are before and after all."""
+    """Parse two bounds: `[member` is inclusive, `(member` exclusive, and `-` and `+` are infinite."""
     lowest, highest = _parse_lex_end(low), _parse_lex_end(high)
     return LexRange(lowest, highest, nothing=low == b"+" or high == b"-")
 

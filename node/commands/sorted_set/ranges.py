@@ -1,4 +1,4 @@
-"""Commands on ranges of a sorted set: by rank, by score or by the members' bytes, read or stored."""
+"""ZRANGE, its older variants, and ZRANGESTORE."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _read(call: Call, key: bytes, query: RangeQuery) -> Reply:
 
 
 def _read_by_rank(call: Call, key: bytes, start: bytes, stop: bytes, *, reverse: bool = False) -> Reply:
-    """`_read` of ranks without further options, in half the time."""
+    """A fast path of `_read` for a rank range without options."""
     first, last = require_integer(start), require_integer(stop)
     value = call.db.read_as(key, SortedSet)
     if value is None:
@@ -53,7 +53,7 @@ def _read_by_rank(call: Call, key: bytes, start: bytes, stop: bytes, *, reverse:
 
 
 def _read_by_score(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    """`_read` of scores in rising order without further options, in half the time."""
+    """A fast path of `_read` for an ascending score range without options."""
     lowest, highest, low_open, high_open = parse_score_range(low, high)
     value = call.db.read_as(key, SortedSet)
     if value is None:
@@ -67,8 +67,8 @@ def _read_by_score(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     flags=Flag.READONLY,
     group="sorted-set",
     since="1.2.0",
-    complexity="O(log(N)+M) for M members returned, from a sorted set of N.",
-    summary="Returns the members in a range of ranks, scores or members.",
+    complexity="O(log(N)+M) for M members returned from a sorted set of N.",
+    summary="Returns a range of members by rank, score or lexicographic order.",
     keys=one_key(_READ),
     arguments=(
         key_arg(),
@@ -95,7 +95,7 @@ def zrange(call: Call, key: bytes, start: bytes, stop: bytes, *options: bytes) -
     flags=Flag.READONLY,
     group="sorted-set",
     since="1.2.0",
-    complexity="O(log(N)+M) for M members returned, from a sorted set of N.",
+    complexity="O(log(N)+M) for M members returned from a sorted set of N.",
     summary="Returns the members in a range of ranks, counted and ordered from the highest score.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("start", "integer"), Arg("stop", "integer"), _token("WITHSCORES")),
@@ -114,7 +114,7 @@ def zrevrange(call: Call, key: bytes, start: bytes, stop: bytes, *options: bytes
     flags=Flag.READONLY,
     group="sorted-set",
     since="1.0.5",
-    complexity="O(log(N)+M) for M members returned, from a sorted set of N.",
+    complexity="O(log(N)+M) for M members returned from a sorted set of N.",
     summary="Returns the members in a range of scores.",
     keys=one_key(_READ),
     arguments=(
@@ -140,7 +140,7 @@ def zrangebyscore(call: Call, key: bytes, low: bytes, high: bytes, *options: byt
     flags=Flag.READONLY,
     group="sorted-set",
     since="2.2.0",
-    complexity="O(log(N)+M) for M members returned, from a sorted set of N.",
+    complexity="O(log(N)+M) for M members returned from a sorted set of N.",
     summary="Returns the members in a range of scores, from the highest down.",
     keys=one_key(_READ),
     arguments=(
@@ -164,8 +164,8 @@ def zrevrangebyscore(call: Call, key: bytes, high: bytes, low: bytes, *options: 
     flags=Flag.READONLY,
     group="sorted-set",
     since="2.8.9",
-    complexity="O(log(N)+M) for M members returned, from a sorted set of N.",
-    summary="Returns the members between two byte strings, where all scores are equal.",
+    complexity="O(log(N)+M) for M members returned from a sorted set of N.",
+    summary="Returns the members between two strings, assuming equal scores.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("min"), Arg("max"), _limit()),
     deprecated_since="6.2.0",
@@ -181,8 +181,8 @@ def zrangebylex(call: Call, key: bytes, low: bytes, high: bytes, *options: bytes
     flags=Flag.READONLY,
     group="sorted-set",
     since="2.8.9",
-    complexity="O(log(N)+M) for M members returned, from a sorted set of N.",
-    summary="Returns the members between two byte strings in falling order, where all scores are equal.",
+    complexity="O(log(N)+M) for M members returned from a sorted set of N.",
+    summary="Returns the members between two strings in descending order, assuming equal scores.",
     keys=one_key(_READ),
     arguments=(key_arg(), Arg("max"), Arg("min"), _limit()),
     deprecated_since="6.2.0",
@@ -198,8 +198,8 @@ def zrevrangebylex(call: Call, key: bytes, high: bytes, low: bytes, *options: by
     flags=Flag.WRITE | Flag.DENYOOM,
     group="sorted-set",
     since="6.2.0",
-    complexity="O(log(N)+M) for M members stored, from a sorted set of N.",
-    summary="Stores the members in a range of ranks, scores or members in another key.",
+    complexity="O(log(N)+M) for M members stored from a sorted set of N.",
+    summary="Stores a range of members by rank, score or lexicographic order.",
     keys=(key_at(1, KeyUse.OW | KeyUse.UPDATE), key_at(2, _READ)),
     arguments=(
         key_arg("dst"),

@@ -1,4 +1,4 @@
-"""What XADD and XTRIM are asked for: which id, what to trim, and what of it is propagated."""
+"""The id and trim options of XADD and XTRIM, and the form in which they are propagated."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ _TOO_SMALL = "ERR The ID specified in XADD is equal or smaller than the target s
 
 
 class NewId(NamedTuple):
-    """The id asked for: `ms-seq`, `ms-*` (no sequence) or `*` (neither)."""
+    """The requested id: `ms-seq`, `ms-*` (no sequence) or `*` (neither)."""
 
     milliseconds: int | None = None
     sequence: int | None = None
 
     def following(self, last_id: int, now_ms: int) -> int:
-        """The id as given, or the least that fits; CommandError unless it is greater than the last one."""
+        """Fill in the missing parts. Raises CommandError unless the id is greater than `last_id`."""
         automatic, _ = next_id(last_id, now_ms)
         if self.milliseconds is None:
             return automatic
@@ -53,7 +53,6 @@ AUTOMATIC = NewId()
 
 
 def parse_new_id(text: bytes) -> NewId:
-    """Read an id as XADD takes it."""
     if text == b"*":
         return AUTOMATIC
     milliseconds, _, sequence = text.partition(b"-")
@@ -68,7 +67,7 @@ def parse_new_id(text: bytes) -> NewId:
 NODES_TRIMMED_AT_ONCE = 100
 """How many full nodes an approximate trim drops at most, unless LIMIT says otherwise."""
 ENTRIES_TRIMMED_AT_ONCE = 10_000
-"""The same where nodes may have any number of entries."""
+"""The default limit if nodes have no entry limit."""
 MOST_TRIMMED_AT_ONCE = 1_000_000
 
 _BOTH_STRATEGIES = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
@@ -94,7 +93,7 @@ def trim_args(*more: Arg, optional: bool) -> Arg:
 
 @dataclass(slots=True)
 class TrimOptions:
-    """What XADD or XTRIM was asked to drop, and where in its words that stands."""
+    """The trim options of XADD or XTRIM, and their positions among the arguments."""
 
     strategy: bytes | None = None
     approximate: bool = False
@@ -102,20 +101,19 @@ class TrimOptions:
     min_id: int = 0
     limit: int | None = None
     threshold_at: int = 0
-    """The place of the number or id, to be rewritten; the operator stands before it."""
+    """The position of the threshold. The operator precedes it."""
     policy: bytes = KEEPREF
     newer_at: tuple[int, ...] = ()
-    """The places of words that Redis 7.0 does not know, and replicas do not get."""
+    """The positions of options that Redis 7.0 lacks. They are not propagated."""
     create: bool = True
     """False after NOMKSTREAM."""
     size: int = 0
-    """How many words were options."""
+    """The number of arguments that the options take up."""
 
     def trim(self, call: Call) -> Trim | None:
-        """What to do with a stream, if anything; CommandError if LIMIT stands where nothing is approximate.
+        """Return the trim to apply, if any. Raises CommandError for LIMIT without `~`.
 
-        What a primary sent is done to the end: it trimmed as far as its own limits let it, and says exactly
-        how far that was.
+        A replayed command has no limit: the primary applied its own and sent the exact result.
         """
         if self.strategy is None and self.limit is None:
             return None
@@ -131,7 +129,7 @@ class TrimOptions:
         return Trim(by_length, self.min_id, self.approximate, limit)
 
     def rewritten(self, words: Sequence[bytes], stream: Stream) -> list[bytes]:
-        """The words with what an approximate trim came to, for replicas, whose nodes may be others."""
+        """Return the options to propagate. The trim becomes exact, as a replica's nodes may differ."""
         exact = list(words)
         if self.approximate:
             exact[self.threshold_at - 1] = b"="
@@ -143,7 +141,7 @@ class TrimOptions:
 
 
 def parse_trim_options(words: Sequence[bytes], *, for_xadd: bool) -> TrimOptions:
-    """Read the options at the beginning of XADD's words up to its id, or all of XTRIM's."""
+    """Parse the options before XADD's id, or all arguments of XTRIM."""
     options = TrimOptions()
     position, has_policy = 0, False
     while position < len(words):
@@ -173,26 +171,26 @@ NO_TRIMMING = TrimOptions()
 
 
 def check_trim_strategy(options: TrimOptions, *, needed: bool) -> None:
-    """CommandError for a limit of nothing, or where nothing says what to trim though it must."""
+    """Raise CommandError if MAXLEN or MINID is missing although LIMIT is given or one is `needed`."""
     if options.limit and options.strategy is None:
         raise CommandError("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
     if needed and options.strategy is None:
         raise CommandError("ERR syntax error, XTRIM must be called with a trimming strategy")
 
 
-def _parse_strategy(options: TrimOptions, words: Sequence[bytes], position: int) -> int:
-    """Read `MAXLEN [= | ~] count` or `MINID [= | ~] id`; returns where the threshold stands."""
+def _parse_strategy(options: TrimOptions, args: Sequence[bytes], position: int) -> int:
+    """Parse `MAXLEN [= | ~] count` or `MINID [= | ~] id`. Returns the position of the threshold."""
     if options.strategy is not None:
         raise CommandError(_BOTH_STRATEGIES)
-    strategy = words[position].upper()
+    strategy = args[position].upper()
     position += 1
-    options.approximate = words[position] == b"~" and position + 1 < len(words)
-    if words[position] in (b"~", b"=") and position + 1 < len(words):
+    options.approximate = args[position] == b"~" and position + 1 < len(args)
+    if args[position] in (b"~", b"=") and position + 1 < len(args):
         position += 1
     if strategy == b"MINID":
-        options.min_id = parse_strict_id(words[position])
+        options.min_id = parse_strict_id(args[position])
     else:
-        options.max_length = require_integer(words[position])
+        options.max_length = require_integer(args[position])
         if options.max_length < 0:
             raise CommandError("ERR The MAXLEN argument must be >= 0.")
     options.strategy, options.threshold_at = strategy, position

@@ -1,4 +1,4 @@
-"""XCLAIM and XAUTOCLAIM: pending entries go to another consumer."""
+"""XCLAIM and XAUTOCLAIM, which transfer pending entries to another consumer."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from shoal.node.commands.stream.deliveries import (
     propagate_nothing_else,
     seen_consumer,
 )
-from shoal.node.commands.stream.ranges import shown
+from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.types.stream_groups import Consumer, ConsumerGroup
 from shoal.node.dataset.types.stream_ids import ID_BYTES, format_id, parse_range_start, parse_strict_id
@@ -27,15 +27,15 @@ DEFAULT_AUTOCLAIM_COUNT = 100
 LOOKED_AT_PER_CLAIM = 10
 """XAUTOCLAIM scans at most COUNT times this number of entries."""
 ADDRESS_BITS = 47
-"""A process has no more memory than these can tell apart."""
+"""The width of a process's address space."""
 
 _JUST_IDS = Arg("justid", "pure-token", token="JUSTID", optional=True)
-_GREATEST_COUNT = INT64_MAX // 16
+_MAX_COUNT = INT64_MAX // 16
 
 
 @dataclass(slots=True)
 class _Claim:
-    """Who claims from whom, and what becomes of an entry claimed."""
+    """The state of one XCLAIM or XAUTOCLAIM."""
 
     call: Call
     key: bytes
@@ -46,7 +46,7 @@ class _Claim:
     min_idle_ms: int
     delivered_ms: int
     deliveries: int | None = None
-    """None: as many as there were, and one more unless only ids are returned."""
+    """The delivery count to set. With None, it is incremented unless JUSTID is given."""
     just_ids: bool = False
     consumer: Consumer = field(init=False)
     is_new: bool = field(init=False)
@@ -56,17 +56,17 @@ class _Claim:
         self.consumer = seen_consumer(self.call, self.key, self.group, self.consumer_name)
 
     def finish(self) -> None:
-        """A new consumer exists on replicas too, even if it got nothing."""
+        """Propagate a new consumer, even if it claimed nothing."""
         if self.is_new:
             propagate_consumer(self.call, self.key, self.group_name, self.consumer)
 
     def is_idle(self, entry_id: int) -> bool:
-        """Whether a pending entry was not delivered for as long as it takes."""
+        """Whether a pending entry has reached the minimum idle time."""
         pending = self.group.pending[entry_id]
         return not self.min_idle_ms or self.call.now_ms - pending.delivered_ms >= self.min_idle_ms
 
     def take(self, entry_id: int) -> Reply:
-        """Give an entry that is there to the consumer; returns what the client is shown."""
+        """Claim an existing entry and return its part of the reply."""
         pending = self.group.deliver(entry_id, self.consumer, self.delivered_ms)
         self.consumer.active_ms = self.call.now_ms
         if self.deliveries is not None:
@@ -77,10 +77,10 @@ class _Claim:
         if self.just_ids:
             return format_id(entry_id)
         entry = self.stream.get(entry_id)
-        return None if entry is None else shown((entry,))[0]
+        return None if entry is None else format_entries((entry,))[0]
 
     def forget(self, entry_id: int) -> None:
-        """An entry is gone from the stream: nobody can have it any more."""
+        """Remove a pending entry that was deleted from the stream."""
         pending = self.group.pending[entry_id]
         propagate_claim(self.call, self.key, self.group_name, self.group, entry_id, pending)
         self.group.forget(entry_id)
@@ -92,8 +92,8 @@ class _Claim:
     flags=Flag.WRITE | Flag.FAST,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)) for each entry named, of N pending in the group.",
-    summary="Makes entries pending for another consumer, as if they had been delivered to it.",
+    complexity="O(M*log(N)) for M given ids and N pending entries.",
+    summary="Transfers pending entries to a consumer by id.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -110,13 +110,13 @@ class _Claim:
     ),
     tips=("nondeterministic_output",),
 )
-def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, *words: bytes) -> Reply:
+def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, *args: bytes) -> Reply:
     stream = call.db.change_as(key, Stream)
     group = find_group(stream, key, name)
     assert stream is not None
     idle_ms = max(require_integer(min_idle_ms, "ERR Invalid min-idle-time argument for XCLAIM"), 0)
-    ids = _leading_ids(words)
-    options = _parse_claim_options(words[len(ids) :], call.now_ms)
+    ids = _leading_ids(args)
+    options = _parse_claim_options(args[len(ids) :], call.now_ms)
     claim = _Claim(call, key, stream, name, group, consumer, idle_ms, options.delivered_ms)
     claim.deliveries, claim.just_ids = options.deliveries, options.just_ids
     propagate_nothing_else(call)
@@ -137,12 +137,12 @@ def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: by
     return claimed
 
 
-def _leading_ids(words: tuple[bytes, ...]) -> list[int]:
-    """The ids up to the first word that is none."""
+def _leading_ids(args: tuple[bytes, ...]) -> list[int]:
+    """Parse arguments as ids until one is not an id."""
     ids: list[int] = []
-    for word in words:
+    for arg in args:
         try:
-            ids.append(parse_strict_id(word))
+            ids.append(parse_strict_id(arg))
         except CommandError:
             break
     return ids
@@ -157,12 +157,12 @@ class _ClaimOptions:
     just_ids: bool = False
 
 
-def _parse_claim_options(words: tuple[bytes, ...], now_ms: int) -> _ClaimOptions:
+def _parse_claim_options(args: tuple[bytes, ...], now_ms: int) -> _ClaimOptions:
     options = _ClaimOptions(now_ms)
     delivered_ms = -1
-    rest = iter(words)
-    for word in rest:
-        option = word.upper()
+    rest = iter(args)
+    for arg in rest:
+        option = arg.upper()
         if option == b"FORCE":
             options.force = True
             continue
@@ -171,7 +171,7 @@ def _parse_claim_options(words: tuple[bytes, ...], now_ms: int) -> _ClaimOptions
             continue
         value = next(rest, None)
         if value is None or option not in _OPTIONS_WITH_VALUE:
-            raise CommandError(b"ERR Unrecognized XCLAIM option '%b'" % word)
+            raise CommandError(b"ERR Unrecognized XCLAIM option '%b'" % arg)
         if option == b"LASTID":
             options.last_id = parse_strict_id(value)
             continue
@@ -194,8 +194,8 @@ _OPTIONS_WITH_VALUE = frozenset({b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"})
     flags=Flag.WRITE | Flag.FAST,
     group="stream",
     since="6.2.0",
-    complexity="O(log(N)+M) for M entries looked at, of N pending in the group.",
-    summary="Makes entries that were idle long enough pending for another consumer, so many at a time.",
+    complexity="O(log(N)+M) for M entries scanned and N pending entries.",
+    summary="Transfers a batch of idle pending entries to a consumer.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(
         key_arg(),
@@ -210,46 +210,46 @@ _OPTIONS_WITH_VALUE = frozenset({b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"})
     history=(("7.0.0", "Also returns what it found pending and gone from the stream."),),
 )
 def xautoclaim(
-    call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, start: bytes, *words: bytes
+    call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, start: bytes, *args: bytes
 ) -> Reply:
     idle_ms = max(require_integer(min_idle_ms, "ERR Invalid min-idle-time argument for XAUTOCLAIM"), 0)
     first = parse_range_start(start)
-    count, just_ids = _parse_autoclaim_options(words)
+    count, just_ids = _parse_autoclaim_options(args)
     stream = call.db.change_as(key, Stream)
     group = find_group(stream, key, name)
     assert stream is not None
-    if count * ID_BYTES >> ADDRESS_BITS:  # what Redis then cannot allocate, whatever the machine has
+    if count * ID_BYTES >> ADDRESS_BITS:  # Redis cannot allocate this on any machine
         raise CommandError("ERR Insufficient memory, failed allocating transient memory, COUNT too high.")
     claim = _Claim(call, key, stream, name, group, consumer, idle_ms, call.now_ms, just_ids=just_ids)
     propagate_nothing_else(call)
     claimed: list[Reply] = []
-    gone: list[Reply] = []
+    deleted: list[Reply] = []
     attempts = count * LOOKED_AT_PER_CLAIM
     position = group.pending.bisect_left(first)
-    while position < len(group.pending) and attempts and len(claimed) + len(gone) < count:
+    while position < len(group.pending) and attempts and len(claimed) + len(deleted) < count:
         attempts -= 1
         entry_id = group.pending.peekitem(position)[0]
         if not stream.has(entry_id):
             claim.forget(entry_id)
-            gone.append(format_id(entry_id))
+            deleted.append(format_id(entry_id))
             continue
         position += 1
         if claim.is_idle(entry_id):
             claimed.append(claim.take(entry_id))
     claim.finish()
     following = group.pending.peekitem(position)[0] if position < len(group.pending) else 0
-    return [format_id(following), claimed, gone]
+    return [format_id(following), claimed, deleted]
 
 
-def _parse_autoclaim_options(words: tuple[bytes, ...]) -> tuple[int, bool]:
+def _parse_autoclaim_options(args: tuple[bytes, ...]) -> tuple[int, bool]:
     """COUNT and JUSTID."""
     count, just_ids = DEFAULT_AUTOCLAIM_COUNT, False
-    rest = iter(words)
-    for word in rest:
-        option = word.upper()
+    rest = iter(args)
+    for arg in rest:
+        option = arg.upper()
         if option == b"COUNT" and (value := next(rest, None)) is not None:
             count = require_integer(value, "ERR COUNT must be > 0")
-            if not 1 <= count <= _GREATEST_COUNT:
+            if not 1 <= count <= _MAX_COUNT:
                 raise CommandError("ERR COUNT must be > 0")
         elif option == b"JUSTID":
             just_ids = True

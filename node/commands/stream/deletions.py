@@ -33,14 +33,14 @@ _IDS = block("ids", Arg("numids", "integer"), Arg("id", multiple=True), token="I
     flags=Flag.WRITE | Flag.FAST,
     group="stream",
     since="8.2.0",
-    complexity="O(log(N)+G) for each entry named, in a stream of N entries and G groups.",
-    summary="Deletes entries, if asked only acknowledged ones or with their references in all groups.",
+    complexity="O(log(N)+G) per id, for a stream of N entries and G groups.",
+    summary="Deletes stream entries, with a policy for those that groups still reference.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), policy_arg(), _IDS),
 )
-def xdelex(call: Call, key: bytes, *words: bytes) -> Reply:
+def xdelex(call: Call, key: bytes, *args: bytes) -> Reply:
     stream = call.db.change_as(key, Stream)
-    policy, texts = _parse(words)
+    policy, texts = _parse(args)
     if stream is None:
         return [NOT_FOUND] * len(texts)
     return _delete(call, key, stream, [parse_strict_id(text) for text in texts], policy)
@@ -52,14 +52,14 @@ def xdelex(call: Call, key: bytes, *words: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="stream",
     since="8.2.0",
-    complexity="O(log(N)+G) for each entry named, in a stream of N entries and G groups.",
+    complexity="O(log(N)+G) per id, for a stream of N entries and G groups.",
     summary="Acknowledges entries for a group and deletes them.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE | KeyUse.DELETE),
     arguments=(key_arg(), Arg("group"), policy_arg(), _IDS),
 )
-def xackdel(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
+def xackdel(call: Call, key: bytes, name: bytes, *args: bytes) -> Reply:
     stream = call.db.change_as(key, Stream)
-    policy, texts = _parse(words)
+    policy, texts = _parse(args)
     if stream is None or name not in stream.groups:
         return [NOT_FOUND] * len(texts)
     ids = [parse_strict_id(text) for text in texts]
@@ -73,7 +73,7 @@ def xackdel(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
 
 
 def _delete(call: Call, key: bytes, stream: Stream, ids: Sequence[int], policy: bytes) -> list[Reply]:
-    """Delete the entries that the policy allows to; returns the result for each id."""
+    """Delete the entries that the policy allows, and return the result for each id."""
     if policy == DELREF:
         delete_references(call, key, stream, ids)
     results: list[Reply] = []
@@ -92,21 +92,21 @@ def _delete(call: Call, key: bytes, stream: Stream, ids: Sequence[int], policy: 
     return results
 
 
-def _parse(words: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
+def _parse(args: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
     """The policy and the ids, which may come in either order."""
     policy: bytes | None = None
     ids: Sequence[bytes] = ()
     position = 0
-    while position < len(words):
-        word = words[position].upper()
+    while position < len(args):
+        arg = args[position].upper()
         position += 1
-        if word in POLICIES and policy is None:
-            policy = word
-        elif word == b"IDS" and position < len(words):
-            count = parse_integer(words[position])
+        if arg in POLICIES and policy is None:
+            policy = arg
+        elif arg == b"IDS" and position < len(args):
+            count = parse_integer(args[position])
             if count is None or count < 1:
                 raise CommandError("ERR Number of IDs must be a positive integer")
-            ids = words[position + 1 : position + 1 + count]
+            ids = args[position + 1 : position + 1 + count]
             if len(ids) < count:
                 raise CommandError("ERR The `numids` parameter must match the number of arguments")
             position += 1 + count

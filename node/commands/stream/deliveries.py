@@ -1,8 +1,7 @@
-"""What commands of consumer groups have in common: who reads, what becomes pending, how replicas hear of it.
+"""Helpers for consumer group commands: finding groups and consumers, and propagating deliveries.
 
-A command that gives entries to a consumer depends on the time and on what was there, so it is propagated as
-what it came to: an XCLAIM for each entry, that forces it to be pending with this time and this count, and
-names the group's last id besides.
+A delivery depends on the time and on existing data, so its result is propagated instead of the command. Each
+entry becomes an XCLAIM FORCE with the delivery time, the delivery count and the group's last id.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from shoal.node.resp.replies import CommandError, quoted
 
 
 def find_group(stream: Stream | None, key: bytes, name: bytes, where: str = "") -> ConsumerGroup:
-    """A group that must be there, as must its stream. `where` ends the error's text."""
+    """Return a group, or raise NOGROUP if it or the stream is missing. `where` ends the error text."""
     group = None if stream is None else stream.groups.get(name)
     if group is None:
         text = b"NOGROUP No such key '%b' or consumer group '%b'" % (quoted(key), quoted(name))
@@ -24,7 +23,7 @@ def find_group(stream: Stream | None, key: bytes, name: bytes, where: str = "") 
 
 
 def seen_consumer(call: Call, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
-    """The consumer of this name, which is there from now on and was just seen."""
+    """Return a consumer, created if needed, and update its seen time."""
     consumer = group.consumers.get(name)
     if consumer is None:
         return add_consumer(call, key, group, name)
@@ -33,20 +32,20 @@ def seen_consumer(call: Call, key: bytes, group: ConsumerGroup, name: bytes) -> 
 
 
 def add_consumer(call: Call, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
-    """A new consumer."""
+    """Create a consumer and emit the keyspace event."""
     call.db.changed_unwatched(key, "xgroup-createconsumer")
     return group.add_consumer(name, call.now_ms)
 
 
 def propagate_nothing_else(call: Call) -> None:
-    """Send replicas what is propagated from here on, but not the command itself."""
+    """Suppress the original command, so that only explicit `propagate` calls reach replicas."""
     call.propagated = []
 
 
 def propagate_claim(
     call: Call, key: bytes, name: bytes, group: ConsumerGroup, entry_id: int, pending: PendingEntry
 ) -> None:
-    """An entry is pending as it says."""
+    """Propagate the state of a pending entry."""
     call.db.changed_unwatched(key)
     if group.is_read_by_delivery:
         call.wake_waiters(key)  # a client that is blocked with CLAIM may get this entry
@@ -58,13 +57,13 @@ def propagate_claim(
 
 
 def propagate_consumer(call: Call, key: bytes, name: bytes, consumer: Consumer) -> None:
-    """A consumer is new. If an entry is pending for it, the XCLAIM of that entry creates it."""
+    """Propagate a new consumer, unless the XCLAIM of a pending entry already creates it."""
     if not consumer.pending:
         call.propagate(b"XGROUP", b"CREATECONSUMER", key, name, consumer.name)
 
 
 def propagate_group(call: Call, key: bytes, name: bytes, group: ConsumerGroup) -> None:
-    """A group has read up to its last id. XCLAIM does not carry the count of entries read."""
+    """Propagate a group's last id and its count of entries read, which XCLAIM does not carry."""
     call.db.changed_unwatched(key)
     read = -1 if group.entries_read is None else group.entries_read
     call.propagate(b"XGROUP", b"SETID", key, name, format_id(group.last_id), b"ENTRIESREAD", b"%d" % read)

@@ -1,4 +1,4 @@
-"""Commands on a stream's entries: adding, counting, deleting, trimming."""
+"""XADD, XLEN, XDEL, XTRIM and XSETID."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ _ZERO = NewId(0, 0)
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="stream",
     since="5.0.0",
-    complexity="O(1), and O(N) where N entries are trimmed.",
-    summary="Appends an entry to a stream, and trims it if asked to.",
+    complexity="O(1), plus O(N) for N entries trimmed.",
+    summary="Appends an entry to a stream, with optional trimming.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -49,9 +49,9 @@ _ZERO = NewId(0, 0)
     ),
 )
 def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
-    """Nearly every one has the next id and no options: those take two thirds of the time of the others."""
+    """The common case, `*` without options, has a fast path."""
     if id_or_option != b"*" or len(pairs) % 2:
-        return _add_as_asked(call, key, (id_or_option, *pairs))
+        return _add_with_options(call, key, (id_or_option, *pairs))
     db = call.db
     stream = db.change_as(key, Stream)
     if stream is None:
@@ -59,7 +59,7 @@ def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
         db.set(key, stream)
     keyspace = db.keyspace
     text = stream.append_next(keyspace.now_ms, pairs, call.encoding_limits.stream_nodes)
-    keyspace.changes += 1  # `changed`, on the spot
+    keyspace.changes += 1  # `changed`, inlined
     if keyspace.has_listeners or db.watchers:
         db.announce(key, "xadd")
     if keyspace.is_propagating:
@@ -67,13 +67,13 @@ def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
     return text
 
 
-def _add_as_asked(call: Call, key: bytes, words: tuple[bytes, ...]) -> Reply:
+def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
     """XADD with any id and options."""
-    options = NO_TRIMMING if words[0][:1].isdigit() else parse_trim_options(words, for_xadd=True)
-    given = parse_new_id(words[options.size]) if options.size < len(words) else AUTOMATIC
+    options = NO_TRIMMING if args[0][:1].isdigit() else parse_trim_options(args, for_xadd=True)
+    given = parse_new_id(args[options.size]) if options.size < len(args) else AUTOMATIC
     check_trim_strategy(options, needed=False)
     trim = options.trim(call)
-    pairs = words[options.size + 1 :]
+    pairs = args[options.size + 1 :]
     if not pairs or len(pairs) % 2:
         raise CommandError("ERR wrong number of arguments for 'xadd' command")
     if given == _ZERO:
@@ -96,7 +96,7 @@ def _add_as_asked(call: Call, key: bytes, words: tuple[bytes, ...]) -> Reply:
     if trim is not None and stream.trim(trim):
         call.db.announce(key, "xtrim")
     if call.keyspace.is_propagating and (options.approximate or options.newer_at or given.sequence is None):
-        exact = options.rewritten(words[: options.size], stream)
+        exact = options.rewritten(args[: options.size], stream)
         call.propagate(b"XADD", key, *exact, text, *pairs)
     return text
 
@@ -123,8 +123,8 @@ def xlen(call: Call, key: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)) for each entry named, in a stream of N.",
-    summary="Deletes entries and returns how many there were.",
+    complexity="O(M*log(N)) for M given ids and a stream of N entries.",
+    summary="Deletes stream entries and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), Arg("id", multiple=True)),
 )
@@ -145,15 +145,15 @@ def xdel(call: Call, key: bytes, *ids: bytes) -> Reply:
     flags=Flag.WRITE,
     group="stream",
     since="5.0.0",
-    complexity="O(N) where N entries are dropped, most of them whole nodes at a time.",
-    summary="Drops a stream's oldest entries.",
+    complexity="O(N) for N entries deleted, mostly a whole node at a time.",
+    summary="Deletes a stream's oldest entries.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), trim_args(policy_arg(), optional=False)),
     tips=("nondeterministic_output",),
     history=(("6.2.0", "Knows `MINID` and `LIMIT`."), ("8.2.0", "Knows `KEEPREF`, `DELREF` and `ACKED`.")),
 )
-def xtrim(call: Call, key: bytes, *words: bytes) -> Reply:
-    options = parse_trim_options(words, for_xadd=False)
+def xtrim(call: Call, key: bytes, *args: bytes) -> Reply:
+    options = parse_trim_options(args, for_xadd=False)
     check_trim_strategy(options, needed=True)
     trim = options.trim(call)
     assert trim is not None
@@ -163,7 +163,7 @@ def xtrim(call: Call, key: bytes, *words: bytes) -> Reply:
     if options.policy != KEEPREF:
         dropped = trim_by_policy(call, key, stream, trim, options.policy)
     elif dropped := stream.trim(trim):
-        call.propagate(b"XTRIM", key, *options.rewritten(words, stream))
+        call.propagate(b"XTRIM", key, *options.rewritten(args, stream))
     if dropped:
         call.db.changed(key, "xtrim", dropped)
     return dropped
@@ -176,7 +176,7 @@ def xtrim(call: Call, key: bytes, *words: bytes) -> Reply:
     group="stream",
     since="5.0.0",
     complexity="O(1)",
-    summary="Sets what a stream knows of its past: its last id and its counters. For replication.",
+    summary="Sets a stream's last id and counters, for replication.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -186,9 +186,9 @@ def xtrim(call: Call, key: bytes, *words: bytes) -> Reply:
     ),
     history=(("7.0.0", "Knows `ENTRIESADDED` and `MAXDELETEDID`."),),
 )
-def xsetid(call: Call, key: bytes, last_id: bytes, *words: bytes) -> Reply:
+def xsetid(call: Call, key: bytes, last_id: bytes, *args: bytes) -> Reply:
     new_id = parse_strict_id(last_id)
-    entries_added, max_deleted_id = _parse_setid_options(new_id, words)
+    entries_added, max_deleted_id = _parse_setid_options(new_id, args)
     stream = call.db.change_as(key, Stream)
     if stream is None:
         raise CommandError("ERR no such key")
@@ -209,13 +209,13 @@ def xsetid(call: Call, key: bytes, last_id: bytes, *words: bytes) -> Reply:
     return OK
 
 
-def _parse_setid_options(new_id: int, words: tuple[bytes, ...]) -> tuple[int | None, int]:
+def _parse_setid_options(new_id: int, args: tuple[bytes, ...]) -> tuple[int | None, int]:
     """ENTRIESADDED, None if it is not given, and MAXDELETEDID, 0 if it is not given."""
     entries_added: int | None = None
     max_deleted_id = 0
-    rest = iter(words)
-    for word in rest:
-        name, value = word.upper(), next(rest, None)
+    rest = iter(args)
+    for arg in rest:
+        name, value = arg.upper(), next(rest, None)
         if name == b"ENTRIESADDED" and value is not None:
             entries_added = require_integer(value)
             if entries_added < 0:

@@ -1,4 +1,4 @@
-"""What XREADGROUP gives a consumer from one stream: its own pending entries, idle ones, and new ones."""
+"""XREADGROUP on one stream: the consumer's pending entries, idle entries to claim, and new entries."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from shoal.node.commands.stream.deliveries import (
     propagate_group,
     seen_consumer,
 )
-from shoal.node.commands.stream.ranges import shown
+from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.commands.stream.read_options import NEW_ENTRIES, ReadRequest
 from shoal.node.dataset.types.stream_ids import format_id
 from shoal.node.dataset.types.streams import Entry, Stream
@@ -19,7 +19,7 @@ from shoal.node.resp.replies import NULL_ARRAY, Reply
 
 
 class GroupRead:
-    """One consumer's read of one stream. The consumer exists from now on, even if it gets nothing."""
+    """One consumer's read of one stream. Creates the consumer even if it receives nothing."""
 
     __slots__ = ("_call", "_consumer", "_group", "_is_new", "_key", "_request", "_stream")
 
@@ -43,7 +43,7 @@ class GroupRead:
     def _claimed_and_new(self) -> list[Reply]:
         count, min_idle_ms = self._request.count, self._request.min_idle_ms
         if min_idle_ms is None:
-            return shown(self._new(count))
+            return format_entries(self._new(count))
         found = self._claimed(min_idle_ms)
         for entry_id, pairs in self._new(None if count is None else count - len(found)):
             found.append([format_id(entry_id), pairs, 0, 0])
@@ -90,5 +90,5 @@ class GroupRead:
             else:
                 pending = self._group.deliver(entry_id, consumer, call.now_ms)
                 pending.deliveries = pending.next_count
-                found += shown((entry,))
+                found += format_entries((entry,))
         return found

@@ -1,4 +1,4 @@
-"""XGROUP: making and removing consumer groups and their consumers."""
+"""XGROUP, which manages consumer groups and their consumers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ NO_KEY = (
     " MKSTREAM option to create an empty stream automatically."
 )
 
-container("XGROUP", group="stream", since="5.0.0", summary="Holds the commands that manage consumer groups.")
+container(
+    "XGROUP", group="stream", since="5.0.0", summary="Groups the subcommands that manage consumer groups."
+)
 help_command("XGROUP", since="5.0.0")
 
 
@@ -35,13 +37,13 @@ help_command("XGROUP", since="5.0.0")
     group="stream",
     since="5.0.0",
     complexity="O(1)",
-    summary="Creates a consumer group that reads what follows an id.",
+    summary="Adds a consumer group that starts reading after an id.",
     keys=_INSERT,
     arguments=(*_GROUP, _ID, Arg("mkstream", "pure-token", token="MKSTREAM", optional=True), _ENTRIES_READ),
     history=(("7.0.0", "Knows `ENTRIESREAD`."),),
 )
-def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *words: bytes) -> Reply:
-    options = _parse_options(words, "CREATE")
+def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
+    options = _parse_options(args, "CREATE")
     stream = call.db.change_as(key, Stream)
     if stream is None and not options.make_stream:
         raise CommandError(NO_KEY)
@@ -68,13 +70,13 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *words: b
     group="stream",
     since="5.0.0",
     complexity="O(1)",
-    summary="Lets a group go on reading behind another id.",
+    summary="Moves a consumer group's read position to an id.",
     keys=(key_at(2, KeyUse.RW | KeyUse.UPDATE),),
     arguments=(*_GROUP, _ID, _ENTRIES_READ),
     history=(("7.0.0", "Knows `ENTRIESREAD`."),),
 )
-def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *words: bytes) -> Reply:
-    options = _parse_options(words, "SETID")
+def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
+    options = _parse_options(args, "SETID")
     stream = _existing_stream(call, key)
     group = _existing_group(stream, key, name)
     group.last_id = stream.last_id if last_id == b"$" else parse_id(last_id)
@@ -90,7 +92,7 @@ def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *words: by
     group="stream",
     since="5.0.0",
     complexity="O(N) for N entries pending in the group.",
-    summary="Removes a consumer group.",
+    summary="Removes a consumer group and its pending entries.",
     keys=_DELETE,
     arguments=_GROUP,
 )
@@ -98,7 +100,7 @@ def xgroup_destroy(call: Call, key: bytes, name: bytes) -> Reply:
     stream = _existing_stream(call, key)
     if stream.groups.pop(name, None) is None:
         return 0
-    call.db.changed(key, "xgroup-destroy")  # so that those who wait in the group hear of it
+    call.db.changed(key, "xgroup-destroy")  # wakes the clients that are blocked on the group
     return 1
 
 
@@ -109,7 +111,7 @@ def xgroup_destroy(call: Call, key: bytes, name: bytes) -> Reply:
     group="stream",
     since="6.2.0",
     complexity="O(1)",
-    summary="Creates a consumer of a group.",
+    summary="Adds a consumer to a group.",
     keys=_INSERT,
     arguments=_CONSUMER,
 )
@@ -127,8 +129,8 @@ def xgroup_createconsumer(call: Call, key: bytes, name: bytes, consumer: bytes) 
     flags=Flag.WRITE,
     group="stream",
     since="5.0.0",
-    complexity="O(N*log(P)) for N entries pending for the consumer, of P in its group.",
-    summary="Removes a consumer and what is pending for it.",
+    complexity="O(N*log(P)) for N pending entries of the consumer and P of the group.",
+    summary="Removes a consumer and its pending entries.",
     keys=_DELETE,
     arguments=_CONSUMER,
 )
@@ -149,11 +151,11 @@ class _Options:
     entries_read: int | None = None
 
 
-def _parse_options(words: tuple[bytes, ...], subcommand: str) -> _Options:
+def _parse_options(args: tuple[bytes, ...], subcommand: str) -> _Options:
     options = _Options()
-    rest = iter(words)
-    for word in rest:
-        name = word.upper()
+    rest = iter(args)
+    for arg in rest:
+        name = arg.upper()
         if name == b"MKSTREAM" and subcommand == "CREATE":
             options.make_stream = True
         elif name == b"ENTRIESREAD" and (count := next(rest, None)) is not None:

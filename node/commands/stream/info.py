@@ -1,4 +1,4 @@
-"""XINFO: streams, groups and consumers from the inside."""
+"""XINFO, which reports on streams, groups and consumers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, key_at, token
-from shoal.node.commands.stream.ranges import shown
+from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.dataset.algorithms.numbers import as_int64, require_integer
 from shoal.node.dataset.types.stream_groups import Consumer, ConsumerGroup
 from shoal.node.dataset.types.stream_ids import format_id
@@ -19,7 +19,7 @@ DEFAULT_FULL_COUNT = 10
 _WRONG_FULL = "ERR unknown subcommand or wrong number of arguments for 'STREAM'. Try XINFO HELP."
 _KEY = (key_at(2, KeyUse.RO | KeyUse.ACCESS),)
 
-container("XINFO", group="stream", since="5.0.0", summary="Holds the commands that look into streams.")
+container("XINFO", group="stream", since="5.0.0", summary="Groups the subcommands that inspect streams.")
 help_command("XINFO", since="5.0.0")
 
 
@@ -29,8 +29,8 @@ help_command("XINFO", since="5.0.0")
     flags=Flag.READONLY,
     group="stream",
     since="5.0.0",
-    complexity="O(1); with FULL, O(N) where N entries, groups, consumers and pending entries are shown.",
-    summary="Tells about a stream, with FULL also about its groups and their consumers.",
+    complexity="O(1), or with FULL O(N) for N entries, groups, consumers and pending entries returned.",
+    summary="Returns a stream's metadata, and with FULL its entries, groups and consumers.",
     keys=_KEY,
     arguments=(
         key_arg(),
@@ -50,10 +50,10 @@ help_command("XINFO", since="5.0.0")
         ("7.2.0", "Tells `active-time`."),
     ),
 )
-def xinfo_stream(call: Call, key: bytes, *words: bytes) -> Reply:
+def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
     stream = _existing_stream(call, key)
-    count = _parse_full(words) if words else None
-    about: dict[bytes, Reply] = {
+    count = _parse_full(args) if args else None
+    info: dict[bytes, Reply] = {
         b"length": len(stream),
         b"radix-tree-keys": len(stream.nodes),
         b"radix-tree-nodes": stream.radix_nodes,
@@ -63,27 +63,27 @@ def xinfo_stream(call: Call, key: bytes, *words: bytes) -> Reply:
         b"recorded-first-entry-id": format_id(stream.first_id),
     }
     if count is None:
-        about[b"groups"] = len(stream.groups)
-        about[b"first-entry"] = next(iter(shown(stream.entries(), 1)), None)
-        about[b"last-entry"] = next(iter(shown(stream.entries_backwards(), 1)), None)
+        info[b"groups"] = len(stream.groups)
+        info[b"first-entry"] = next(iter(format_entries(stream.entries(), 1)), None)
+        info[b"last-entry"] = next(iter(format_entries(stream.entries_backwards(), 1)), None)
     else:
-        most = count or None
-        about[b"entries"] = shown(stream.entries(), most)
-        about[b"groups"] = [
-            _full_group(stream, name, group, most) for name, group in sorted(stream.groups.items())
+        limit = count or None
+        info[b"entries"] = format_entries(stream.entries(), limit)
+        info[b"groups"] = [
+            _full_group(stream, name, group, limit) for name, group in sorted(stream.groups.items())
         ]
-    return about
+    return info
 
 
-def _parse_full(words: tuple[bytes, ...]) -> int:
-    """`FULL [COUNT count]`: how many of everything to show, 0 for all."""
-    if words[0].upper() != b"FULL" or len(words) not in (1, 3):
+def _parse_full(args: tuple[bytes, ...]) -> int:
+    """Parse `FULL [COUNT count]` into the limit for each list, 0 for none."""
+    if args[0].upper() != b"FULL" or len(args) not in (1, 3):
         raise CommandError(_WRONG_FULL)
-    if len(words) == 1:
+    if len(args) == 1:
         return DEFAULT_FULL_COUNT
-    if words[1].upper() != b"COUNT":
+    if args[1].upper() != b"COUNT":
         raise CommandError(_WRONG_FULL)
-    count = require_integer(words[2])
+    count = require_integer(args[2])
     return DEFAULT_FULL_COUNT if count < 0 else count
 
 
@@ -124,7 +124,7 @@ def _full_consumer(consumer: Consumer, count: int | None) -> Reply:
     group="stream",
     since="5.0.0",
     complexity="O(N*log(N)) for N groups.",
-    summary="Tells about the groups of a stream.",
+    summary="Returns the position and lag of each group of a stream.",
     keys=_KEY,
     arguments=(key_arg(),),
     history=(("7.0.0", "Tells `entries-read` and `lag`."),),
@@ -151,7 +151,7 @@ def xinfo_groups(call: Call, key: bytes) -> Reply:
     group="stream",
     since="5.0.0",
     complexity="O(N*log(N)) for N consumers.",
-    summary="Tells about the consumers of a group.",
+    summary="Returns the pending count and idle time of each consumer in a group.",
     keys=_KEY,
     arguments=(key_arg(), Arg("group")),
     tips=("nondeterministic_output",),

@@ -1,4 +1,4 @@
-"""Commands on what was delivered to a group's consumers and is not acknowledged yet."""
+"""XACK and XPENDING."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
     flags=Flag.WRITE | Flag.FAST,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)) for each entry named, of N pending.",
-    summary="Acknowledges entries, which are pending no more, and returns how many were.",
+    complexity="O(M*log(N)) for M given ids and N pending entries.",
+    summary="Acknowledges entries and returns how many were pending.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("group"), Arg("id", multiple=True)),
 )
@@ -45,9 +45,8 @@ def xack(call: Call, key: bytes, name: bytes, *ids: bytes) -> Reply:
     flags=Flag.READONLY,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)+M) for M entries returned, or looked at for their idle time, of N pending; "
-    "O(C*log(C)) for the summary of C consumers.",
-    summary="Returns what is pending in a group, as a summary or entry by entry.",
+    complexity="O(log(N)+M) to scan M of N pending entries, O(C*log(C)) to summarize C consumers.",
+    summary="Returns a summary or a list of a group's pending entries.",
     keys=one_key(KeyUse.RO | KeyUse.ACCESS),
     arguments=(
         key_arg(),
@@ -65,8 +64,8 @@ def xack(call: Call, key: bytes, name: bytes, *ids: bytes) -> Reply:
     tips=("nondeterministic_output",),
     history=(("6.2.0", "Knows `IDLE`, and ranges may leave out their ends."),),
 )
-def xpending(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
-    filters = _parse_filters(words) if words else None
+def xpending(call: Call, key: bytes, name: bytes, *args: bytes) -> Reply:
+    filters = _parse_filters(args) if args else None
     group = find_group(call.db.read_as(key, Stream), key, name)
     return _summary(group) if filters is None else _listing(call, group, filters)
 
@@ -82,19 +81,19 @@ class _Filters:
     consumer: bytes | None
 
 
-def _parse_filters(words: tuple[bytes, ...]) -> _Filters:
+def _parse_filters(args: tuple[bytes, ...]) -> _Filters:
     """`[IDLE ms] start end count [consumer]`."""
-    if not 3 <= len(words) <= 6:
+    if not 3 <= len(args) <= 6:
         raise CommandError(SYNTAX_ERROR)
     idle_ms = 0
-    if words[0].upper() == b"IDLE":
-        idle_ms = require_integer(words[1])
-        if len(words) < 5:
+    if args[0].upper() == b"IDLE":
+        idle_ms = require_integer(args[1])
+        if len(args) < 5:
             raise CommandError(SYNTAX_ERROR)
-        words = words[2:]
-    count = max(require_integer(words[2]), 0)
-    start, end = parse_range_start(words[0]), parse_range_end(words[1])
-    return _Filters(start, end, count, idle_ms, words[3] if len(words) > 3 else None)
+        args = args[2:]
+    count = max(require_integer(args[2]), 0)
+    start, end = parse_range_start(args[0]), parse_range_end(args[1])
+    return _Filters(start, end, count, idle_ms, args[3] if len(args) > 3 else None)
 
 
 def _summary(group: ConsumerGroup) -> Reply:

@@ -1,4 +1,4 @@
-"""Commands that read a stream's entries by their ids, forwards and backwards."""
+"""XRANGE and XREVRANGE."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ _HISTORY = (("6.2.0", "Ranges may leave out their ends: `(id`."),)
     flags=Flag.READONLY,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)+M) for M entries returned, from a stream of N.",
-    summary="Returns the entries of a range of ids.",
+    complexity="O(log(N)+M) for M entries returned from a stream of N.",
+    summary="Returns the stream entries between two ids.",
     keys=one_key(KeyUse.RO | KeyUse.ACCESS),
     arguments=(key_arg(), Arg("start"), Arg("end"), _COUNT),
     history=_HISTORY,
 )
-def xrange(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
-    return _range(call, key, start, end, words, backwards=False)
+def xrange(call: Call, key: bytes, start: bytes, end: bytes, *args: bytes) -> Reply:
+    return _range(call, key, start, end, args, backwards=False)
 
 
 @command(
@@ -40,25 +40,25 @@ def xrange(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> R
     flags=Flag.READONLY,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)+M) for M entries returned, from a stream of N.",
-    summary="Returns the entries of a range of ids, the greatest id first.",
+    complexity="O(log(N)+M) for M entries returned from a stream of N.",
+    summary="Returns the stream entries between two ids, newest first.",
     keys=one_key(KeyUse.RO | KeyUse.ACCESS),
     arguments=(key_arg(), Arg("end"), Arg("start"), _COUNT),
     history=_HISTORY,
 )
-def xrevrange(call: Call, key: bytes, end: bytes, start: bytes, *words: bytes) -> Reply:
-    return _range(call, key, start, end, words, backwards=True)
+def xrevrange(call: Call, key: bytes, end: bytes, start: bytes, *args: bytes) -> Reply:
+    return _range(call, key, start, end, args, backwards=True)
 
 
 def _range(
-    call: Call, key: bytes, start: bytes, end: bytes, words: tuple[bytes, ...], *, backwards: bool
+    call: Call, key: bytes, start: bytes, end: bytes, args: tuple[bytes, ...], *, backwards: bool
 ) -> Reply:
     first, last = parse_range_start(start), parse_range_end(end)
     count: int | None = None
-    rest = iter(words)
-    for word in rest:
+    rest = iter(args)
+    for arg in rest:
         value = next(rest, None)
-        if word.upper() != b"COUNT" or value is None:
+        if arg.upper() != b"COUNT" or value is None:
             raise CommandError(SYNTAX_ERROR)
         count = max(require_integer(value), 0)
     stream = call.db.read_as(key, Stream)
@@ -67,9 +67,13 @@ def _range(
     if count == 0:
         return NULL_ARRAY
     found = stream.entries_backwards(first, last) if backwards else stream.entries(first, last)
-    return shown(found, count)
+    return format_entries(found, count)
 
 
-def shown(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
-    """Entries as clients get them, as many as `count` says."""
+def format_entries(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
+    """Format up to `count` entries as a reply."""
     return [[format_id(entry_id), pairs] for entry_id, pairs in islice(entries, count)]
+
+
+# An alias for plug-ins.
+shown = format_entries

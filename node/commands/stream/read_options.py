@@ -1,4 +1,4 @@
-"""What XREAD and XREADGROUP are asked for."""
+"""Parses the arguments of XREAD and XREADGROUP."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import CommandError
 
 NEW_ENTRIES = MAX_ID
-"""What stands for the id `>`."""
+"""Represents the id `>`."""
 
 _OPERANDS = {b"BLOCK": 1, b"CLAIM": 1, b"COUNT": 1, b"GROUP": 2, b"NOACK": 0}
 """How many arguments follow each option that `parse_read` takes before STREAMS."""
@@ -21,7 +21,7 @@ _OPERANDS = {b"BLOCK": 1, b"CLAIM": 1, b"COUNT": 1, b"GROUP": 2, b"NOACK": 0}
 
 @dataclass(slots=True)
 class ReadRequest:
-    """What one XREAD or XREADGROUP asks for. `ids` are those read last: what follows is new."""
+    """The arguments of XREAD or XREADGROUP. Each stream is read after its id in `ids`."""
 
     count: int | None = None
     block_ms: int | None = None
@@ -29,16 +29,16 @@ class ReadRequest:
     group: bytes = b""
     consumer: bytes = b""
     no_ack: bool = False
-    """Nothing becomes pending."""
+    """NOACK: delivered entries do not become pending."""
     min_idle_ms: int | None = None
-    """With CLAIM: pending entries that have been idle for so long come before new ones."""
+    """With CLAIM: pending entries that have been idle this long come before new ones."""
     keys: Sequence[bytes] = ()
     texts: Sequence[bytes] = ()
     ids: list[int] = field(default_factory=list)
 
 
 def parse_read(words: Sequence[bytes], command_name: str, now_ms: int) -> ReadRequest:
-    """Read the options, up to the keys and as many ids behind STREAMS."""
+    """Parse the options, then the keys and ids after STREAMS."""
     request = ReadRequest()
     is_group = command_name == "XREADGROUP"
     position = 0
@@ -80,10 +80,10 @@ def parse_read(words: Sequence[bytes], command_name: str, now_ms: int) -> ReadRe
 
 
 def key_positions(argv: Sequence[bytes]) -> list[int]:
-    """Where the keys are. A search for STREAMS would not do: a group or consumer may have that name."""
+    """Locate the keys. Searching for STREAMS is not enough: a group or consumer may have that name."""
     position = 1
-    while position < len(argv) and (word := argv[position].upper()) in _OPERANDS:
-        position += 1 + _OPERANDS[word]
+    while position < len(argv) and (arg := argv[position].upper()) in _OPERANDS:
+        position += 1 + _OPERANDS[arg]
     count, is_unbalanced = divmod(len(argv) - position - 1, 2)
     if count < 1 or is_unbalanced or argv[position].upper() != b"STREAMS":
         return []
@@ -98,7 +98,7 @@ def _parse_min_idle(text: bytes) -> int:
 
 
 def id_read_last(text: bytes, stream: Stream | None) -> int:
-    """The id behind which XREAD reads."""
+    """Return the id after which XREAD starts."""
     if text == b"$":
         return 0 if stream is None else stream.last_id
     if text == b"+":
@@ -109,14 +109,14 @@ def id_read_last(text: bytes, stream: Stream | None) -> int:
 
 
 def id_before_last(stream: Stream | None) -> int:
-    """What `+` stands for, the last entry itself: all up to the one before it. Is there none, the next."""
+    """Resolve `+` so that the read returns the last entry, or the next one if the stream is empty."""
     if stream is None:
         return 0
     return stream.top_id - 1 if len(stream) else stream.last_id
 
 
 def id_to_read_for_group(text: bytes) -> int:
-    """The id behind which a consumer reads what it has not acknowledged, or NEW_ENTRIES."""
+    """Return the id after which a consumer rereads its pending entries, or NEW_ENTRIES for `>`."""
     if text in (b"$", b"+"):
         raise CommandError(_NO_HISTORY_FOR_GROUP.replace("$", text.decode()))
     return NEW_ENTRIES if text == b">" else parse_strict_id(text)

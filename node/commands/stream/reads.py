@@ -1,4 +1,4 @@
-"""XREAD and XREADGROUP: what is new in several streams, for a client alone or for a consumer of a group."""
+"""XREAD and XREADGROUP."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, block, key_arg
 from shoal.node.commands.stream.deliveries import find_group, propagate_nothing_else
 from shoal.node.commands.stream.group_reads import GroupRead
-from shoal.node.commands.stream.ranges import shown
+from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.commands.stream.read_options import (
     ReadRequest,
     id_read_last,
@@ -29,13 +29,13 @@ _STREAMS = block("streams", key_arg(multiple=True), Arg("id", multiple=True), to
     flags=Flag.READONLY | Flag.BLOCKING,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)+M) for each stream, of N entries, and M of them returned.",
-    summary="Returns the entries of several streams behind the ids given, and may wait for some.",
+    complexity="O(log(N)+M) per stream, for N entries and M returned.",
+    summary="Returns the entries after the given ids in several streams, optionally blocking.",
     keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, 1, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),),
     arguments=(_COUNT, _BLOCK, _STREAMS),
 )
-def xread(call: Call, *words: bytes) -> Reply:
-    request = parse_read(words, "XREAD", call.now_ms)
+def xread(call: Call, *args: bytes) -> Reply:
+    request = parse_read(args, "XREAD", call.now_ms)
     found = _read(call, request)
     if found is not NO_REPLY:
         return found
@@ -48,13 +48,13 @@ def xread(call: Call, *words: bytes) -> Reply:
 def _read(call: Call, request: ReadRequest) -> Reply:
     """The new entries of all streams, or NO_REPLY. The first call fixes what `$` and `+` stand for."""
     found: list[tuple[Reply, Reply]] = []
-    for place, key in enumerate(request.keys):
+    for position, key in enumerate(request.keys):
         stream = call.db.read_as(key, Stream)
-        if place == len(request.ids):
-            request.ids.append(id_read_last(request.texts[place], stream))
-        after = request.ids[place]
+        if position == len(request.ids):
+            request.ids.append(id_read_last(request.texts[position], stream))
+        after = request.ids[position]
         if stream is not None and stream.top_id > after:
-            found.append((key, shown(stream.entries(after + 1), request.count)))
+            found.append((key, format_entries(stream.entries(after + 1), request.count)))
     return ByKey(found) if found else NO_REPLY
 
 
@@ -64,8 +64,8 @@ def _read(call: Call, request: ReadRequest) -> Reply:
     flags=Flag.WRITE | Flag.BLOCKING,
     group="stream",
     since="5.0.0",
-    complexity="O(log(N)+M*log(P)) for each stream, of N entries, P of them pending and M returned.",
-    summary="Gives a consumer entries no other of its group has, or its unacknowledged ones again.",
+    complexity="O(log(N)+M*log(P)) per stream, for N entries, P pending and M returned.",
+    summary="Delivers new or pending entries to a consumer of a group, optionally blocking.",
     keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, 4, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),),
     arguments=(
         block("group-block", Arg("group"), Arg("consumer"), token="GROUP"),
@@ -76,8 +76,8 @@ def _read(call: Call, request: ReadRequest) -> Reply:
         _STREAMS,
     ),
 )
-def xreadgroup(call: Call, *words: bytes) -> Reply:
-    request = parse_read(words, "XREADGROUP", call.now_ms)
+def xreadgroup(call: Call, *args: bytes) -> Reply:
+    request = parse_read(args, "XREADGROUP", call.now_ms)
     found = _read_for_group(call, request)
     if found is not NO_REPLY:
         return found

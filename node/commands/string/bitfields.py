@@ -32,7 +32,7 @@ class Field:
 
     @property
     def limits(self) -> tuple[int, int]:
-        """The least and the greatest number that fits."""
+        """The minimum and maximum value."""
         if self.signed:
             return -(1 << (self.width - 1)), (1 << (self.width - 1)) - 1
         return 0, (1 << self.width) - 1
@@ -45,12 +45,12 @@ class Field:
         return self.wrap(get_bits(value, self.offset, self.width))
 
     def wrap(self, number: int) -> int:
-        """The number that has the same lowest bits and fits."""
+        """Wrap a number around to the field's width."""
         number &= (1 << self.width) - 1
         return number - (1 << self.width) if self.signed and number >> (self.width - 1) else number
 
     def fit(self, number: int, overflow: bytes) -> int | None:
-        """What is stored for a number, after WRAP, SAT or FAIL (None)."""
+        """Apply the overflow mode WRAP, SAT or FAIL. Returns None for a failure."""
         least, greatest = self.limits
         if least <= number <= greatest:
             return number
@@ -63,7 +63,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """GET, SET or INCRBY of a field, with its number and what to do if that does not fit."""
+    """A GET, SET or INCRBY with its operand and overflow mode."""
 
     name: bytes
     field: Field
@@ -77,8 +77,8 @@ class Operation:
         number = self.number if self.field.signed else self.number & UINT64_MASK
         least, greatest = self.field.limits
         if self.overflow == b"SAT" and number < least and greatest - number > INT64_MAX:
-            # So far below that the distance overflows: Redis and Valkey take it for too great. Replicas of
-            # either kind have to store the same for a command, so it is too great here as well.
+            # The distance to the maximum overflows in Redis and Valkey, so they saturate upwards. Do the
+            # same, because mixed replicas must store the same value.
             return greatest
         return self.field.fit(number, self.overflow)
 
@@ -87,14 +87,14 @@ def _use_by_bitfield(argv: Sequence[bytes]) -> KeyUse:
     """BITFIELD without SET and INCRBY only reads."""
     writes, position = False, 2
     while position < len(argv) and not writes:
-        words = _WORDS_OF_READERS.get(argv[position].lower(), len(argv))
-        writes = position + words > len(argv)
-        position += words
+        args = _READ_ONLY_LENGTHS.get(argv[position].lower(), len(argv))
+        writes = position + args > len(argv)
+        position += args
     return KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE if writes else KeyUse.RO | KeyUse.ACCESS
 
 
-_WORDS_OF_READERS = {b"get": 3, b"overflow": 2}
-"""How many words the operations have that write nothing."""
+_READ_ONLY_LENGTHS = {b"get": 3, b"overflow": 2}
+"""The read-only operations and their lengths in arguments."""
 
 
 @command(
@@ -142,8 +142,8 @@ _WORDS_OF_READERS = {b"get": 3, b"overflow": 2}
         ),
     ),
 )
-def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
-    operations = list(_parse(words))
+def bitfield(call: Call, key: bytes, *args: bytes) -> Reply:
+    operations = list(_parse(args))
     writes = [operation for operation in operations if operation.name != b"GET"]
     if not writes:
         return _read_all(call, key, operations)
@@ -175,7 +175,7 @@ def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
     group="bitmap",
     since="6.0.0",
     complexity="O(1) for each operation.",
-    summary="Reads integers inside a string.",
+    summary="Returns integers stored at bit offsets in a string.",
     keys=one_key(KeyUse.RO | KeyUse.ACCESS),
     arguments=(
         key_arg(),
@@ -190,8 +190,8 @@ def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
         ),
     ),
 )
-def bitfield_ro(call: Call, key: bytes, *words: bytes) -> Reply:
-    operations = list(_parse(words))
+def bitfield_ro(call: Call, key: bytes, *args: bytes) -> Reply:
+    operations = list(_parse(args))
     if any(operation.name != b"GET" for operation in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
     return _read_all(call, key, operations)
@@ -202,11 +202,11 @@ def _read_all(call: Call, key: bytes, operations: list[Operation]) -> Reply:
     return [operation.field.read(value) for operation in operations]
 
 
-def _parse(words: tuple[bytes, ...]) -> Iterator[Operation]:
+def _parse(args: tuple[bytes, ...]) -> Iterator[Operation]:
     overflow = b"WRAP"
-    rest = iter(words)
-    for word in rest:
-        name = word.upper()
+    rest = iter(args)
+    for arg in rest:
+        name = arg.upper()
         if name == b"OVERFLOW" and (mode := next(rest, None)) is not None:
             overflow = mode.upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):

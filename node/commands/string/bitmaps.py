@@ -1,4 +1,4 @@
-"""Commands that treat a string as an array of bits."""
+"""SETBIT, GETBIT, BITCOUNT, BITPOS and BITOP."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def require_bit_offset(text: bytes, scale: int = 1) -> int:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="bitmap",
     since="2.2.0",
-    complexity="O(1), and the zeros before a bit beyond the end.",
-    summary="Sets or clears a bit and returns what it was.",
+    complexity="O(1), plus O(N) for N bytes of padding.",
+    summary="Writes one bit of a string and returns its old value.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("offset", "integer"), Arg("value", "integer")),
 )
@@ -82,16 +82,16 @@ def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
     group="bitmap",
     since="2.6.0",
     complexity="O(N) for N bytes.",
-    summary="Returns how many bits of a string, or of a range of it, are one.",
+    summary="Returns how many bits are set in a string or a range of it.",
     keys=READ,
     arguments=(key_arg(), block("index", START, END, UNIT, optional=True)),
     history=UNIT_HISTORY,
 )
-def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
-    if len(words) not in (0, 2, 3):
+def bitcount(call: Call, key: bytes, *args: bytes) -> Reply:
+    if len(args) not in (0, 2, 3):
         raise CommandError(SYNTAX_ERROR)
-    start, end = (require_integer(words[0]), require_integer(words[1])) if words else (0, -1)
-    unit = _unit(words[2:])
+    start, end = (require_integer(args[0]), require_integer(args[1])) if args else (0, -1)
+    unit = _unit(args[2:])
     value = call.db.view_string(key)
     if value is None or end < start < 0:
         return 0
@@ -106,7 +106,7 @@ def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
     group="bitmap",
     since="2.8.7",
     complexity="O(N) for N bytes.",
-    summary="Returns the position of the first bit that is one, or that is zero.",
+    summary="Returns the position of the first 0 or 1 bit in a string.",
     keys=READ,
     arguments=(
         key_arg(),
@@ -115,16 +115,16 @@ def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
     ),
     history=UNIT_HISTORY,
 )
-def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
-    """Without an end, a string of ones is thought to go on with zeros; with one, nothing lies beyond."""
+def bitpos(call: Call, key: bytes, bit: bytes, *args: bytes) -> Reply:
+    """Without an explicit end, the string counts as padded with zeros."""
     wanted = require_integer(bit)
     if wanted not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
-    if len(words) > 3:
+    if len(args) > 3:
         raise CommandError(SYNTAX_ERROR)
-    start = require_integer(words[0]) if words else 0
-    unit = _unit(words[2:])
-    end = require_integer(words[1]) if len(words) > 1 else -1
+    start = require_integer(args[0]) if args else 0
+    unit = _unit(args[2:])
+    end = require_integer(args[1]) if len(args) > 1 else -1
     value = call.db.view_string(key)
     if value is None:
         return -1 if wanted else 0
@@ -133,13 +133,13 @@ def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
         return -1
     found = find_bit(value, wanted, *span)
     if found is None:
-        return -1 if wanted or len(words) > 1 else len(value) * 8
+        return -1 if wanted or len(args) > 1 else len(value) * 8
     return found
 
 
-def _unit(words: tuple[bytes, ...]) -> int:
-    """How many bits an index counts by: 8, or 1 after BIT."""
-    match [word.upper() for word in words]:
+def _unit(args: tuple[bytes, ...]) -> int:
+    """Return the bits per index: 8 for BYTE, 1 for BIT."""
+    match [arg.upper() for arg in args]:
         case [] | [b"BYTE"]:
             return 8
         case [b"BIT"]:
@@ -149,7 +149,7 @@ def _unit(words: tuple[bytes, ...]) -> int:
 
 
 def _bit_range(size: int, start: int, end: int, unit: int) -> tuple[int, int] | None:
-    """First bit and the bit after the last of a range whose ends may count from the end; None if empty."""
+    """Convert inclusive, possibly negative indexes to a half-open bit range, or None if it is empty."""
     indexes = size * 8 // unit
     start = max(start + indexes, 0) if start < 0 else start
     end = max(end + indexes, 0) if end < 0 else min(end, indexes - 1)
@@ -187,7 +187,7 @@ SINCE_8_2 = OF_FIRST_AND_OTHERS | {b"ONE"}
     group="bitmap",
     since="2.6.0",
     complexity="O(N) for N bytes in all strings.",
-    summary="Combines strings bit by bit, shorter ones filled with zeros, and stores the result.",
+    summary="Stores a bitwise combination of strings, padding shorter ones with zeros.",
     keys=(key_at(2, KeyUse.OW | KeyUse.UPDATE), key_at(3, KeyUse.RO | KeyUse.ACCESS, last=-1)),
     arguments=(
         one_of("operation", *(token(name.decode()) for name in COMBINATIONS)),

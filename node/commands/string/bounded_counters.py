@@ -1,4 +1,4 @@
-"""INCREX: a counter that stays within bounds and may be given a time to live in the same step."""
+"""INCREX: increments a counter within bounds, and can set its expiry in the same step."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ from shoal.node.dataset.algorithms.numbers import (
 from shoal.node.resp.replies import CommandError, Decimal, Reply
 
 Number = int | Fraction | float
-"""A float only where infinity is meant."""
+"""A float is always infinite."""
 
 
 @dataclass(frozen=True, slots=True)
 class Arithmetic:
-    """How INCREX counts: in whole numbers, or in floating point."""
+    """The integer or floating-point arithmetic of INCREX."""
 
     parse: Callable[[bytes], Number | None]
     name: str
-    """Of what a text is not that cannot be read."""
+    """Completes the error text "… is not"."""
     lowest: Number
     highest: Number
     rounded: Callable[[Number], Number]
@@ -43,7 +43,7 @@ class Arithmetic:
     overflow: str
 
     def read(self, text: bytes, what: str) -> Number:
-        """A number, or CommandError, which says what is none."""
+        """Parse a number. `what` names it in the error text."""
         number = self.parse(text)
         if number is None:
             raise CommandError(f"ERR {what} is not {self.name}")
@@ -97,15 +97,15 @@ EXCLUSIVE = (
     frozenset({b"LBOUND"}),
     frozenset({b"UBOUND"}),
 )
-"""Of each of these at most one may be given, and that once."""
+"""Groups of mutually exclusive options. No option may be repeated."""
 
 
 @dataclass(slots=True)
 class Increment:
-    """What INCREX was asked to do."""
+    """The parsed arguments of INCREX."""
 
     options: dict[bytes, bytes]
-    """By name in capitals; empty where nothing follows the name."""
+    """The operand of each option by its upper-case name, or b"" if it has none."""
     amount: Number
     arithmetic: Arithmetic = field(init=False)
     lower: Number = field(init=False)
@@ -121,7 +121,7 @@ class Increment:
         self.lower, self.upper = max(lower, kind.lowest), min(upper, kind.highest)
 
     def applied_to(self, old: Number) -> Number | None:
-        """The new value; None if it is out of bounds and is not to be moved to the bound it passes."""
+        """Return the new value, or None if it is out of bounds and SATURATE is not given."""
         kind = self.arithmetic
         new = kind.rounded(old + self.amount)
         if self.lower <= new <= self.upper:
@@ -134,18 +134,18 @@ class Increment:
         return new
 
     def answer(self, value: Number, applied: Number) -> Reply:
-        """The two numbers that are INCREX's reply."""
+        """Build the reply: the value and the applied increment."""
         kind = self.arithmetic
         return [kind.reply(value), kind.reply(kind.rounded(applied))]
 
 
-def _parse(words: Sequence[bytes]) -> Increment:
-    """CommandError for an unknown word, a missing operand, or words that exclude each other."""
+def _parse(args: Sequence[bytes]) -> Increment:
+    """Raises CommandError for an unknown option, a missing operand or conflicting options."""
     options: dict[bytes, bytes] = {}
     amount: Number = 1
-    rest: Iterator[bytes] = iter(words)
-    for word in rest:
-        name = word.upper()
+    rest: Iterator[bytes] = iter(args)
+    for arg in rest:
+        name = arg.upper()
         groups = [group for group in EXCLUSIVE if name in group]
         operand = next(rest, None) if name in WITH_OPERAND else b""
         if not groups or operand is None or any(not group.isdisjoint(options) for group in groups):
@@ -167,7 +167,7 @@ def _parse(words: Sequence[bytes]) -> Increment:
     group="string",
     since="8.8.0",
     complexity="O(1)",
-    summary="Adds to the number a key holds unless a bound is passed, and sets how long the key lives.",
+    summary="Adds a number to a counter, with optional bounds and expiry.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(
         key_arg(),
@@ -185,20 +185,20 @@ def _parse(words: Sequence[bytes]) -> Increment:
         token("ENX", optional=True),
     ),
 )
-def increx(call: Call, key: bytes, *words: bytes) -> Reply:
-    """Replicas get the sum: they may not know the command, and their floating point may round otherwise."""
-    asked = _parse(words)
-    options, kind, db = asked.options, asked.arithmetic, call.db
+def increx(call: Call, key: bytes, *args: bytes) -> Reply:
+    """Propagated as SET, because replicas may lack the command or round differently."""
+    request = _parse(args)
+    options, kind, db = request.options, request.arithmetic, call.db
     expiry = next(
         (absolute_expiry(unit, options[unit], call.now_ms, "increx") for unit in UNITS if unit in options),
         None,
     )
     value = db.change_string(key)
     old = kind.read_finite(b"0" if value is None else bytes(value), "value")
-    is_asked = all(Condition(word).holds(value) for word in (b"NX", b"XX") if word in options)
-    new = asked.applied_to(old) if is_asked else None
+    condition_holds = all(Condition(arg).holds(value) for arg in (b"NX", b"XX") if arg in options)
+    new = request.applied_to(old) if condition_holds else None
     if new is None:
-        return asked.answer(old, 0)
+        return request.answer(old, 0)
     had_expiry = db.expiry(key) is not None
     if b"ENX" in options and had_expiry:
         expiry = None
@@ -206,7 +206,7 @@ def increx(call: Call, key: bytes, *words: bytes) -> Reply:
         if db.delete(key):
             db.changed(key, "del")
             call.propagate(b"DEL", key)
-        return asked.answer(new, new - old)
+        return request.answer(new, new - old)
     text = kind.formatted(new)
     db.set(key, text, keep_expiry=True)
     db.changed(key, kind.event)
@@ -221,4 +221,4 @@ def increx(call: Call, key: bytes, *words: bytes) -> Reply:
         call.propagate(b"SET", key, text)
     else:
         call.propagate(b"SET", key, text, b"KEEPTTL")
-    return asked.answer(new, new - old)
+    return request.answer(new, new - old)

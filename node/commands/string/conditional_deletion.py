@@ -1,4 +1,4 @@
-"""Deleting a key if its string is what the client expects, and the digest to compare it by."""
+"""DELEX and DELIFEQ, which compare before they delete, and DIGEST."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def digest(call: Call, key: bytes) -> Reply:
 
 def _use_by_delex(argv: Sequence[bytes]) -> KeyUse:
     """DELEX reads the value only to compare it."""
-    compares = any(word.upper() in COMPARISONS for word in argv[2:])
+    compares = any(arg.upper() in COMPARISONS for arg in argv[2:])
     return (KeyUse.RW | KeyUse.ACCESS if compares else KeyUse.RM) | KeyUse.DELETE
 
 
@@ -45,7 +45,7 @@ def _use_by_delex(argv: Sequence[bytes]) -> KeyUse:
     group="string",
     since="8.4.0",
     complexity="O(N) for N bytes of the string that is compared.",
-    summary="Deletes a key, if asked only when its string or the string's digest is, or is not, as given.",
+    summary="Deletes a key, with an optional condition on its string or digest.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE | KeyUse.VARIABLE_FLAGS, used_as=_use_by_delex),
     arguments=(key_arg(), one_of("condition", *comparison_args(), optional=True)),
 )
@@ -59,10 +59,10 @@ def delex(call: Call, key: bytes, *condition: bytes) -> Reply:
         return 0
     if not isinstance(value, bytes | bytearray):
         raise CommandError("ERR Key should be of string type if conditions are specified")
-    word = condition[0].upper()
-    if word not in COMPARISONS:
+    arg = condition[0].upper()
+    if arg not in COMPARISONS:
         raise CommandError("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
-    return _delete_if(call, key, Condition(word, condition[1]))
+    return _delete_if(call, key, Condition(arg, condition[1]))
 
 
 @command(

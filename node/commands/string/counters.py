@@ -1,4 +1,4 @@
-"""Strings that are numbers, changed by an amount."""
+"""INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ WRITES = Flag.WRITE | Flag.DENYOOM | Flag.FAST
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Adds one to the integer a key holds, 0 if there is none.",
+    summary="Adds 1 to a counter, starting from 0 if it is missing.",
     keys=COUNTER,
     arguments=(key_arg(),),
 )
 def incr(call: Call, key: bytes, amount: int = 1) -> Reply:
-    """INCRBY, DECR and DECRBY call it with other amounts: the commonest has no further call to pay for."""
+    """Also implements INCRBY, DECR and DECRBY. INCR is the most common, so it avoids the extra call."""
     db = call.db
     table = db.table_for_change(key)
     if table is None:
@@ -62,7 +62,7 @@ def incr(call: Call, key: bytes, amount: int = 1) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Subtracts one from the integer a key holds, 0 if there is none.",
+    summary="Subtracts 1 from a counter, starting from 0 if it is missing.",
     keys=COUNTER,
     arguments=(key_arg(),),
 )
@@ -77,7 +77,7 @@ def decr(call: Call, key: bytes) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Adds to the integer a key holds, 0 if there is none.",
+    summary="Adds an integer to a counter, starting from 0 if it is missing.",
     keys=COUNTER,
     arguments=(key_arg(), Arg("increment", "integer")),
 )
@@ -92,7 +92,7 @@ def incrby(call: Call, key: bytes, increment: bytes) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Subtracts from the integer a key holds, 0 if there is none.",
+    summary="Subtracts an integer from a counter, starting from 0 if it is missing.",
     keys=COUNTER,
     arguments=(key_arg(), Arg("decrement", "integer")),
 )
@@ -110,12 +110,12 @@ def decrby(call: Call, key: bytes, decrement: bytes) -> Reply:
     group="string",
     since="2.6.0",
     complexity="O(1)",
-    summary="Adds to the decimal number a key holds, 0 if there is none.",
+    summary="Adds a floating-point number to a counter, starting from 0 if it is missing.",
     keys=COUNTER,
     arguments=(key_arg(), Arg("increment", "double")),
 )
 def incrbyfloat(call: Call, key: bytes, increment: bytes) -> Reply:
-    """Replicas get the sum: their floating point might round otherwise."""
+    """Propagated as SET, because replicas may round differently."""
     value = call.db.change_string(key)
     old = parse_long_double(b"0" if value is None else bytes(value))
     amount = parse_long_double(increment)

@@ -1,4 +1,4 @@
-"""Commands that read and write whole strings."""
+"""GET, SET, MGET, MSET and their variants."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ KEYS_AND_VALUES = block("key_value", key_arg(), VALUE, multiple=True)
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Returns the string a key holds.",
+    summary="Returns the string stored under a key.",
     keys=one_key(KeyUse.RO | KeyUse.ACCESS),
     arguments=(key_arg(),),
 )
@@ -73,8 +73,8 @@ _READING_OPTIONS = COMPARISONS | {b"GET"}
 
 
 def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
-    """SET reads the old value only if it is asked for it, or to compare it."""
-    if not _READING_OPTIONS.isdisjoint(word.upper() for word in argv[3:]):
+    """SET reads the old value only for GET or a comparison."""
+    if not _READING_OPTIONS.isdisjoint(arg.upper() for arg in argv[3:]):
         return KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE
     return KeyUse.OW | KeyUse.UPDATE
 
@@ -86,7 +86,7 @@ def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Gives a key a string value, under conditions and with a time to live if asked.",
+    summary="Stores a string under a key, with an optional condition and expiry.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE | KeyUse.VARIABLE_FLAGS, used_as=_use_by_set),
     arguments=(
         key_arg(),
@@ -111,25 +111,25 @@ def set_(call: Call, key: bytes, value: bytes, *options: bytes) -> Reply:
         db.set(key, value)
         db.changed(key, "set")
         return OK
-    if len(options) == 2 and (unit := options[0].upper()) in UNITS:  # nothing else is asked
+    if len(options) == 2 and (unit := options[0].upper()) in UNITS:  # fast path: only an expiry
         return set_until(call, key, value, absolute_expiry(unit, options[1], call.now_ms, "set"))
-    asked = parse_string_options(options, SET_OPTIONS)
-    expiry = asked.expiry(call.now_ms, "set")
-    old = db.read_string(key) if asked.get else None
-    if asked.condition is not None and not asked.condition.holds(db.peek(key)):
+    request = parse_string_options(options, SET_OPTIONS)
+    expiry = request.expiry(call.now_ms, "set")
+    old = db.read_string(key) if request.get else None
+    if request.condition is not None and not request.condition.holds(db.peek(key)):
         return old
     if expiry is not None:
         set_until(call, key, value, expiry)
     else:
-        keeps = asked.expiration == b"KEEPTTL"
+        keeps = request.expiration == b"KEEPTTL"
         db.set(key, value, keep_expiry=keeps)
         db.changed(key, "set")
         call.propagate(b"SET", key, value, *([b"KEEPTTL"] if keeps else []))
-    return old if asked.get else OK
+    return old if request.get else OK
 
 
 def set_until(call: Call, key: bytes, value: bytes, expiry: int) -> Reply:
-    """Set a string with a time to live, which goes to replicas as the absolute time it is."""
+    """Set a string with an expiry, and propagate it with an absolute time."""
     db, keyspace = call.db, call.keyspace
     db.set_until(key, value, expiry)
     db.changed(key, "set")
@@ -147,7 +147,7 @@ def set_until(call: Call, key: bytes, value: bytes, expiry: int) -> Reply:
     group="string",
     since="2.0.0",
     complexity="O(1)",
-    summary="Gives a key a string value that lives for some seconds.",
+    summary="Stores a string with a TTL in seconds.",
     keys=one_key(KeyUse.OW | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("seconds", "integer"), VALUE),
 )
@@ -162,7 +162,7 @@ def setex(call: Call, key: bytes, seconds: bytes, value: bytes) -> Reply:
     group="string",
     since="2.6.0",
     complexity="O(1)",
-    summary="Gives a key a string value that lives for some milliseconds.",
+    summary="Stores a string with a TTL in milliseconds.",
     keys=one_key(KeyUse.OW | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("milliseconds", "integer"), VALUE),
 )
@@ -177,7 +177,7 @@ def psetex(call: Call, key: bytes, milliseconds: bytes, value: bytes) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Gives a key a string value unless the key exists.",
+    summary="Stores a string unless the key exists.",
     keys=one_key(KeyUse.OW | KeyUse.INSERT),
     arguments=(key_arg(), VALUE),
 )
@@ -199,7 +199,7 @@ def setnx(call: Call, key: bytes, value: bytes) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(1)",
-    summary="Gives a key a string value and returns the one it had.",
+    summary="Stores a string and returns the previous one.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), VALUE),
     deprecated_since="6.2.0",
@@ -220,7 +220,7 @@ def getset(call: Call, key: bytes, value: bytes) -> Reply:
     group="string",
     since="6.2.0",
     complexity="O(1)",
-    summary="Returns the string a key holds and deletes the key.",
+    summary="Deletes a string and returns it.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE),
     arguments=(key_arg(),),
 )
@@ -240,17 +240,17 @@ def getdel(call: Call, key: bytes) -> Reply:
     group="string",
     since="6.2.0",
     complexity="O(1)",
-    summary="Returns the string a key holds, and sets or removes the key's time to live.",
+    summary="Returns a string and can set or remove its expiry.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(key_arg(), expiration_args(token("PERSIST"))),
 )
 def getex(call: Call, key: bytes, *options: bytes) -> Reply:
     db = call.db
-    asked = parse_string_options(options, GETEX_OPTIONS)
+    request = parse_string_options(options, GETEX_OPTIONS)
     value = db.read_string(key)
     if value is None:
         return None
-    expiry = asked.expiry(call.now_ms, "getex")
+    expiry = request.expiry(call.now_ms, "getex")
     if expiry is not None:
         if has_passed(call, expiry):
             db.delete(key)
@@ -260,7 +260,7 @@ def getex(call: Call, key: bytes, *options: bytes) -> Reply:
             db.set_expiry(key, expiry)
             db.changed(key, "expire")
             call.propagate(b"PEXPIREAT", key, b"%d" % expiry)
-    elif asked.expiration == b"PERSIST" and db.expiry(key) is not None:
+    elif request.expiration == b"PERSIST" and db.expiry(key) is not None:
         db.set_expiry(key, None)
         db.changed(key, "persist")
         call.propagate(b"PERSIST", key)
@@ -277,7 +277,7 @@ def getex(call: Call, key: bytes, *options: bytes) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(N) for N keys.",
-    summary="Returns the strings of several keys, null for those that hold none.",
+    summary="Returns the strings of several keys, with null for missing keys and other types.",
     keys=all_keys(KeyUse.RO | KeyUse.ACCESS),
     arguments=(key_arg(multiple=True),),
     tips=("request_policy:multi_shard",),
@@ -299,14 +299,14 @@ def mget(call: Call, *keys: bytes) -> Reply:
     group="string",
     since="1.0.1",
     complexity="O(N) for N keys.",
-    summary="Gives several keys their string values at once.",
+    summary="Stores several strings atomically.",
     keys=all_keys(KeyUse.OW | KeyUse.UPDATE, step=2),
     arguments=(KEYS_AND_VALUES,),
     tips=("request_policy:multi_shard", "response_policy:all_succeeded"),
 )
-def mset(call: Call, *words: bytes) -> Reply:
-    _require_pairs(words, "mset")
-    call.db.set_strings(words[::2], words[1::2])
+def mset(call: Call, *args: bytes) -> Reply:
+    _require_pairs(args, "mset")
+    call.db.set_strings(args[::2], args[1::2])
     return OK
 
 
@@ -317,18 +317,18 @@ def mset(call: Call, *words: bytes) -> Reply:
     group="string",
     since="1.0.1",
     complexity="O(N) for N keys.",
-    summary="Gives several keys their string values at once, unless one of the keys exists.",
+    summary="Stores several strings atomically unless any of the keys exists.",
     keys=all_keys(KeyUse.OW | KeyUse.INSERT, step=2),
     arguments=(KEYS_AND_VALUES,),
 )
-def msetnx(call: Call, *words: bytes) -> Reply:
-    _require_pairs(words, "msetnx")
-    if any(call.db.peek(key) is not None for key in words[::2]):
+def msetnx(call: Call, *args: bytes) -> Reply:
+    _require_pairs(args, "msetnx")
+    if any(call.db.peek(key) is not None for key in args[::2]):
         return 0
-    call.db.set_strings(words[::2], words[1::2])
+    call.db.set_strings(args[::2], args[1::2])
     return 1
 
 
-def _require_pairs(words: tuple[bytes, ...], name: str) -> None:
-    if len(words) % 2:
+def _require_pairs(args: tuple[bytes, ...], name: str) -> None:
+    if len(args) % 2:
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")

@@ -1,4 +1,4 @@
-"""Commands on HyperLogLogs: counting distinct elements without keeping them."""
+"""The HyperLogLog commands: PFADD, PFCOUNT, PFMERGE, PFDEBUG and PFSELFTEST."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _INTERNAL = frozenset({"hyperloglog"})
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="hyperloglog",
     since="2.8.9",
-    complexity="O(1) for every element.",
-    summary="Lets a HyperLogLog see elements; it is created if needed.",
+    complexity="O(N) for N elements.",
+    summary="Records elements in a HyperLogLog, creating it if needed.",
     keys=one_key(KeyUse.RW | KeyUse.INSERT),
     arguments=(key_arg(), Arg("element", optional=True, multiple=True)),
 )
 def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
     found = call.db.change_string(key)
-    sketch = hyperloglog.empty() if found is None else _alterable(found)
+    sketch = hyperloglog.empty() if found is None else _mutable_sketch(found)
     changed = int(found is None)
     limit = call.encoding_limits.hll_sparse_max_bytes
     try:
@@ -52,8 +52,8 @@ def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
     flags=Flag.READONLY | Flag.MAY_REPLICATE,
     group="hyperloglog",
     since="2.8.9",
-    complexity="O(1) for one key; O(N) for N keys, with a much greater constant.",
-    summary="Estimates how many distinct elements HyperLogLogs have seen, all of them together.",
+    complexity="O(1) for one key, O(N) with a large constant for N keys.",
+    summary="Returns the estimated number of distinct elements across HyperLogLogs.",
     keys=all_keys(KeyUse.RW | KeyUse.ACCESS),
     arguments=(key_arg(multiple=True),),
 )
@@ -81,8 +81,8 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="hyperloglog",
     since="2.8.9",
-    complexity="O(N) to merge N HyperLogLogs, with a great constant.",
-    summary="Lets a HyperLogLog see all that others have seen; it is created if needed.",
+    complexity="O(N) with a large constant for N keys.",
+    summary="Stores the union of HyperLogLogs, including the destination.",
     keys=(
         key_at(1, KeyUse.RW | KeyUse.ACCESS | KeyUse.INSERT),
         key_at(2, KeyUse.RO | KeyUse.ACCESS, last=-1),
@@ -92,7 +92,7 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
 def pfmerge(call: Call, destination: bytes, *sources: bytes) -> Reply:
     ranks, any_dense = _union(call, (destination, *sources))
     found = call.db.change_string(destination)
-    sketch = hyperloglog.empty() if found is None else _alterable(found)
+    sketch = hyperloglog.empty() if found is None else _mutable_sketch(found)
     if any_dense:
         hyperloglog.set_ranks(sketch, ranks)
     else:
@@ -128,13 +128,13 @@ def _require_sketch(value: StringValue) -> None:
         raise CommandError(NO_SKETCH)
 
 
-def _alterable(value: StringValue) -> bytearray:
-    """A sketch that may be changed in place; CommandError for a string that is none."""
+def _mutable_sketch(value: StringValue) -> bytearray:
+    """Return the sketch as a `bytearray`. Raises CommandError if the string is not a sketch."""
     _require_sketch(value)
     return value if isinstance(value, bytearray) else bytearray(value)
 
 
-# --- looking inside --------------------------------------------------------------------------------
+# --- debugging -------------------------------------------------------------------------------------
 
 
 @command(
@@ -144,7 +144,7 @@ def _alterable(value: StringValue) -> bytearray:
     group="hyperloglog",
     since="2.8.9",
     complexity="N/A",
-    summary="Shows how a HyperLogLog is stored, or makes it dense.",
+    summary="Returns a HyperLogLog's encoding or registers, or converts it to dense.",
     keys=(key_at(2, KeyUse.RW | KeyUse.ACCESS),),
     arguments=(Arg("subcommand"), key_arg()),
     internal=True,
@@ -153,7 +153,7 @@ def pfdebug(call: Call, subcommand: bytes, key: bytes) -> Reply:
     value = call.db.change_string(key)
     if value is None:
         raise CommandError("ERR The specified key does not exist")
-    sketch = _alterable(value)
+    sketch = _mutable_sketch(value)
     inspect = _INSPECTIONS.get(subcommand.lower())
     if inspect is None:
         raise CommandError(b"ERR Unknown PFDEBUG subcommand '" + subcommand + b"'")
@@ -201,7 +201,7 @@ _INSPECTIONS: dict[bytes, Callable[[Call, bytes, bytearray], Reply]] = {
     group="hyperloglog",
     since="2.8.9",
     complexity="N/A",
-    summary="Checks that sparse and dense HyperLogLogs count alike, and closely enough.",
+    summary="Checks that sparse and dense HyperLogLogs agree and are accurate.",
     internal=True,
 )
 def pfselftest(call: Call) -> Reply:

@@ -1,4 +1,4 @@
-"""MSETEX: sets several strings with one time to live."""
+"""MSETEX, which sets several strings with one expiry."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MOST_KEYS = (1 << 31) - 1
     group="string",
     since="8.4.0",
     complexity="O(N) for N keys.",
-    summary="Gives several keys their string values and one time to live, if all of them, or none, exist.",
+    summary="Stores several strings, with an optional condition and a shared expiry.",
     keys=(KeySpec(KeyUse.OW | KeyUse.UPDATE, 1, count_at=0, first_key=1, step=2),),
     arguments=(
         Arg("numkeys", "integer"),
@@ -31,27 +31,27 @@ MOST_KEYS = (1 << 31) - 1
     ),
     tips=("request_policy:multi_shard", "response_policy:all_succeeded"),
 )
-def msetex(call: Call, numkeys: bytes, *words: bytes) -> Reply:
+def msetex(call: Call, numkeys: bytes, *args: bytes) -> Reply:
     count = parse_integer(numkeys)
     if count is None or not 0 < count <= MOST_KEYS:
         raise CommandError("ERR invalid numkeys value")
-    if len(words) < 2 * count:
+    if len(args) < 2 * count:
         raise CommandError("ERR wrong number of key-value pairs")
-    keys, values = words[: 2 * count : 2], words[1 : 2 * count : 2]
-    asked = parse_string_options(words[2 * count :], MSETEX_OPTIONS)
-    expiry = asked.expiry(call.now_ms, "msetex")
+    keys, values = args[: 2 * count : 2], args[1 : 2 * count : 2]
+    request = parse_string_options(args[2 * count :], MSETEX_OPTIONS)
+    expiry = request.expiry(call.now_ms, "msetex")
     db = call.db
-    if asked.condition is not None and not all(asked.condition.holds(db.peek(key)) for key in keys):
+    if request.condition is not None and not all(request.condition.holds(db.peek(key)) for key in keys):
         return 0
     if expiry is not None:
         for key, value in zip(keys, values, strict=True):
             set_until(call, key, value, expiry)
-    elif asked.expiration == b"KEEPTTL":
+    elif request.expiration == b"KEEPTTL":
         for key, value in zip(keys, values, strict=True):
             db.set(key, value, keep_expiry=True)
             db.changed(key, "set")
             call.propagate(b"SET", key, value, b"KEEPTTL")
     else:
         db.set_strings(keys, values)
-        call.propagate(b"MSET", *words[: 2 * count])
+        call.propagate(b"MSET", *args[: 2 * count])
     return 1

@@ -1,7 +1,7 @@
-"""Commands on parts of a string: a range read or overwritten, an end appended, what two have in common.
+"""GETRANGE, SUBSTR, APPEND, SETRANGE and LCS.
 
-A string that was altered in place is kept as a `bytearray`, so that many small appends cost no more
-than the bytes they bring; what is read of it is copied, and only what is asked for.
+A string that is modified in place becomes a `bytearray`, so an append costs only the bytes it adds. Reads
+copy only the requested range.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ READ = one_key(KeyUse.RO | KeyUse.ACCESS)
     group="string",
     since="2.4.0",
     complexity="O(N) for N bytes returned.",
-    summary="Returns the bytes of a string between two positions, both included.",
+    summary="Returns the bytes of a string between two inclusive offsets.",
     keys=READ,
     arguments=RANGE,
 )
@@ -49,7 +49,7 @@ def getrange(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
     group="string",
     since="1.0.0",
     complexity="O(N) for N bytes returned.",
-    summary="Returns a part of a string.",
+    summary="Returns the bytes of a string between two inclusive offsets.",
     keys=READ,
     arguments=RANGE,
     deprecated_since="2.0.0",
@@ -66,7 +66,7 @@ def substr(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
     group="string",
     since="2.0.0",
     complexity="O(N) for N bytes appended, amortised.",
-    summary="Appends bytes to a string, or creates it; returns its new length.",
+    summary="Appends bytes to a string, creating it if needed, and returns the new length.",
     keys=one_key(KeyUse.RW | KeyUse.INSERT),
     arguments=(key_arg(), Arg("value")),
 )
@@ -89,8 +89,8 @@ def append(call: Call, key: bytes, suffix: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="string",
     since="2.2.0",
-    complexity="O(N) for N bytes written, the zeros before them included.",
-    summary="Overwrites a string from a position on, padding it with zero bytes; returns its new length.",
+    complexity="O(N) for N bytes written, including padding.",
+    summary="Writes bytes into a string at an offset and returns the new length.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(key_arg(), Arg("offset", "integer"), Arg("value")),
 )
@@ -117,7 +117,7 @@ def setrange(call: Call, key: bytes, offset: bytes, patch: bytes) -> Reply:
     group="string",
     since="7.0.0",
     complexity="O(N*M) for strings of N and M bytes.",
-    summary="Returns the longest subsequence two strings have in common, its length, or where it lies.",
+    summary="Returns the longest common subsequence of two strings, its length or its positions.",
     keys=(key_at(1, KeyUse.RO | KeyUse.ACCESS, last=1),),
     arguments=(
         key_arg("key1"),
@@ -133,39 +133,39 @@ def lcs(call: Call, key1: bytes, key2: bytes, *options: bytes) -> Reply:
         first, second = call.db.read_string(key1) or b"", call.db.read_string(key2) or b""
     except CommandError:
         raise CommandError("ERR The specified keys must contain string values") from None
-    words, least = _parse_lcs_options(options)
-    if words >= {b"LEN", b"IDX"}:
+    args, least = _parse_lcs_options(options)
+    if args >= {b"LEN", b"IDX"}:
         raise CommandError("ERR If you want both the length and indexes, please just use IDX.")
     if (len(first) + 1) * (len(second) + 1) * 4 > MAX_BULK_BYTES:
         raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     matches = longest_common_subsequence(first, second)
     size = sum(match.length for match in matches)
-    if b"IDX" in words:
+    if b"IDX" in args:
         shown: list[Reply] = [
-            _show(match, b"WITHMATCHLEN" in words) for match in matches if match.length >= least
+            _show(match, b"WITHMATCHLEN" in args) for match in matches if match.length >= least
         ]
         return {b"matches": shown, b"len": size}
-    if b"LEN" in words:
+    if b"LEN" in args:
         return size
     return b"".join([first[match.first : match.first + match.length] for match in reversed(matches)])
 
 
 def _parse_lcs_options(options: tuple[bytes, ...]) -> tuple[set[bytes], int]:
-    words: set[bytes] = set()
+    args: set[bytes] = set()
     least = 0
     rest = iter(options)
     for option in rest:
-        word = option.upper()
-        if word == b"MINMATCHLEN":
+        arg = option.upper()
+        if arg == b"MINMATCHLEN":
             amount = next(rest, None)
             if amount is None:
                 raise CommandError(SYNTAX_ERROR)
             least = require_integer(amount)
-        elif word in (b"LEN", b"IDX", b"WITHMATCHLEN"):
-            words.add(word)
+        elif arg in (b"LEN", b"IDX", b"WITHMATCHLEN"):
+            args.add(arg)
         else:
             raise CommandError(SYNTAX_ERROR)
-    return words, least
+    return args, least
 
 
 def _show(match: Match, with_length: bool) -> Reply:
@@ -184,7 +184,7 @@ def require_length(size: int) -> None:
 
 
 def to_mutable(call: Call, key: bytes, value: bytes | bytearray) -> bytearray:
-    """The key's string as a `bytearray` to alter in place: stored as one if it was not yet."""
+    """Return the key's string as a `bytearray`, converting the stored value if needed."""
     if type(value) is bytearray:
         return value
     mutable = bytearray(value)

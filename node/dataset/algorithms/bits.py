@@ -1,6 +1,6 @@
-"""Bits of a byte string, numbered as Redis does: bit 0 is the most significant of the first byte.
+"""Bit operations on byte strings. As in Redis, bit 0 is the most significant bit of the first byte.
 
-What lies beyond the end reads as zero.
+Bits beyond the end read as zero.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ Bytes = bytes | bytearray
 
 
 def get_bits(value: Bytes, offset: int, width: int) -> int:
-    """`width` bits from a bit offset on, as an unsigned number."""
+    """Read `width` bits at a bit offset as an unsigned number."""
     first, end = offset >> 3, (offset + width + 7) >> 3
     window = int.from_bytes(value[first:end].ljust(end - first, b"\0"))
     return window >> ((end << 3) - offset - width) & ((1 << width) - 1)
@@ -25,12 +25,12 @@ def set_bits(value: bytearray, offset: int, width: int, number: int) -> None:
 
 
 def count_bits(value: Bytes, start: int, stop: int) -> int:
-    """How many bits from `start` up to and without `stop` are one."""
+    """Count the set bits in `[start, stop)`."""
     return int.from_bytes(_window(value, start, stop, outside=0)).bit_count()
 
 
 def find_bit(value: Bytes, bit: int, start: int, stop: int) -> int | None:
-    """The first bit of a kind from `start` up to and without `stop`, or None."""
+    """Return the position of the first bit in `[start, stop)` that equals `bit`, or None."""
     window = _window(value, start, stop, outside=1 - bit)
     rest = window.lstrip(b"\0" if bit else b"\xff")
     if not rest:

@@ -1,9 +1,9 @@
-"""The longest common subsequence of two strings, many columns of the table at a time.
+"""The longest common subsequence of two strings, computed with a bit-parallel algorithm.
 
-The textbook table has a row per byte of the first string and a column per byte of the second. Along a
-row lengths rise by 0 or 1 from column to column, so a row is one bit per column: "rises here". A row
-follows from the one above by a few operations on whole integers (Hyyrö, "Bit-parallel LCS-length
-computation revisited", 2004). The bits are all that walking back through the table needs.
+The textbook table has a row per byte of the first string and a column per byte of the second. Along a row,
+the length grows by 0 or 1 per column, so a row needs one bit per column. A few integer operations derive each
+row from the previous one (Hyyrö, "Bit-parallel LCS-length computation revisited", 2004). These bits are
+enough for backtracking.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """`length` equal bytes, from position `first` of one string and from `second` of the other."""
+    """A run of `length` equal bytes, at position `first` in one string and `second` in the other."""
 
     first: int
     second: int
@@ -42,7 +42,7 @@ def longest_common_subsequence(first: bytes, second: bytes) -> list[Match]:
 
 
 def _rising_columns(first: bytes, second: bytes) -> list[int]:
-    """For each byte of `first`, in which columns (bits) of its row the length is one more than before."""
+    """Return one row per byte of `first`: a bit mask of the columns where the length grows."""
     columns = (1 << len(second)) - 1
     columns_of = dict.fromkeys(first, 0)
     for column, byte in enumerate(second):

@@ -1,11 +1,11 @@
-"""Places as scores: longitude and latitude in 52 bits, so that what is near mostly has a score that is near.
+"""Geohashes: longitude and latitude in a 52-bit score, so that nearby places tend to have close scores.
 
-Each coordinate becomes a number of `step` bits, and the bits of both take turns, longitude first. A cell is
-such a number with fewer bits: the prefix of all places in it, whose scores are therefore one range. A search
-looks at the cell around its centre and its eight neighbours, of a size that they cover the area.
+Each coordinate becomes a number of `step` bits, and the two are interleaved, longitude first. A cell is a
+prefix of such a number, so the scores of its places form one range. A search covers the cell of its centre
+and the eight neighbours, with cells large enough to contain the area.
 
-Every formula and its order of operations is Redis's, since scores and distances are compared to the last bit.
-Source: Redis's description of GEOADD; the haversine formula on a sphere.
+The formulas and their order of operations match Redis's, because scores and distances must agree to the last
+bit. Source: Redis's description of GEOADD; the haversine formula on a sphere.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 STEP_MAX = 26
 LATITUDE_LIMIT = 85.05112878
-"""Beyond, the Mercator projection would not be a square."""
+"""The latitude at which the Mercator projection becomes a square."""
 LONGITUDE_LIMIT = 180.0
 EARTH_RADIUS_M = 6372797.560856
 
@@ -43,20 +43,19 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """All places whose bits begin with these `2 * step` ones."""
+    """All places whose geohash starts with these `2 * step` bits."""
 
     bits: int
     step: int
 
     @property
     def scores(self) -> tuple[int, int]:
-        """The first score inside, and the first behind."""
+        """The half-open range of scores in the cell."""
         shift = 2 * (STEP_MAX - self.step)
         return self.bits << shift, (self.bits + 1) << shift
 
     @property
     def bounds(self) -> Bounds:
-        """What part of the earth it is."""
         size = 1 << self.step
         row, column = _every_second_bit(self.bits), _every_second_bit(self.bits >> 1)
         height, width = LATITUDE_LIMIT - -LATITUDE_LIMIT, LONGITUDE_LIMIT - -LONGITUDE_LIMIT
@@ -68,17 +67,17 @@ class Cell:
         )
 
     def neighbour(self, east: int, north: int) -> Cell:
-        """The cell so many steps (-1, 0 or 1) away; at the edge of the map, the one at the other edge."""
+        """Return an adjacent cell; each offset is -1, 0 or 1. Wraps around at the edge of the map."""
         used = (1 << 2 * self.step) - 1
         columns, rows = self.bits & _ODD_BITS, self.bits & _EVEN_BITS
-        columns = _moved(columns, east, _ODD_BITS & used, _EVEN_BITS & used)
-        rows = _moved(rows, north, _EVEN_BITS & used, _ODD_BITS & used)
+        columns = _step_coordinate(columns, east, _ODD_BITS & used, _EVEN_BITS & used)
+        rows = _step_coordinate(rows, north, _EVEN_BITS & used, _ODD_BITS & used)
         return Cell(columns | rows, self.step)
 
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """A part of the earth between two longitudes and two latitudes."""
+    """A bounding box, in degrees."""
 
     west: float
     south: float
@@ -86,8 +85,8 @@ class Bounds:
     north: float
 
 
-def _moved(bits: int, by: int, own: int, others: int) -> int:
-    """One of two interleaved numbers, one up or down: its gaps are filled so that a carry runs through."""
+def _step_coordinate(bits: int, by: int, own: int, others: int) -> int:
+    """Increment or decrement one of two interleaved numbers. Filling the gaps lets the carry through."""
     if by > 0:
         bits = bits + others + 1
     elif by < 0:
@@ -101,7 +100,7 @@ def _moved(bits: int, by: int, own: int, others: int) -> int:
 def cell_at(
     place: Place, step: int, longitude_limit: float = LONGITUDE_LIMIT, latitude_limit: float = LATITUDE_LIMIT
 ) -> Cell:
-    """The cell of that size in which a place is."""
+    """Return the cell of precision `step` that contains the place."""
     row = (place.latitude - -latitude_limit) / (latitude_limit - -latitude_limit)
     column = (place.longitude - -longitude_limit) / (longitude_limit - -longitude_limit)
     size = 1 << step
@@ -109,23 +108,23 @@ def cell_at(
 
 
 def score_of(place: Place) -> int:
-    """What GEOADD stores."""
+    """Return the score that GEOADD stores."""
     return cell_at(place, STEP_MAX).bits
 
 
 def place_of(score: float) -> Place:
-    """The middle of the smallest cell that a score stands for."""
+    """Return the centre of the cell that a score encodes."""
     bounds = Cell(_as_uint64(score), STEP_MAX).bounds
     return Place(
-        _within((bounds.west + bounds.east) / 2, LONGITUDE_LIMIT),
-        _within((bounds.south + bounds.north) / 2, LATITUDE_LIMIT),
+        _clamp((bounds.west + bounds.east) / 2, LONGITUDE_LIMIT),
+        _clamp((bounds.south + bounds.north) / 2, LATITUDE_LIMIT),
     )
 
 
 def _as_uint64(score: float) -> int:
-    """A score without its fraction, as C makes it on x86-64: GEO commands take any sorted set for places.
+    """Convert a score as a C cast does on x86-64, because GEO commands accept any sorted set.
 
-    What 64 bits do not hold becomes 0 above, and the sign alone below.
+    A score that is too large becomes 0. One that is too small becomes the sign bit.
     """
     if score >= 1 << 64:
         return 0
@@ -133,25 +132,25 @@ def _as_uint64(score: float) -> int:
 
 
 def standard_geohash(place: Place) -> str:
-    """The geohash of the rest of the world, whose latitudes go to the poles; its last digit is always 0."""
+    """Return the standard geohash, whose latitudes extend to the poles. Its last digit is always 0."""
     bits = cell_at(place, STEP_MAX, latitude_limit=90.0).bits
     digits = [_ALPHABET[bits >> 2 * STEP_MAX - 5 * (at + 1) & 31] for at in range(_GEOHASH_CHARACTERS)]
     return "".join(digits) + _ALPHABET[0]
 
 
-def _within(degrees: float, limit: float) -> float:
+def _clamp(degrees: float, limit: float) -> float:
     return max(-limit, min(degrees, limit))
 
 
 def _spread(number: int) -> int:
-    """The bits of a 32-bit number, each followed by a gap."""
+    """Move the bits of a 32-bit number to the even positions of a 64-bit one."""
     for by, mask in _SPREADS:
         number = (number | number << by) & mask
     return (number | number << 1) & _EVEN_BITS
 
 
 def _every_second_bit(bits: int) -> int:
-    """The 32-bit number of the even bits: `_spread` undone."""
+    """The inverse of `_spread`."""
     bits &= _EVEN_BITS
     bits = (bits | bits >> 1) & 0x3333333333333333
     bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F
@@ -164,7 +163,7 @@ def _every_second_bit(bits: int) -> int:
 
 
 def distance(one: Place, other: Place) -> float:
-    """Metres along a great circle."""
+    """Return the great-circle distance in metres."""
     half_longitude = math.sin((other.longitude * _RADIANS - one.longitude * _RADIANS) / 2)
     if half_longitude == 0:
         return _distance_north(one.latitude, other.latitude)
@@ -193,7 +192,7 @@ class Area:
     """Width and height."""
 
     def distance_inside(self, place: Place) -> float | None:
-        """How far a place is from the centre; None if it is outside."""
+        """Return the distance from the centre, or None if the place is outside the area."""
         if self.box is not None:
             width, height = self.box
             if _distance_north(place.latitude, self.centre.latitude) > height / 2:
@@ -206,7 +205,7 @@ class Area:
 
     @property
     def reach(self) -> float:
-        """From the centre to the farthest point."""
+        """The distance from the centre to the farthest point."""
         if self.box is None:
             return self.radius
         width, height = self.box
@@ -214,7 +213,7 @@ class Area:
 
     @property
     def bounds(self) -> Bounds:
-        """The part of the earth that holds it. Towards a pole the same width spans more degrees."""
+        """The bounding box. Closer to a pole, the same width spans more degrees."""
         width, height = (self.radius, self.radius) if self.box is None else (self.box[0] / 2, self.box[1] / 2)
         longitude, latitude = self.centre.longitude, self.centre.latitude
         rise = height / EARTH_RADIUS_M / _RADIANS
@@ -225,10 +224,10 @@ class Area:
         return Bounds(longitude - spread, latitude - rise, longitude + spread, latitude + rise)
 
     def cells(self) -> list[Cell]:
-        """Cells that cover it: the centre's, and those around it that may hold a part."""
+        """Return the cell of the centre and the neighbours that may overlap the area."""
         bounds, step = self.bounds, _step_for(self.reach, self.centre.latitude)
         cell = cell_at(self.centre, step)
-        if step > 1 and not _cover(cell, bounds):
+        if step > 1 and not _covers(cell, bounds):
             step -= 1
             cell = cell_at(self.centre, step)
         inside = cell.bounds
@@ -240,19 +239,19 @@ class Area:
             (1, 0): inside.east <= bounds.east,
         }
         chosen = [cell]
-        for east, north in _AROUND:
+        for east, north in _NEIGHBOURS:
             sides = [side for side in ((east, 0), (0, north)) if side != (0, 0)]
             if not may_skip or all(reaches[side] for side in sides):
                 chosen.append(cell.neighbour(east, north))
         return chosen
 
 
-_AROUND = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
+_NEIGHBOURS = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 """(east, north) of the neighbours, in the order in which they are searched."""
 
 
 def _step_for(metres: float, latitude: float) -> int:
-    """How many bits make a cell about as large as the distance; larger ones near the poles."""
+    """Choose a precision whose cells are about as large as the distance, and larger near the poles."""
     if metres == 0:
         return STEP_MAX
     step = 1
@@ -267,8 +266,8 @@ def _step_for(metres: float, latitude: float) -> int:
     return max(1, min(step, STEP_MAX))
 
 
-def _cover(cell: Cell, bounds: Bounds) -> bool:
-    """Whether the cells next to one reach the bounds on every side."""
+def _covers(cell: Cell, bounds: Bounds) -> bool:
+    """Whether the cell and its neighbours cover the bounds."""
     return (
         cell.neighbour(0, 1).bounds.north >= bounds.north
         and cell.neighbour(0, -1).bounds.south <= bounds.south

@@ -1,14 +1,16 @@
-"""Redis's glob patterns on bytes: KEYS, SCAN, PSUBSCRIBE, CONFIG GET and ACL rules match with them.
+"""Redis's glob patterns on bytes, for KEYS, SCAN, PSUBSCRIBE, CONFIG GET and ACL rules.
 
-`*` is any bytes, `?` one byte, `[abc]`, `[a-z]` and `[^a]` one byte of a class, a backslash takes the
-next byte literally. Oddities kept for compatibility: an unclosed class ends with the pattern, `]`
-closes a class even as its first byte, the empty string matches the empty pattern only, not even `*`, and a
-pattern in which something stands behind each of more than 1000 stars matches nothing.
+`*` matches any bytes, `?` one byte, and `[abc]`, `[a-z]` or `[^a]` one byte of a class. A backslash escapes
+the next byte. These quirks are kept for compatibility:
 
-Each piece between two stars is matched at the first place it fits and never reconsidered, which finds a match
-whenever there is one, so that no pattern costs more than its length times the text's. A short pattern becomes
-a regular expression, in which atomic groups say so. To build one takes some microseconds for each byte of the
-pattern; a long pattern is matched without, all its bytes in step as the bits of one number.
+- An unclosed class ends with the pattern, and `]` closes a class even as its first byte.
+- The empty string matches only the empty pattern, not even `*`.
+- A pattern with more than 1000 non-empty pieces after stars matches nothing.
+
+Each piece between two stars is matched at its first possible position, without backtracking. This finds a
+match whenever one exists and bounds the cost by the pattern's length times the text's. A short pattern
+becomes a regular expression with atomic groups. Compiling one takes a few microseconds per byte, so long
+patterns use the bit-parallel Shift-And algorithm instead.
 """
 
 from __future__ import annotations
@@ -19,29 +21,28 @@ from functools import lru_cache
 
 CACHED_PATTERNS = 256
 MAX_NESTED_STARS = 1000
-MOST_FOR_A_REGEX = 200
-"""Bytes to match by the longest pattern that is worth a regular expression."""
+MAX_REGEX_SIZE = 200
+"""Patterns that match more bytes than this, not counting stars, use Shift-And."""
 
 ByteSet = int
-"""Which bytes match in one place: bit N for byte N."""
+"""The bytes that match at one position: bit N for byte N."""
 Piece = list[ByteSet]
-"""What stands between two stars: a set for every byte to match."""
+"""The part of a pattern between two stars."""
 
 _ANY: ByteSet = (1 << 256) - 1
 _SPECIAL = re.compile(rb"[*?\[\\]")
 
 
 def glob_match(pattern: bytes, text: bytes) -> bool:
-    """Whether a text matches a pattern."""
     return compile_glob(pattern)(text)
 
 
 @lru_cache(CACHED_PATTERNS)
 def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
-    """A pattern as a function that says whether a text matches it.
+    """Return a predicate that matches texts against the pattern.
 
-    What it takes to match is made for the first text that is long enough, so that a gigantic pattern costs a
-    command no more than reading it once.
+    The matcher is built lazily, for the first text that is long enough to match. Until then, a huge pattern
+    only costs one pass over it.
     """
     if not _SPECIAL.search(pattern):
         return pattern.__eq__
@@ -49,18 +50,18 @@ def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
     if sum(map(bool, pieces[1:])) > MAX_NESTED_STARS:
         return _matches_nothing
     size = sum(map(len, pieces))
-    least = max(size, 1)
+    min_length = max(size, 1)
     full_match: Callable[[bytes], object] | None = None
 
     def matches(text: bytes) -> bool:
         nonlocal full_match
-        if len(text) < least:
+        if len(text) < min_length:
             return False
         if full_match is None:
-            if size <= MOST_FOR_A_REGEX:
+            if size <= MAX_REGEX_SIZE:
                 full_match = re.compile(_to_regex(pieces), re.DOTALL).fullmatch
             else:
-                full_match = _in_step(pieces)
+                full_match = _shift_and_matcher(pieces)
         return bool(full_match(text))
 
     return matches
@@ -95,7 +96,7 @@ def _split_at_stars(pattern: bytes) -> list[Piece]:
 
 
 def _read_class(pattern: bytes, position: int) -> tuple[ByteSet, int]:
-    """The class that begins after its `[`, and the position after it."""
+    """Parse a class that starts after its `[`. Returns the class and the position after it."""
     negated = pattern.startswith(b"^", position)
     position += negated
     members = 0
@@ -131,7 +132,6 @@ def _to_regex(pieces: list[Piece]) -> bytes:
 
 @lru_cache(CACHED_PATTERNS)
 def _byte_regex(members: ByteSet) -> bytes:
-    """One byte of a set."""
     if members == _ANY:
         return b"."
     negated = members.bit_count() > 128
@@ -151,22 +151,22 @@ def _ranges(members: ByteSet) -> Iterator[tuple[int, int]]:
         start += size
 
 
-# --- long patterns: every byte in step ----------------------------------------------------------------
+# --- long patterns: Shift-And ------------------------------------------------------------------------
 
 
-def _in_step(pieces: list[Piece]) -> Callable[[bytes], bool]:
+def _shift_and_matcher(pieces: list[Piece]) -> Callable[[bytes], bool]:
     first, *others = pieces
 
     def full_match(text: bytes) -> bool:
         if not others:
-            return len(text) == len(first) and _all_fit(first, text)
+            return len(text) == len(first) and _matches_prefix(first, text)
         *inner, last = others
         end = len(text) - len(last)
-        if not (_all_fit(first, text) and _all_fit(last, text[end:])):
+        if not (_matches_prefix(first, text) and _matches_prefix(last, text[end:])):
             return False
         position = len(first)
         for piece in filter(None, inner):
-            position = _end_of_first_fit(piece, text, position, end)
+            position = _end_of_first_match(piece, text, position, end)
             if not position:
                 return False
         return position <= end
@@ -174,30 +174,30 @@ def _in_step(pieces: list[Piece]) -> Callable[[bytes], bool]:
     return full_match
 
 
-def _all_fit(piece: Piece, text: bytes) -> bool:
-    """Whether a text begins with what matches a piece."""
+def _matches_prefix(piece: Piece, text: bytes) -> bool:
+    """Whether the piece matches the start of the text."""
     return all(members >> byte & 1 for members, byte in zip(piece, text, strict=False))
 
 
-def _end_of_first_fit(piece: Piece, text: bytes, start: int, end: int) -> int:
-    """Behind the first place between two others where a piece matches; 0 if there is none.
+def _end_of_first_match(piece: Piece, text: bytes, start: int, end: int) -> int:
+    """Return the end of the piece's first match in `text[start:end]`, or 0 if there is none.
 
-    Bit N of `fitting` says whether the text up to here ends with what matches the first N + 1 bytes of the
-    piece. Each byte of the text moves all of them one further at once, and leaves those that it fits.
+    Bit N of `prefixes` is set if the first N + 1 bytes of the piece match up to the current position. Each
+    byte of the text extends all prefixes at once and keeps those that still match.
     """
     accepting: dict[int, int] = {}
     whole = 1 << len(piece) - 1
-    fitting = 0
+    prefixes = 0
     for position in range(start, end):
         byte = text[position]
         if byte not in accepting:
-            accepting[byte] = _places_for(byte, piece)
-        fitting = (fitting << 1 | 1) & accepting[byte]
-        if fitting & whole:
+            accepting[byte] = _position_mask(byte, piece)
+        prefixes = (prefixes << 1 | 1) & accepting[byte]
+        if prefixes & whole:
             return position + 1
     return 0
 
 
-def _places_for(byte: int, piece: Sequence[ByteSet]) -> int:
-    """Bit N for every set, the Nth of the piece, that a byte is in."""
+def _position_mask(byte: int, piece: Sequence[ByteSet]) -> int:
+    """Return a bit mask of the positions in the piece that accept this byte."""
     return int("".join(["1" if members >> byte & 1 else "0" for members in reversed(piece)]), 2)

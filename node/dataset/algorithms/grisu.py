@@ -1,7 +1,8 @@
-"""The very digits that Redis and Valkey give a double. A digest needs them; a reply does not.
+"""Formats a double with exactly the digits of Redis and Valkey. Digests need this; replies do not.
 
-Both servers use Grisu2, which computes in 64 bits. Its digits always read back as the same double, but for
-a few doubles they are not the shortest or nearest ones, which Python prints.
+Both servers use Grisu2, which computes in 64 bits. Its output always round-trips, but for a few doubles it
+differs from the shortest, nearest digits that Python prints.
+
 Source: Florian Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010.
 """
 
@@ -13,9 +14,9 @@ from functools import cache
 
 from shoal.node.resp.floats import format_float, lay_out
 
-_LEAST_EXPONENT = -1074
+_MIN_EXPONENT = -1074
 _POWERS_OF_TEN = range(-348, 341, 8)
-_MOST_FRACTION_BITS = 60
+_MAX_FRACTION_BITS = 60
 
 
 def grisu_text(number: float) -> bytes:
@@ -27,8 +28,8 @@ def grisu_text(number: float) -> bytes:
 
 
 def _digits(number: float) -> tuple[int, int]:
-    """Digits and a power of ten: the roundest decimal that surely reads back as this double."""
-    exponent = max(math.frexp(number)[1] - 53, _LEAST_EXPONENT)
+    """Return the digits and the exponent of the shortest decimal that is certain to round-trip."""
+    exponent = max(math.frexp(number)[1] - 53, _MIN_EXPONENT)
     quarters = 4 * int(math.ldexp(number, -exponent))
     below = 1 if quarters == 1 << 54 else 2  # doubles are twice as dense below a power of two
     shift = 64 - quarters.bit_length()
@@ -52,6 +53,6 @@ def _scale(exponent: int) -> tuple[int, int, int]:
     """
     for power in _POWERS_OF_TEN:
         bits = math.floor(power * math.log2(10)) + 1
-        if -exponent - bits <= _MOST_FRACTION_BITS:
+        if -exponent - bits <= _MAX_FRACTION_BITS:
             break
     return round(Fraction(10) ** power * Fraction(2) ** (64 - bits)), power, -exponent - bits

@@ -1,4 +1,4 @@
-"""MurmurHash64A, the hash by which HyperLogLog counts.
+"""MurmurHash64A, the hash function of HyperLogLog.
 
 Source: Austin Appleby's MurmurHash2, 64-bit version, which is in the public domain.
 """

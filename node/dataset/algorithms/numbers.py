@@ -1,4 +1,4 @@
-"""Numbers as Redis reads and writes them: strict where Python's `int` and `float` are generous."""
+"""Parses and formats numbers as Redis does, which is stricter than Python's `int` and `float`."""
 
 from __future__ import annotations
 
@@ -28,28 +28,28 @@ _HEXADECIMAL = re.compile(
 _UNSIGNED = re.compile(rb"[ \t\n\v\f\r]*([+-]?)([0-9]+)\Z")
 _NOT_ZERO = b"123456789"
 _INFINITIES = {b"-inf": -math.inf, b"+inf": math.inf, b"inf": math.inf}
-"""As nearly all write them."""
+"""The common spellings."""
 _LONGEST_FLOAT = 4096
-"""More than a double printed in full, fewer digits than Python refuses to convert."""
+"""Longer than any double printed in full, but below Python's limit on digits."""
 _SHORT_FLOAT = 32
 _LONGEST_LONG_DOUBLE = 5120
-"""As much as Redis reads; the greatest has 4,932 digits before the point."""
+"""Redis's limit. The largest long double has 4,932 digits before the point."""
 _LONG_DOUBLE_LIMIT = 1 << 16384
 LONG_DOUBLE_MAX = Fraction((1 << 64) - 1 << 16320)
 _SMALLEST_LONG_DOUBLE = Fraction(1, 1 << 16446)
-"""Half the least there is, which is the least that is not rounded to zero."""
+"""Half the smallest subnormal. Anything less rounds to zero."""
 _SPACE = b" \t\n\v\f\r"
 
 
 def as_int64(number: int) -> int:
-    """The signed number of 64 bits that C arithmetic would have come to, wrapping around."""
+    """Wrap around to a signed 64-bit integer, as C arithmetic does."""
     return (number - INT64_MIN & (1 << 64) - 1) + INT64_MIN
 
 
 def parse_integer(text: bytes | bytearray) -> int | None:
-    """A signed 64-bit integer in canonical form (no plus sign, no leading zero, no space), or None.
+    """Parse a signed 64-bit integer in canonical form: no plus sign, leading zero or space. Else None.
 
-    Every INCR asks this, so it looks no further than it must: a pattern would take twice as long.
+    This is the hot path of INCR. A regular expression would take twice as long.
     """
     if len(text) < _INT64_DIGITS and text.isdigit() and (text[0] != _ZERO or len(text) == 1):
         return int(text)
@@ -69,7 +69,7 @@ def require_integer(text: bytes | bytearray, error: str = NOT_AN_INTEGER) -> int
 
 
 def parse_c_unsigned(text: bytes) -> int | None:
-    """An unsigned number of 64 bits as C's `strtoull` reads all of the text; `-1` is the greatest."""
+    """Parse the whole text as C's `strtoull` does, or return None. `-1` wraps to the maximum."""
     found = _UNSIGNED.match(text)
     if found is None or len(found[2]) > _LONGEST_FLOAT or int(found[2]) > UINT64_MAX:
         return None
@@ -78,10 +78,9 @@ def parse_c_unsigned(text: bytes) -> int | None:
 
 
 def parse_float(text: bytes) -> float | None:
-    """A double as C's `strtod` reads all of the text, or None.
+    """Parse the whole text as C's `strtod` does, or return None.
 
-    Infinity may be meant and hexadecimal be written; no space before it, no underscore, no NaN, and nothing
-    that no double can hold, be it too large or too small.
+    Accepts infinity and hexadecimal. Rejects leading spaces, underscores, NaN, overflow and underflow.
     """
     if len(text) < _SHORT_FLOAT and text.isdigit():  # most scores
         return float(text)
@@ -97,9 +96,9 @@ def parse_float(text: bytes) -> float | None:
 
 
 def parse_range_end(text: bytes) -> float | None:
-    """A double as the ends of score ranges are read: more loosely, since Redis lets `strtod` alone decide.
+    """Parse a bound of a score range. Redis is lenient here and accepts whatever `strtod` does.
 
-    Space may stand before it, nothing at all is 0, a zero byte ends it, and what is too large is infinite.
+    Leading spaces are skipped, an empty text is 0, a zero byte ends the text, and overflow gives infinity.
     """
     if len(text) < _SHORT_FLOAT and text.isdigit():
         return float(text)
@@ -122,11 +121,11 @@ def require_float(text: bytes, error: str = NOT_A_FLOAT) -> float:
 
 
 def parse_long_double(text: bytes) -> Fraction | float | None:
-    """An x87 long double exactly, an infinite float where infinity is meant, or None; as `strtold` reads."""
+    """Parse like `strtold`. Returns the exact x87 long double, an infinite float, or None if invalid."""
     if len(text) >= _LONGEST_LONG_DOUBLE:
         return None
     if _HEXADECIMAL.match(text):
-        if text.lstrip(b"+-")[2:].isalnum() and not set(text) & set(b"pP"):  # all 64 bits of a whole number
+        if text.lstrip(b"+-")[2:].isalnum() and not set(text) & set(b"pP"):  # keep all 64 bits of an integer
             return as_long_double(Fraction(int(text, 16)))
         return Fraction(float.fromhex(text.decode()))
     if not _FLOAT.match(text):

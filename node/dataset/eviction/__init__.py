@@ -1,0 +1,9 @@
+"""Chooses the keys to evict. `node/server/eviction.py` decides when to evict.
+
+- `pool.py`: picks a key according to `maxmemory-policy`. Start here.
+- `last_access.py`: reads and sets a key's idle time or LFU counter.
+
+`Database` records accesses itself, in a plain dict or in the table of `structures/lfu.py`.
+
+May import `Keyspace`, `Database` and the layers below them.
+"""

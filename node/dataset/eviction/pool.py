@@ -1,8 +1,8 @@
-"""Which key goes next when memory runs out, by the policy of `maxmemory-policy`.
+"""Chooses the next key to evict according to `maxmemory-policy`.
 
-To find the key unused for longest, or least often, would take an order that every read keeps up. Instead a
-few keys are drawn at random and the best of them wins; the runners-up stay in a small pool, so that each
-choice is among the best of many draws. Of the keys with a time to live the next to expire is known exactly.
+Exact LRU or LFU would need an order that every read updates. Instead, a few keys are sampled and the best
+candidate is evicted. The others stay in a small pool, so each choice benefits from earlier samples.
+`volatile-ttl` is exact, because the expiry index knows the next key to expire.
 
 Source: Redis's "Key eviction" page.
 """
@@ -15,7 +15,7 @@ from random import Random
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.structures.lfu import HIGHEST, LfuTable
+from shoal.node.dataset.structures.lfu import MAX_COUNT, LfuTable
 
 POOL_SIZE = 16
 
@@ -23,7 +23,7 @@ Victim = tuple[Database, bytes]
 
 
 class EvictionPool:
-    """Chooses keys of one keyspace."""
+    """The eviction candidates of one keyspace."""
 
     def __init__(self, keyspace: Keyspace, rng: Random) -> None:
         self._keyspace = keyspace
@@ -34,27 +34,27 @@ class EvictionPool:
         self._next_database = 0
 
     def choose(self, policy: str, samples: int) -> Victim | None:
-        """The next key to go; None if the policy lets none go."""
+        """Return the next key to evict, or None if the policy allows none."""
         scope, _, order = policy.partition("-")
         is_volatile = scope == "volatile"
         if order == "ttl":
             return self._next_to_expire()
         if order == "random":
-            return self._any(is_volatile=is_volatile)
-        if policy != self._policy:  # what was thought of candidates under another is worth nothing
+            return self._random_key(is_volatile=is_volatile)
+        if policy != self._policy:  # scores of different policies are not comparable
             self._pool, self._policy = [], policy
         return self._best(samples, is_volatile=is_volatile)
 
     def _next_to_expire(self) -> Victim | None:
-        soonest: tuple[int, Database, bytes] | None = None
+        earliest: tuple[int, Database, bytes] | None = None
         for database in self._keyspace.databases:
             found = database.expires.next()
-            if found is not None and (soonest is None or found[0] < soonest[0]):
-                soonest = (found[0], database, found[1])
-        return None if soonest is None else soonest[1:]
+            if found is not None and (earliest is None or found[0] < earliest[0]):
+                earliest = (found[0], database, found[1])
+        return None if earliest is None else earliest[1:]
 
-    def _any(self, *, is_volatile: bool) -> Victim | None:
-        """One key of each database in turn, of those that have any."""
+    def _random_key(self, *, is_volatile: bool) -> Victim | None:
+        """Pick a random key, rotating through the databases."""
         databases = self._keyspace.databases
         for _ in databases:
             self._next_database = (self._next_database + 1) % len(databases)
@@ -65,7 +65,7 @@ class EvictionPool:
         return None
 
     def _best(self, samples: int, *, is_volatile: bool) -> Victim | None:
-        while self._draw(samples, is_volatile=is_volatile):
+        while self._refill(samples, is_volatile=is_volatile):
             while self._pool:
                 _, index, key = self._pool.pop()
                 database = self._keyspace.databases[index]
@@ -73,29 +73,29 @@ class EvictionPool:
                     return database, key
         return None
 
-    def _draw(self, samples: int, *, is_volatile: bool) -> bool:
-        """Let some keys of each database join the pool; False if there are none."""
+    def _refill(self, samples: int, *, is_volatile: bool) -> bool:
+        """Add a sample from each database to the pool. Returns False if there are no candidates."""
         found = False
-        waiting = {candidate[1:] for candidate in self._pool}
+        pooled = {candidate[1:] for candidate in self._pool}
         for database in self._keyspace.databases:
             for key in _sample(database, self._rng, samples, is_volatile=is_volatile):
                 found = True
-                if (database.index, key) not in waiting:
-                    waiting.add((database.index, key))
+                if (database.index, key) not in pooled:
+                    pooled.add((database.index, key))
                     insort(self._pool, (self._score(database, key), database.index, key))
         del self._pool[:-POOL_SIZE]
         return found
 
     def _score(self, database: Database, key: bytes) -> int:
-        """The greater, the sooner it goes: milliseconds without use, or how seldom it is used."""
+        """Return the idle time or the inverted LFU counter. The highest score is evicted first."""
         last_access, steady_ms = database.access_table(key), self._keyspace.steady_ms
         if isinstance(last_access, LfuTable):
-            return HIGHEST - last_access.count(key, steady_ms)
+            return MAX_COUNT - last_access.count(key, steady_ms)
         return steady_ms - last_access.get(key, steady_ms)
 
 
 def _sample(database: Database, rng: Random, count: int, *, is_volatile: bool) -> list[bytes]:
-    """Up to `count` keys at random, or of those with a time to live; cheap rather than quite uniform."""
+    """Sample up to `count` keys, only those with an expiry if volatile. Fast, but not quite uniform."""
     if is_volatile:
         return database.expires.random_keys(rng, count)
     if not len(database):

@@ -1,11 +1,10 @@
-"""Hashes whose fields expire one by one, as a database deals with them.
+"""Expiry of hash fields.
 
-As with keys: a primary removes a field whose time has come, when somebody looks at its hash or soon after,
-and tells its replicas by an HDEL; a replica only hides it; and while the primary's stream is applied, only
-the stream decides. A database knows of each such hash when its next field is due, so that finding what is
-due costs nothing where nothing is.
+Fields expire as keys do. A primary deletes an expired field, on access or in the background, and propagates
+an HDEL. A replica only hides it. Commands from the replication stream ignore expiry. Each database indexes
+its hashes by their earliest field expiry, so finding expired fields needs no scan.
 
-Commands need not know any of this: `read_hash` and `change_hash` give them a hash without what is over.
+Commands do not deal with this: `read_hash` and `change_hash` return a hash without its expired fields.
 """
 
 from __future__ import annotations
@@ -34,17 +33,17 @@ class HashStore(Protocol):
 
 
 def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
-    """Note when a hash's next field is due. To be called when deadlines were set or the hash is new here."""
+    """Index a hash by its earliest field expiry. Call after setting an expiry or storing a new hash."""
     if not isinstance(value, ExpiringHash):
         return
     next_ms = value.expiries.next_ms()
     slot = key_slot(key)
-    if next_ms is not None and database.expiring_hashes.near(slot).get(key) != next_ms:
+    if next_ms is not None and database.expiring_hashes.group_table(slot).get(key) != next_ms:
         database.expiring_hashes.set(slot, key, next_ms)
 
 
 def for_reading(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | None:
-    """The hash without what is over, as a reader may see it; None if nothing is left."""
+    """Return the hash without its expired fields, or None if no field is left."""
     now_ms = database.keyspace.now_ms
     next_ms = value.expiries.next_ms()
     if next_ms is None or next_ms > now_ms:
@@ -55,14 +54,14 @@ def for_reading(database: HashStore, key: bytes, value: ExpiringHash) -> HashVal
 
 
 def for_changing(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | None:
-    """The hash without what is over, if it is this node's to remove; None if nothing is left."""
+    """Delete the expired fields if the expiry mode allows it. Returns the hash, or None if empty."""
     if database.keyspace.expiry_mode is ExpiryMode.DELETE:
         value, _ = _expire_fields(database, key, value)
     return value or None
 
 
 def expire_due_fields(database: HashStore, limit: int) -> int:
-    """Remove up to about `limit` fields whose time has come; returns how many. For a primary only."""
+    """Delete up to about `limit` expired fields and return how many. Only a primary calls this."""
     now_ms, expired = database.keyspace.now_ms, 0
     while expired < limit:
         key = database.expiring_hashes.pop_due(now_ms)
@@ -78,9 +77,9 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
 
 
 def _expire_fields(database: HashStore, key: bytes, value: ExpiringHash) -> tuple[ExpiringHash, int]:
-    """Remove every field of a hash whose time has come, and the hash with its last.
+    """Delete a hash's expired fields, and the key if none is left.
 
-    Returns the hash that the key holds then, or held, and how many fields went.
+    Returns the hash, which may be a copy, and the number of deleted fields.
     """
     keyspace = database.keyspace
     next_ms = value.expiries.next_ms()

@@ -1,8 +1,7 @@
-"""When keys expire, or hashes hold fields that do.
+"""An index of keys by expiry. A database has one for its keys and one for its hashes with field expiry.
 
-One table for all of them would be laid out anew, all at once, whenever it has grown by so much, and one heap
-be rid of what has become of no use: with a million keys that holds up every client for a third of a second.
-So both are kept for each of many groups of slots, and a heap of the groups knows which is due next.
+With a million keys, resizing a single dict or compacting a single heap would stall all clients for a third of
+a second. So each group of slots has its own `ExpiryHeap`, and a heap of groups finds the earliest expiry.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from heapq import heapify, heappop, heappush, heapreplace
 from math import inf
 from random import Random
 
-from shoal.node.dataset.slot_tables import NEVER, TIMES_GROUPS, TIMES_SHIFT
+from shoal.node.dataset.slot_tables import NO_EXPIRIES, TIMES_GROUPS, TIMES_SHIFT
 from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 
@@ -20,7 +19,7 @@ ORDER_LIMIT = 4 * TIMES_GROUPS
 
 
 class ExpiryIndex:
-    """Keys with a moment each, unix milliseconds, and how many of them there are."""
+    """Maps keys to their expiry in Unix milliseconds and finds the earliest."""
 
     __slots__ = ("_groups", "_order", "count")
 
@@ -28,39 +27,37 @@ class ExpiryIndex:
         self.count = 0
         self._groups: list[ExpiryHeap | None] = [None] * TIMES_GROUPS
         self._order: list[tuple[int, int]] = []
-        """Moments and groups. Of each group one that is no later than its soonest."""
+        """A heap of (time, group). Each group has an entry no later than its earliest expiry."""
 
-    def near(self, slot: int) -> Mapping[bytes, int]:
-        """The moments of the keys of a slot and of those beside it: the same table until `forget`."""
-        deadlines = self._groups[slot >> TIMES_SHIFT]
-        return NEVER if deadlines is None else deadlines.at
+    def group_table(self, slot: int) -> Mapping[bytes, int]:
+        """Return the expiries of the slot's group. The mapping stays valid until `release_group`."""
+        heap = self._groups[slot >> TIMES_SHIFT]
+        return NO_EXPIRIES if heap is None else heap.at
 
-    def forget(self, slot: int) -> None:
-        """Keep nothing for a slot and those beside it, of whose keys none has a moment any more."""
+    def release_group(self, slot: int) -> None:
+        """Free the table of the slot's group, which must be empty."""
         self._groups[slot >> TIMES_SHIFT] = None
 
     def set(self, slot: int, key: bytes, at_ms: int) -> None:
-        """Give a key a moment, in place of the one it had."""
         group = slot >> TIMES_SHIFT
-        deadlines = self._groups[group]
-        if deadlines is None:
-            deadlines = self._groups[group] = ExpiryHeap()
-        self.count += key not in deadlines.at
-        if deadlines.set(key, at_ms):
+        heap = self._groups[group]
+        if heap is None:
+            heap = self._groups[group] = ExpiryHeap()
+        self.count += key not in heap.at
+        if heap.set(key, at_ms):
             heappush(self._order, (at_ms, group))
             if len(self._order) > ORDER_LIMIT:
-                self._renew_order()
+                self._rebuild_order()
 
     def discard(self, slot: int, key: bytes) -> None:
-        """Take a key's moment away, if it has one."""
-        deadlines = self._groups[slot >> TIMES_SHIFT]
-        if deadlines is not None and deadlines.discard(key):
+        heap = self._groups[slot >> TIMES_SHIFT]
+        if heap is not None and heap.discard(key):
             self.count -= 1
 
     def next(self, until_ms: float = inf) -> tuple[int, bytes] | None:
-        """The soonest moment of all, and whose it is; None if it is later than that.
+        """Return the earliest expiry and its key, or None if there is none up to `until_ms`.
 
-        What has become of no use is looked at, and thrown away, as it falls due: not all that is at hand.
+        Only stale entries up to `until_ms` are discarded, which spreads that work over time.
         """
         order = self._order
         while order and order[0][0] <= until_ms:
@@ -75,57 +72,56 @@ class ExpiryIndex:
         return None
 
     def pop_due(self, now_ms: int) -> bytes | None:
-        """A key whose moment has come, which it loses."""
+        """Remove and return an expired key, if there is one."""
         found = self.next(now_ms)
         if found is None:
             return None
         self.discard(self._order[0][1] << TIMES_SHIFT, found[1])
         return found[1]
 
-    def _renew_order(self) -> None:
-        nexts = [(_next_of(deadlines), group) for group, deadlines in enumerate(self._groups)]
+    def _rebuild_order(self) -> None:
+        nexts = [(_next_of(heap), group) for group, heap in enumerate(self._groups)]
         self._order = [(found[0], group) for found, group in nexts if found is not None]
         heapify(self._order)
 
     def __iter__(self) -> Iterator[bytes]:
-        """Every key. The caller must not change any moment meanwhile."""
-        for deadlines in self._groups:
-            yield from () if deadlines is None else deadlines.at
+        """Iterate over the keys. The index must not change meanwhile."""
+        for heap in self._groups:
+            yield from () if heap is None else heap.at
 
     def values(self) -> Iterator[int]:
-        """Every key's moment."""
-        for deadlines in self._groups:
-            yield from () if deadlines is None else deadlines.at.values()
+        for heap in self._groups:
+            yield from () if heap is None else heap.at.values()
 
     def random_keys(self, rng: Random, count: int) -> list[bytes]:
-        """Up to `count` keys, some perhaps several times: cheap rather than quite uniform."""
+        """Sample up to `count` keys, possibly with repeats. Fast, but not quite uniform."""
         found: list[bytes] = []
         start = rng.randrange(TIMES_GROUPS)
         for step in range(TIMES_GROUPS if self.count else 0):
-            deadlines = self._groups[(start + step) % TIMES_GROUPS]
-            if deadlines is not None and deadlines.at:
-                found += deadlines.random_names(rng, count - len(found))
+            heap = self._groups[(start + step) % TIMES_GROUPS]
+            if heap is not None and heap.at:
+                found += heap.random_names(rng, count - len(found))
                 if len(found) >= count:
                     break
         return found
 
     def check(self) -> None:
-        """Raise InvariantError unless the next moment of all is found."""
+        """Check that the heap of groups finds the earliest expiry."""
         order, first = self._order, dict[int, int]()
         for at_ms, group in order:
             first[group] = min(at_ms, first.get(group, at_ms))
-        in_order = all(order[(place - 1) >> 1] <= order[place] for place in range(1, len(order)))
+        in_order = all(order[(index - 1) >> 1] <= order[index] for index in range(1, len(order)))
         ensure(in_order, "the heap of the groups is one: no entry is greater than those below it")
         ensure(len(order) <= ORDER_LIMIT, "the heap of the groups stays short")
         count = 0
-        for group, deadlines in enumerate(self._groups):
-            if deadlines is not None and deadlines.at:
-                deadlines.check()
-                count += len(deadlines.at)
-                is_found = first.get(group, inf) <= min(deadlines.at.values())
+        for group, heap in enumerate(self._groups):
+            if heap is not None and heap.at:
+                heap.check()
+                count += len(heap.at)
+                is_found = first.get(group, inf) <= min(heap.at.values())
                 ensure(is_found, "the heap knows of each group no later than its soonest moment is")
         ensure(count == self.count, "the keys with a moment are counted")
 
 
-def _next_of(deadlines: ExpiryHeap | None) -> tuple[int, bytes] | None:
-    return None if deadlines is None else deadlines.next()
+def _next_of(heap: ExpiryHeap | None) -> tuple[int, bytes] | None:
+    return None if heap is None else heap.next()

@@ -1,0 +1,10 @@
+"""The building blocks of the value types and the keyspace, designed to avoid long pauses.
+
+- `table.py`, `extendible_hashing.py`, `table_algebra.py`: a dict with cursors and sampling. Start here.
+- `score_index.py`: the order of a sorted set.
+- `expiry_heap.py`, `lfu.py`: names by expiry, and access counters.
+- `listpack.py`: Redis's compact encoding of elements.
+- `invariants.py`, `long_calls.py`, `aliases.py`: small utilities.
+
+May import only `algorithms`.
+"""

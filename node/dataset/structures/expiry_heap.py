@@ -1,4 +1,4 @@
-"""Names with a moment each, of which the next is known: fields that expire, keys that do."""
+"""A heap of keys or hash fields ordered by expiry, with lazy deletion."""
 
 from __future__ import annotations
 
@@ -8,51 +8,51 @@ from random import Random
 from shoal.node.dataset.structures.invariants import ensure
 
 SLACK = 100
-"""How many entries of no use the heap may hold beside as many as there are names."""
+"""The heap is rebuilt when it has this many more stale entries than live ones."""
 
 DRAWS_PER_NAME = 16
 
 
 class ExpiryHeap:
-    """Setting and removing cost O(log n), asking for the next O(1) but for what has become of no use."""
+    """Updates take O(log n). Finding the earliest expiry takes O(1), plus discarding stale entries."""
 
     __slots__ = ("_heap", "at")
 
     def __init__(self) -> None:
         self.at: dict[bytes, int] = {}
-        """By name, unix milliseconds. To be changed by the methods only."""
+        """Each name's expiry in Unix milliseconds. Read-only for callers."""
         self._heap: list[tuple[int, bytes]] = []
-        """The soonest first. An entry whose name has another moment by now, or none, is of no use."""
+        """An entry is stale if it does not match `at`."""
 
     def set(self, name: bytes, at_ms: int) -> bool:
-        """Give a name a moment, in place of the one it had; whether it is sooner than any there was."""
+        """Set a name's expiry. Returns whether it is earlier than every other entry."""
         at, heap = self.at, self._heap
         at[name] = at_ms
-        is_soonest = not heap or at_ms < heap[0][0]
+        is_earliest = not heap or at_ms < heap[0][0]
         heappush(heap, (at_ms, name))
         if len(heap) > 2 * len(at) + SLACK:
-            self._heap = [(moment, known) for known, moment in at.items()]
+            self._heap = [(expiry, live) for live, expiry in at.items()]
             heapify(self._heap)
-        return is_soonest
+        return is_earliest
 
     def discard(self, name: bytes) -> bool:
-        """Take a name's moment away; False if it had none."""
+        """Remove a name's expiry. Returns False if it had none."""
         return self.at.pop(name, None) is not None
 
     def next(self) -> tuple[int, bytes] | None:
-        """The soonest moment of all, and whose it is."""
+        """Return the earliest expiry and its name."""
         heap, at = self._heap, self.at
         while heap and at.get(heap[0][1]) != heap[0][0]:
             heappop(heap)
         return heap[0] if heap else None
 
     def next_ms(self) -> int | None:
-        """The soonest moment of all."""
+        """Return the earliest expiry."""
         found = self.next()
         return None if found is None else found[0]
 
     def pop_due(self, now_ms: int) -> bytes | None:
-        """A name whose moment has come, which it loses."""
+        """Remove and return an expired name, if there is one."""
         found = self.next()
         if found is None or found[0] > now_ms:
             return None
@@ -61,9 +61,9 @@ class ExpiryHeap:
         return found[1]
 
     def random_names(self, rng: Random, count: int) -> list[bytes]:
-        """Up to `count` names, some perhaps several times: cheap rather than quite uniform.
+        """Sample up to `count` names, possibly with repeats. Fast, but not quite uniform.
 
-        They are drawn out of the heap, of which half is true, unless little is left of a much larger one.
+        Samples come from the heap. At least half of its entries are live, except after many removals.
         """
         heap, at = self._heap, self.at
         if len(at) <= count:
@@ -78,16 +78,15 @@ class ExpiryHeap:
         return names or [next(iter(at))]
 
     def check(self) -> None:
-        """Raise InvariantError unless every moment is found when it comes."""
+        """Check that the heap is ordered and holds every expiry."""
         heap = self._heap
-        in_order = all(heap[(place - 1) >> 1] <= heap[place] for place in range(1, len(heap)))
+        in_order = all(heap[(index - 1) >> 1] <= heap[index] for index in range(1, len(heap)))
         ensure(in_order, "the heap is one: no entry is greater than those below it")
-        known = {name for at_ms, name in heap if self.at.get(name) == at_ms}
-        ensure(len(known) == len(self.at), "the heap holds the moment of every name")
+        live = {name for at_ms, name in heap if self.at.get(name) == at_ms}
+        ensure(len(live) == len(self.at), "the heap holds the moment of every name")
 
     def copy(self) -> ExpiryHeap:
-        """The same names and moments."""
-        made = ExpiryHeap()
-        made.at = dict(self.at)
-        made._heap = list(self._heap)
-        return made
+        copy = ExpiryHeap()
+        copy.at = dict(self.at)
+        copy._heap = list(self._heap)
+        return copy

@@ -1,22 +1,21 @@
-"""Extendible hashing: many small dicts in place of a large one, so that no step costs what all of them hold.
+"""Extendible hashing: many small dicts instead of a large one, so that no operation touches all keys.
 
-A dict that is full is laid out anew all at once, and has no place where a walk could go on or a draw land.
-Here a key is in a bucket, a dict of at most 85; in which, the leading bits of the key's hash say, through
-a directory of 2 to the power of `depth` entries. A full bucket is split in two by the next bit, and all
-others stay as they are. A bucket that fewer bits tell from the others than the directory reads has several
-entries there; one that takes all of them is split after the directory was doubled, which copies pointers:
-a millisecond at sixteen million keys. Where keys are taken away, all of this goes back the same way.
+A dict resizes all at once and supports neither cursors nor random sampling. Here, each key is in a bucket, a
+dict of at most 85 keys. The leading `depth` bits of its hash index a directory of buckets. A full bucket is
+split on the next bit, and the others are untouched. A bucket that uses fewer bits than the directory has
+several entries in it. Before a bucket that uses all bits is split, the directory doubles. That only copies
+pointers and takes 1 ms at 16 million keys. Removing keys reverses these steps.
 
-A scan goes through the hashes in rising order, and its cursor is the hash to go on from. Splitting and
-joining buckets changes no hash, so a scan meets all that stays, nothing twice, and comes to its end.
+A scan visits hashes in ascending order, and its cursor is the next hash. Splitting and joining change no
+hash, so a scan terminates and returns every key that stays in the table exactly once.
 
-A draw names a bucket, each as likely as any other, and one of 85 places in it, and is repeated if no key is
-at that place: so each key is as likely as any other. Mostly it is repeated once at most, for a bucket is
-two thirds full on the average, and neighbours that have room in half a bucket are joined.
+Sampling picks a random bucket and one of 85 positions in it, and retries if that position is empty. So all
+keys are equally likely. One retry is usually enough: buckets are two thirds full on average, and neighbours
+that fit in half a bucket are joined.
 
-Hashes are Python's, keyed with a secret of the process: could a client foresee them, it could send keys by
-the thousand that all belong in one bucket. So the order of a wide table is another in each process. Nothing
-that has to be the same on two nodes comes from it: what was drawn is propagated by name.
+Hashes are Python's, keyed with a per-process secret. Otherwise a client could send thousands of keys that
+land in one bucket. The order of a wide table therefore differs between processes. Replication does not depend
+on it, because sampled members are propagated by name.
 
 Source: Fagin, Nievergelt, Pippenger and Strong, "Extendible Hashing - A Fast Access Method for Dynamic
 Files", ACM Transactions on Database Systems 4 (3), 1979.
@@ -31,41 +30,40 @@ from typing import Generic, TypeVar
 
 from shoal.node.dataset.structures.invariants import ensure
 
-MOST_IN_BUCKET = 85
-"""What a dict of 128 places takes before it grows."""
-FEW_IN_BUCKET = MOST_IN_BUCKET // 4
-"""With fewer, a bucket is joined with its neighbour, if the two fill half a bucket at most."""
-PLACE_BITS = 48
-"""A key's place in a scan: so many leading bits of its hash. SCAN has a slot's number to put beside them."""
+MAX_BUCKET_SIZE = 85
+"""The capacity of a dict with 128 slots."""
+JOIN_THRESHOLD = MAX_BUCKET_SIZE // 4
+"""A smaller bucket is joined with its neighbour if both fit in half a bucket."""
+CURSOR_BITS = 48
+"""A cursor is this many leading bits of a hash, which leaves space for SCAN to add a slot number."""
 
 _HASH_BITS = hash_info.width
-_PLACES = 1 << PLACE_BITS
+_CURSOR_END = 1 << CURSOR_BITS
 _MEASURED_BUCKETS = 64
 
 V = TypeVar("V")
 
 
 class Bucket(dict[bytes, V], Generic[V]):
-    """Keys whose hashes begin with the same bits, and their values."""
+    """The keys whose hashes share a prefix, with their values."""
 
-    __slots__ = ("beginning", "depth", "is_shared", "position")
+    __slots__ = ("depth", "is_shared", "position", "prefix")
 
-    def __init__(self, beginning: int, depth: int, position: int) -> None:
-        self.beginning = beginning
-        """These bits, as a number."""
+    def __init__(self, prefix: int, depth: int, position: int) -> None:
+        self.prefix = prefix
         self.depth = depth
-        """How many they are."""
+        """The length of the prefix in bits."""
         self.position = position
-        """Where in `Directory.buckets` it is."""
+        """The index in `Directory.buckets`."""
         self.is_shared = False
-        """Whether it is, or was, in two directories: then it has to stay as it is."""
+        """Set once two directories refer to the bucket. It is then copied on write."""
 
 
 class Directory(list[Bucket[V]], Generic[V]):
-    """The bucket for each beginning of a hash.
+    """Maps each hash prefix to its bucket.
 
-    A hash has a sign. Shifted to its leading bits it is an index of this list even so: those below zero count
-    from the end, which makes the order of the list that of the hashes read without a sign.
+    Hashes are signed, but a shifted hash is still a valid index. Negative indexes count from the end, so the
+    list is in the order of the unsigned hashes.
     """
 
     __slots__ = ("at_depth", "buckets", "depth", "shift", "size")
@@ -84,42 +82,42 @@ class Directory(list[Bucket[V]], Generic[V]):
         """How many keys all buckets hold."""
 
     def split_for(self, key: bytes) -> None:
-        """Split the bucket of a key, which is not shared, until it is not overfull."""
+        """Split the key's bucket, which must not be shared, until it is within the limit."""
         key_hash = hash(key)
-        while len(bucket := self[key_hash >> self.shift]) > MOST_IN_BUCKET:
+        while len(bucket := self[key_hash >> self.shift]) > MAX_BUCKET_SIZE:
             if bucket.depth == self.depth:
                 self._double()
             self._split(bucket)
 
     def _split(self, bucket: Bucket[V]) -> None:
         depth = bucket.depth = bucket.depth + 1
-        bucket.beginning <<= 1
+        bucket.prefix <<= 1
         next_bit = _HASH_BITS - depth
-        upper: Bucket[V] = Bucket(bucket.beginning + 1, depth, len(self.buckets))
+        upper: Bucket[V] = Bucket(bucket.prefix + 1, depth, len(self.buckets))
         for key in [key for key in bucket if hash(key) >> next_bit & 1]:
             upper[key] = bucket.pop(key)
-        lower = bucket.copy()  # which has no room for what is gone
+        lower = bucket.copy()  # rebuilding frees the space of the moved keys
         bucket.clear()
         bucket.update(lower)
         self.buckets.append(upper)
-        self._enter(upper)
+        self._register(upper)
         self.at_depth[depth - 1] -= 1
         self.at_depth[depth] += 2
 
     def join_for(self, key: bytes) -> None:
-        """Join the bucket of a key that is gone with its neighbour, as often as there is room."""
+        """Join the bucket of a removed key with its neighbour, repeatedly, while both are small."""
         key_hash = hash(key)
-        while (bucket := self[key_hash >> self.shift]).depth and len(bucket) < FEW_IN_BUCKET:
-            neighbour = self[(bucket.beginning ^ 1) << self.depth - bucket.depth]
-            if neighbour.depth != bucket.depth or len(bucket) + len(neighbour) > MOST_IN_BUCKET // 2:
+        while (bucket := self[key_hash >> self.shift]).depth and len(bucket) < JOIN_THRESHOLD:
+            neighbour = self[(bucket.prefix ^ 1) << self.depth - bucket.depth]
+            if neighbour.depth != bucket.depth or len(bucket) + len(neighbour) > MAX_BUCKET_SIZE // 2:
                 return
             self._join(self.owned(bucket), neighbour)
 
     def _join(self, bucket: Bucket[V], neighbour: Bucket[V]) -> None:
         bucket.update(neighbour)
         bucket.depth -= 1
-        bucket.beginning >>= 1
-        self._enter(bucket)
+        bucket.prefix >>= 1
+        self._register(bucket)
         if self.buckets[-1] is not neighbour:
             last = self.owned(self.buckets[-1])
             last.position = neighbour.position
@@ -130,10 +128,10 @@ class Directory(list[Bucket[V]], Generic[V]):
         while self.depth and not self.at_depth[self.depth]:
             self._halve()
 
-    def _enter(self, bucket: Bucket[V]) -> None:
-        """Put a bucket at each place of the directory that is its own."""
+    def _register(self, bucket: Bucket[V]) -> None:
+        """Point all directory entries with the bucket's prefix at it."""
         entries = 1 << self.depth - bucket.depth
-        first = bucket.beginning * entries
+        first = bucket.prefix * entries
         self[first : first + entries] = [bucket] * entries
 
     def _double(self) -> None:
@@ -151,52 +149,52 @@ class Directory(list[Bucket[V]], Generic[V]):
     # --- copying -----------------------------------------------------------------------------------
 
     def copied(self) -> Directory[V]:
-        """Another directory of the same keys and values. Both share all buckets until they change them."""
-        made = Directory[V](0)
-        made.depth, made.shift, made.size = self.depth, self.shift, self.size
-        made.at_depth, made.buckets = self.at_depth.copy(), self.buckets.copy()
-        made[:] = self
+        """Return a copy that shares all buckets, copy-on-write."""
+        copy = Directory[V](0)
+        copy.depth, copy.shift, copy.size = self.depth, self.shift, self.size
+        copy.at_depth, copy.buckets = self.at_depth.copy(), self.buckets.copy()
+        copy[:] = self
         for bucket in self.buckets:
             bucket.is_shared = True
-        return made
+        return copy
 
     def owned(self, bucket: Bucket[V]) -> Bucket[V]:
-        """A bucket as one that may be changed: a copy in its place, if it is shared."""
+        """Return the bucket for modification. A shared bucket is first replaced by a copy."""
         if not bucket.is_shared:
             return bucket
-        own = Bucket[V](bucket.beginning, bucket.depth, bucket.position)
+        own = Bucket[V](bucket.prefix, bucket.depth, bucket.position)
         own.update(bucket)
         self.buckets[own.position] = own
-        self._enter(own)
+        self._register(own)
         return own
 
-    # --- walking and drawing -----------------------------------------------------------------------
+    # --- scanning and sampling ---------------------------------------------------------------------
 
-    def scan(self, place: int, count: int) -> tuple[int, list[bytes]]:
-        """About `count` keys in the order of their places from this one on; and where to go on, or 0."""
+    def scan(self, position: int, count: int) -> tuple[int, list[bytes]]:
+        """Return the next cursor (0 at the end) and about `count` keys in hash order."""
         found: list[bytes] = []
-        while place < _PLACES and len(found) < count:
-            bucket = self[place >> PLACE_BITS - self.depth]
-            end = (place | (1 << PLACE_BITS - bucket.depth) - 1) + 1
-            ranked = sorted([(rank, key) for key in bucket if (rank := _place_of(key)) >= place])
+        while position < _CURSOR_END and len(found) < count:
+            bucket = self[position >> CURSOR_BITS - self.depth]
+            end = (position | (1 << CURSOR_BITS - bucket.depth) - 1) + 1
+            ranked = sorted([(rank, key) for key in bucket if (rank := _cursor_of(key)) >= position])
             wanted = count - len(found)
             if wanted < len(ranked):
                 end = ranked[wanted - 1][0] + 1
                 ranked = [pair for pair in ranked if pair[0] < end]
             found += [key for _, key in ranked]
-            place = end
-        return (place if place < _PLACES else 0), found
+            position = end
+        return (position if position < _CURSOR_END else 0), found
 
     def draw(self, rng: Random) -> bytes:
-        """A key drawn uniformly. There must be one."""
+        """Return a uniformly random key. The directory must not be empty."""
         buckets, random = self.buckets, rng.random
         if len(buckets) == 1:
             return next(islice(buckets[0], int(random() * len(buckets[0])), None))
         while True:
             number, share = divmod(random() * len(buckets), 1.0)
-            bucket, place = buckets[int(number)], int(share * MOST_IN_BUCKET)
-            if place < len(bucket):
-                return next(islice(bucket, place, None))
+            bucket, position = buckets[int(number)], int(share * MAX_BUCKET_SIZE)
+            if position < len(bucket):
+                return next(islice(bucket, position, None))
 
     def check(self) -> None:
         """Raise InvariantError unless each key is in the one bucket that the directory leads to."""
@@ -208,9 +206,9 @@ class Directory(list[Bucket[V]], Generic[V]):
         for position, bucket in enumerate(self.buckets):
             ensure(bucket.position == position, "a bucket knows its position among the buckets")
             ensure(bucket.depth <= self.depth, "no bucket is deeper than the directory")
-            ensure(len(bucket) <= MOST_IN_BUCKET, "no bucket is overfull")
+            ensure(len(bucket) <= MAX_BUCKET_SIZE, "no bucket is overfull")
             own = 1 << self.depth - bucket.depth
-            first = bucket.beginning * own
+            first = bucket.prefix * own
             leads_here = [found is bucket for found in self[first : first + own]]
             ensure(leads_here == [True] * own, "the directory leads to each bucket at all places of its own")
             is_here = all(self[hash(key) >> self.shift] is bucket for key in bucket)
@@ -222,11 +220,11 @@ class Directory(list[Bucket[V]], Generic[V]):
         ensure(at_depth[self.depth] > 0, "a directory is no deeper than its deepest bucket")
 
     def memory_bytes(self) -> int:
-        """What all of this takes but for keys and values. An estimate: some buckets stand for all."""
-        some = self.buckets[:_MEASURED_BUCKETS]
-        of_buckets = sum(map(getsizeof, some)) * len(self.buckets) // len(some)
+        """Estimate the memory use from a sample of buckets, without keys and values."""
+        sample = self.buckets[:_MEASURED_BUCKETS]
+        of_buckets = sum(map(getsizeof, sample)) * len(self.buckets) // len(sample)
         return getsizeof(self) + getsizeof(self.buckets) + of_buckets
 
 
-def _place_of(key: bytes) -> int:
-    return (hash(key) >> _HASH_BITS - PLACE_BITS) % _PLACES
+def _cursor_of(key: bytes) -> int:
+    return (hash(key) >> _HASH_BITS - CURSOR_BITS) % _CURSOR_END

@@ -1,16 +1,15 @@
-"""What always holds of a structure is stated by the structure itself, in its `check` method.
+"""Support for the `check` methods, in which each data structure states its invariants.
 
-A fault in a structure written for speed shows late: a table goes on answering while some of its members
-are out of reach. So `check` looks at the structure as a whole, at a cost that grows with what it holds. Tests
-call it after every change; DEBUG CHECK-DATASET calls it for every key of a running node
-(`dataset/dataset_check.py`).
+Bugs in an optimized structure show up late: a table can keep working while some members are unreachable. So
+`check` examines the whole structure, at a cost that grows with its size. Tests call it after every change.
+DEBUG CHECK-DATASET calls it for every key of a running node (`dataset/dataset_check.py`).
 """
 
 from __future__ import annotations
 
 
 class InvariantError(Exception):
-    """A structure is not as it always has to be. This is a fault of the program, whatever clients sent."""
+    """An invariant is broken. This is always a bug in Shoal, whatever clients sent."""
 
 
 def ensure(holds: bool, rule: str) -> None:

@@ -1,13 +1,11 @@
-"""How often keys are used, in eight bits each: what LFU eviction goes by.
+"""Eight-bit access counters for LFU eviction.
 
-A counter of eight bits that counted every use would be full at once. So it rises with a probability that
-falls as it rises: from 5, where a new key begins, to 6 at the first use, to 255 after about a million. And
-it falls by one for every `lfu-decay-time` minutes without use, so that what was popular once does not stay
-for ever.
+A linear counter would saturate at once, so the probability of an increment falls as the counter grows. A new
+key starts at 5, reaches 6 on its first access and 255 after about a million. The counter drops by one for
+every `lfu-decay-time` idle minutes, so that a key that was once popular can be evicted.
 
-While an LFU policy is set, a database keeps this table in place of that of the times of access. It is told
-of a use in the same words, `accessed[key] = steady_ms`, so that counting costs nothing while nobody asks
-for it.
+Under an LFU policy, an `LfuTable` replaces each plain dict of access times. The same statement,
+`last_access[key] = steady_ms`, records an access in both, so other policies pay nothing for LFU.
 
 Source: Redis's "Key eviction" page.
 """
@@ -19,47 +17,47 @@ from dataclasses import dataclass
 from random import Random
 
 NEW = 5
-"""The count of a key that was just made: high enough for it to be used again before it is evicted."""
+"""High enough that a new key has a chance to be accessed before it is evicted."""
 
-HIGHEST = 255
+MAX_COUNT = 255
 MINUTE_MS = 60_000
 
 
 @dataclass(slots=True)
 class LfuSettings:
-    """The directives, and chance."""
+    """`lfu-log-factor`, `lfu-decay-time` and the random generator for increments."""
 
     rng: Random
     log_factor: int = 10
     decay_minutes: int = 1
 
     def decayed(self, count: int, idle_ms: int) -> int:
-        """What is left of a count after so long without use."""
+        """Return the counter after `idle_ms` without an access."""
         if not self.decay_minutes:
             return count
         return max(count - idle_ms // MINUTE_MS // self.decay_minutes, 0)
 
     def increased(self, count: int) -> int:
-        """A count after one more use."""
-        if count == HIGHEST:
+        """Return the counter after one more access."""
+        if count == MAX_COUNT:
             return count
         chance = 1 / (max(count - NEW, 0) * self.log_factor + 1)
         return count + (self.rng.random() < chance)
 
 
 class LfuTable(dict[bytes, int]):
-    """For each key when it was last used and its count then: milliseconds in the upper bits, eight below."""
+    """Maps each key to its last access and its counter at that time, packed as `steady_ms << 8 | count`."""
 
-    __slots__ = ("rules",)
+    __slots__ = ("settings",)
 
-    def __init__(self, rules: LfuSettings, times: Iterable[tuple[bytes, int]] = ()) -> None:
+    def __init__(self, settings: LfuSettings, times: Iterable[tuple[bytes, int]] = ()) -> None:
         super().__init__((key, at_ms << 8 | NEW) for key, at_ms in times)
-        self.rules = rules
+        self.settings = settings
 
     def __setitem__(self, key: bytes, steady_ms: int) -> None:
-        """The key is used. One that was not known is new."""
+        """Record an access. An unknown key gets the initial count."""
         packed = self.get(key)
-        count = NEW if packed is None else self.rules.increased(self.count(key, steady_ms))
+        count = NEW if packed is None else self.settings.increased(self.count(key, steady_ms))
         super().__setitem__(key, steady_ms << 8 | count)
 
     def put(self, key: bytes, steady_ms: int, count: int) -> None:
@@ -71,15 +69,15 @@ class LfuTable(dict[bytes, int]):
         super().__setitem__(key, packed)
 
     def count(self, key: bytes, steady_ms: int) -> int:
-        """A key's count as it is by now."""
+        """Return the key's counter after decay."""
         packed = self.get(key, steady_ms << 8 | NEW)
-        return self.rules.decayed(packed & 255, steady_ms - (packed >> 8))
+        return self.settings.decayed(packed & 255, steady_ms - (packed >> 8))
 
     @staticmethod
-    def last_use(packed: int) -> int:
-        """When a key was last used, by its entry."""
+    def access_time(packed: int) -> int:
+        """Extract the time of the last access from an entry."""
         return packed >> 8
 
     def times(self) -> dict[bytes, int]:
-        """When each key was last used."""
-        return {key: self.last_use(packed) for key, packed in self.items()}
+        """Return a plain table of access times."""
+        return {key: self.access_time(packed) for key, packed in self.items()}

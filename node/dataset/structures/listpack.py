@@ -1,8 +1,8 @@
-"""The elements of a listpack: how one is written, and read back out of bytes that are known to be sound.
+"""Encodes listpack elements, and decodes them from trusted bytes.
 
-An element is a number or a string, followed by its own length for readers coming from behind. A string
-that spells a number of 64 bits is written as that number. Bytes from elsewhere are checked first, by
-`persistence/rdb_encodings.py`. Source: the description of the format in Redis's documentation of listpack.
+An element is an integer or a string, followed by its own length for backward traversal. A string that spells
+a 64-bit integer is stored as that integer. Untrusted bytes are validated first, in
+`persistence/rdb_encodings.py`. Source: Redis's documentation of the listpack format.
 """
 
 from __future__ import annotations
@@ -10,29 +10,28 @@ from __future__ import annotations
 from shoal.node.dataset.algorithms.numbers import parse_integer
 
 HEADER_BYTES = 6
-"""The whole listpack's size in four bytes, and how many elements it has in two."""
+"""Four bytes for the total size and two for the element count."""
 
 COUNT_UNKNOWN = 0xFFFF
 END = b"\xff"
 _LONGEST_NUMBER = 20
 _WIDTHS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 SHORT_TEXT_BYTES = 64
-BEFORE_SHORT_TEXT = [bytes((0x80 | size,)) for size in range(SHORT_TEXT_BYTES)]
-BEHIND_SHORT_TEXT = [bytes((size + 1,)) for size in range(SHORT_TEXT_BYTES)]
-"""What stands around a text of fewer bytes, by their number."""
+SHORT_TEXT_PREFIX = [bytes((0x80 | size,)) for size in range(SHORT_TEXT_BYTES)]
+SHORT_TEXT_SUFFIX = [bytes((size + 1,)) for size in range(SHORT_TEXT_BYTES)]
+"""The bytes around a short string, indexed by its length."""
 NO_NUMBER = b":"
-"""Stands behind all digits and signs: a greater text spells no number."""
+"""Sorts after all digits and signs, so a greater string cannot be a number."""
 
 
 def encode_text(text: bytes) -> bytes:
-    """A string as an element."""
     size = len(text)
     if text < NO_NUMBER and size <= _LONGEST_NUMBER and text[-1:].isdigit():
         number = parse_integer(text)
         if number is not None:
             return encode_integer(number)
     if size < SHORT_TEXT_BYTES:
-        return BEFORE_SHORT_TEXT[size] + text + BEHIND_SHORT_TEXT[size]
+        return SHORT_TEXT_PREFIX[size] + text + SHORT_TEXT_SUFFIX[size]
     if size < 4096:
         element = (0xE000 | size).to_bytes(2, "big") + text
     else:
@@ -41,8 +40,8 @@ def encode_text(text: bytes) -> bytes:
 
 
 def encode_integer(number: int) -> bytes:
-    """A signed number of 64 bits as an element."""
-    return NUMBERS[number] if -NEAR <= number < NEAR else _encode_integer(number)
+    """Encode a signed 64-bit integer."""
+    return NUMBERS[number] if -SMALL_INT_LIMIT <= number < SMALL_INT_LIMIT else _encode_integer(number)
 
 
 def _encode_integer(number: int) -> bytes:
@@ -57,7 +56,7 @@ def _encode_integer(number: int) -> bytes:
 
 
 def back_length(size: int) -> bytes:
-    """An element's length for readers coming from behind: seven bits a byte, the lowest last."""
+    """Encode an element's length for backward traversal: seven bits per byte, least significant last."""
     if size < 128:
         return size.to_bytes(1, "little")
     backwards = bytearray()
@@ -104,6 +103,6 @@ def assemble(count: int, elements: bytes) -> bytes:
     return size.to_bytes(4, "little") + min(count, COUNT_UNKNOWN).to_bytes(2, "little") + elements + END
 
 
-NEAR = 512
-NUMBERS = [_encode_integer(number) for number in (*range(NEAR), *range(-NEAR, 0))]
-"""The elements of numbers from -NEAR up to NEAR, each at its own index: negative ones count from the end."""
+SMALL_INT_LIMIT = 512
+NUMBERS = [_encode_integer(number) for number in (*range(SMALL_INT_LIMIT), *range(-SMALL_INT_LIMIT, 0))]
+"""The encodings of small integers, indexed by value. Negative ones count from the end."""

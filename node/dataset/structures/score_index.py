@@ -1,13 +1,12 @@
-"""The order of a sorted set: by score, and where scores are equal by the members' bytes.
+"""The order of a sorted set: by score, then by the bytes of the member.
 
-Two rows of short chunks: in one the scores, in the other the members that have them, at the same places.
-So what is searched are plain numbers that lie in memory side by side, a range of members is a slice of a
-list, and no object ties a score to its member, which would take fifty bytes for each and twice the time.
+Scores and members are kept in two parallel lists of short chunks. Searches run over contiguous doubles, and a
+range of members is a list slice. An object per pair would cost 50 bytes each and double the time.
 
-Costs: finding, adding and removing O(log n), and the moving of at most a chunk's pointers. A chunk may be
-the longer the more there are, so that neither they nor the rows of them are long: both go with the square
-root of n. Ranks count through the sizes of the chunks (`Sizes`), in O(log n) as well. These sums are made
-when first asked for and kept until a chunk comes or goes: O(1) a change, and nothing for who never asks.
+Lookup, insertion and removal take O(log n), plus moving at most one chunk's pointers. Both the chunk size and
+the number of chunks grow with the square root of n. Ranks take O(log n) with a Fenwick tree of the chunk
+sizes (`ChunkSizes`). The tree is built on first use and kept until a chunk is added or removed, so a set that
+is never asked for ranks does not pay for it.
 """
 
 from __future__ import annotations
@@ -22,14 +21,16 @@ from shoal.node.dataset.structures import long_calls
 from shoal.node.dataset.structures.invariants import ensure
 
 SMALLEST_LIMIT = 1024
-"""A chunk of more pairs is split in two. The limit doubles whenever there are more chunks than that.
-To move so many pointers costs less than calling a function does."""
+"""A larger chunk is split. The limit doubles whenever the number of chunks exceeds it.
+
+Moving this many pointers costs less than a function call.
+"""
 
 Chunk = TypeVar("Chunk", "list[bytes]", "array[float]")
 
 
 class ScoreIndex:
-    """Pairs of score and member in order. No member is here twice; that is the owner's business."""
+    """Sorted (score, member) pairs. The caller ensures that members are unique."""
 
     __slots__ = ("_lasts", "_limit", "_members", "_scores", "_sizes")
 
@@ -45,15 +46,14 @@ class ScoreIndex:
         self._members = [[member for _, member in chunk] for chunk in chunks]
         self._lasts = [scores[-1] for scores in self._scores]
         """The greatest score of each chunk."""
-        self._sizes: Sizes | None = None
+        self._sizes: ChunkSizes | None = None
 
     def copied(self) -> ScoreIndex:
-        """Another of the same pairs. Nothing is sorted for it."""
-        made = ScoreIndex()
-        made._limit, made._lasts = self._limit, self._lasts.copy()
-        made._scores = [scores[:] for scores in self._scores]
-        made._members = [members[:] for members in self._members]
-        return made
+        copy = ScoreIndex()
+        copy._limit, copy._lasts = self._limit, self._lasts.copy()
+        copy._scores = [scores[:] for scores in self._scores]
+        copy._members = [members[:] for members in self._members]
+        return copy
 
     def __iter__(self) -> Iterator[tuple[float, bytes]]:
         return zip(chain.from_iterable(self._scores), chain.from_iterable(self._members), strict=True)
@@ -65,17 +65,17 @@ class ScoreIndex:
     # --- changing ----------------------------------------------------------------------------------
 
     def add(self, score: float, member: bytes) -> None:
-        """Put a member that is not here in its place."""
+        """Insert a member that is not in the index."""
         lasts = self._lasts
         chunk = bisect_left(lasts, score)
         if chunk < len(lasts):
             scores = self._scores[chunk]
-            place = bisect_left(scores, score)
-            if scores[place] == score:
-                chunk, place = self._place(score, member)
+            position = bisect_left(scores, score)
+            if scores[position] == score:
+                chunk, position = self._find(score, member)
                 scores = self._scores[chunk]
-            scores.insert(place, score)
-            self._members[chunk].insert(place, member)
+            scores.insert(position, score)
+            self._members[chunk].insert(position, member)
         elif chunk:
             chunk -= 1
             lasts[chunk] = score
@@ -93,27 +93,27 @@ class ScoreIndex:
     def remove(self, score: float, member: bytes) -> None:
         """Remove a member that has this score; ValueError if it is not here."""
         chunk = bisect_left(self._lasts, score)
-        place = bisect_left(self._scores[chunk], score)
-        if self._members[chunk][place] != member:
-            chunk, place = self._place(score, member)
-            if self._members[chunk][place : place + 1] != [member]:
+        position = bisect_left(self._scores[chunk], score)
+        if self._members[chunk][position] != member:
+            chunk, position = self._find(score, member)
+            if self._members[chunk][position : position + 1] != [member]:
                 raise ValueError("the order of a sorted set does not hold a member of it")
-        self.take(chunk, place)
+        self.take(chunk, position)
 
-    def take(self, chunk: int, place: int) -> tuple[float, bytes]:
-        """Remove the pair at this place: (0, 0) is that of the first, (-1, -1) of the last."""
+    def take(self, chunk: int, position: int) -> tuple[float, bytes]:
+        """Remove and return the pair at this position. (0, 0) is the first and (-1, -1) the last."""
         scores = self._scores[chunk]
-        taken = scores.pop(place), self._members[chunk].pop(place)
+        taken = scores.pop(position), self._members[chunk].pop(position)
         if self._sizes is not None:
             self._sizes.add(chunk % len(self._lasts), -1)
         if len(scores) < self._limit >> 3:
-            self._mend(chunk % len(self._lasts))
-        elif place:
+            self._rebalance(chunk % len(self._lasts))
+        elif position:
             self._lasts[chunk] = scores[-1]
         return taken
 
     def remove_between(self, first: int, stop: int) -> None:
-        """Remove the pairs of these ranks, `stop` not included: at least one, and all of them are there."""
+        """Remove the ranks in `[first, stop)`. The range must be non-empty and within bounds."""
         chunk, start = self._locate(first)
         end_chunk, end = self._locate(stop)
         for row in (self._scores, self._members):
@@ -126,10 +126,10 @@ class ScoreIndex:
                 del row[chunk + 1 : end_chunk]
         del self._lasts[chunk + 1 : end_chunk]
         self._sizes = None
-        self._mend(chunk)
+        self._rebalance(chunk)
 
-    def _place(self, score: float, member: bytes) -> tuple[int, int]:
-        """Where a pair is, or belongs. Of chunks that end with the same score the members decide."""
+    def _find(self, score: float, member: bytes) -> tuple[int, int]:
+        """Return the chunk and position where a pair is or belongs. Members break ties between chunks."""
         low = bisect_left(self._lasts, score)
         high = bisect_right(self._lasts, score, low)
         chunk = bisect_left(self._members, member, low, high, key=_last)
@@ -151,8 +151,8 @@ class ScoreIndex:
         if len(self._lasts) > self._limit:
             self._limit *= 2
 
-    def _mend(self, chunk: int) -> None:
-        """After pairs were taken from a chunk: let it go if it is empty, and join a small one to another."""
+    def _rebalance(self, chunk: int) -> None:
+        """After a removal, drop the chunk if it is empty, or merge it with a neighbour if it is small."""
         size = len(self._scores[chunk])
         if size:
             self._lasts[chunk] = self._scores[chunk][-1]
@@ -171,57 +171,57 @@ class ScoreIndex:
     # --- ranks -------------------------------------------------------------------------------------
 
     def rank(self, score: float, member: bytes) -> int:
-        """How many pairs stand before this one, be it here or not."""
+        """Return the number of smaller pairs. The pair itself need not exist."""
         if not self._lasts:
             return 0
-        chunk, place = self._place(score, member)
-        return self._before(chunk) + place
+        chunk, position = self._find(score, member)
+        return self._before(chunk) + position
 
     def ranks_of_scores(self, low: float, high: float, low_open: bool, high_open: bool) -> tuple[int, int]:
-        """The rank of the first score from `low` to `high`, and the one behind the last.
+        """Return the half-open range of ranks with scores from `low` to `high`.
 
-        The second may be the lesser: then there are none.
+        If there are none, the end may be less than the start.
         """
-        chunk, place, end_chunk, end = self._places_of_scores(low, high, low_open, high_open)
-        return self._before(chunk) + place, self._before(end_chunk) + end
+        chunk, position, end_chunk, end = self._find_scores(low, high, low_open, high_open)
+        return self._before(chunk) + position, self._before(end_chunk) + end
 
     def rank_of_bytes(self, member: bytes, *, after: bool) -> int:
-        """Where all scores are equal: how many members are less than these bytes, or not greater."""
+        """Count the members less than `member`, or also equal if `after`. Assumes equal scores."""
         find = bisect_right if after else bisect_left
         chunk = find(self._members, member, key=_last)
         return self._before(chunk) + (find(self._members[chunk], member) if chunk < len(self._lasts) else 0)
 
     def members_of_scores(self, low: float, high: float, low_open: bool, high_open: bool) -> list[bytes]:
-        """The members with scores from `low` to `high`, found without counting which ranks these are."""
-        chunk, place, end_chunk, end = self._places_of_scores(low, high, low_open, high_open)
+        """Return the members with scores from `low` to `high`, without computing ranks."""
+        chunk, position, end_chunk, end = self._find_scores(low, high, low_open, high_open)
         rows = self._members
         if chunk >= end_chunk:
-            return rows[chunk][place:end] if chunk == end_chunk < len(rows) else []
-        found = rows[chunk][place:]
+            return rows[chunk][position:end] if chunk == end_chunk < len(rows) else []
+        found = rows[chunk][position:]
         for between in rows[chunk + 1 : end_chunk]:
             found += between
         if end:
             found += rows[end_chunk][:end]
         return found
 
-    def _places_of_scores(
+    def _find_scores(
         self, low: float, high: float, low_open: bool, high_open: bool
     ) -> tuple[int, int, int, int]:
-        """Chunk and place of the first score from `low` to `high`, and of the one behind the last."""
+        """Return the chunk and position of the start and of the exclusive end of a score range."""
         find_first = bisect_right if low_open else bisect_left
         find_end = bisect_left if high_open else bisect_right
         lasts, scores = self._lasts, self._scores
         chunk, end_chunk = find_first(lasts, low), find_end(lasts, high)
-        place = find_first(scores[chunk], low) if chunk < len(lasts) else 0
+        position = find_first(scores[chunk], low) if chunk < len(lasts) else 0
         end = find_end(scores[end_chunk], high) if end_chunk < len(lasts) else 0
-        return chunk, place, end_chunk, end
+        return chunk, position, end_chunk, end
 
     def members(self, first: int, stop: int) -> list[bytes]:
-        """The members of the ranks from `first` up to, not including, `stop`, all of which are there."""
+        """Return the members with ranks in `[first, stop)`, which must be within bounds."""
         return self._gather(self._members, first, stop) if first < stop else []
 
     def scores(self, first: int, stop: int) -> list[float]:
-        """The scores of these ranks."""
+        """Like `members`, but returns the scores."""
         return self._gather(self._scores, first, stop).tolist() if first < stop else []
 
     def _gather(self, row: list[Chunk], first: int, stop: int) -> Chunk:
@@ -239,19 +239,19 @@ class ScoreIndex:
         return self._sums.before(chunk)
 
     def _locate(self, rank: int) -> tuple[int, int]:
-        """The chunk and the place in it of a rank; behind all of them for the rank behind the last."""
+        """Return the chunk and position of a rank. One past the last rank gives one past the last chunk."""
         if rank < len(self._scores[0]):
             return 0, rank
         return self._sums.find(rank)
 
     @property
-    def _sums(self) -> Sizes:
+    def _sums(self) -> ChunkSizes:
         if self._sizes is None:
-            self._sizes = Sizes(map(len, self._scores))
+            self._sizes = ChunkSizes(map(len, self._scores))
         return self._sizes
 
     def check(self) -> None:
-        """Raise InvariantError unless all pairs are in order, and what is known of the chunks is true."""
+        """Check that the pairs are sorted and the cached data about chunks is correct."""
         sizes = [len(members) for members in self._members]
         ensure([len(scores) for scores in self._scores] == sizes, "there are as many scores as members")
         ensure(all(0 < size <= self._limit for size in sizes), "no chunk is empty or longer than its limit")
@@ -260,12 +260,12 @@ class ScoreIndex:
             [scores[-1] for scores in self._scores] == self._lasts, "the last score of each chunk is known"
         )
         ensure(all(one < other for one, other in pairwise(self)), "each pair is greater than the one before")
-        is_counted = self._sizes is None or self._sizes.sums == Sizes(sizes).sums
+        is_counted = self._sizes is None or self._sizes.sums == ChunkSizes(sizes).sums
         ensure(is_counted, "the sums of the chunks' sizes are right")
 
 
-class Sizes:
-    """Sums of the sizes of chunks, as a Fenwick tree: each sum covers as many as its number's lowest bit."""
+class ChunkSizes:
+    """Prefix sums of the chunk sizes, as a Fenwick tree."""
 
     __slots__ = ("sums",)
 
@@ -277,14 +277,14 @@ class Sizes:
                 self.sums[above] += self.sums[number]
 
     def add(self, chunk: int, amount: int) -> None:
-        """A chunk has grown by so much."""
+        """Add `amount` to the size of a chunk."""
         sums, number = self.sums, chunk + 1
         while number < len(sums):
             sums[number] += amount
             number += number & -number
 
     def before(self, chunk: int) -> int:
-        """The sizes of all chunks before this one together."""
+        """Return the total size of the preceding chunks."""
         total = 0
         while chunk:
             total += self.sums[chunk]
@@ -292,7 +292,7 @@ class Sizes:
         return total
 
     def find(self, rank: int) -> tuple[int, int]:
-        """The chunk that so many elements, and not more, stand before or in; and how many of them in it."""
+        """Return the chunk that contains a rank, and the position within it."""
         sums, chunk = self.sums, 0
         step = 1 << (len(sums) - 1).bit_length() >> 1
         while step:

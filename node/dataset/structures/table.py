@@ -1,9 +1,9 @@
-"""A dict of byte keys that can also be walked by a cursor and drawn from at random.
+"""A dict with byte keys that also supports cursors and random sampling.
 
-As long as there are few keys, it is a dict and no more: a walk returns them all at once, a draw steps to the
-one that chance names. With more it becomes, as the same object, a `WideTable`, which keeps them in many small
-dicts (`extendible_hashing.py`). So no table is ever laid out anew or indexed as a whole: with a million keys
-either would hold up all clients for a tenth of a second or more.
+A small table is a plain dict: a scan returns all keys at once, and sampling steps to a random position. A
+large one turns into a `WideTable` in place, which spreads its keys over many small dicts
+(`extendible_hashing.py`). So no large table is ever resized or indexed as a whole. With a million keys,
+either would stall all clients for 100 ms or more.
 """
 
 from __future__ import annotations
@@ -13,57 +13,56 @@ from itertools import chain, islice
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self
 
-from shoal.node.dataset.structures.extendible_hashing import FEW_IN_BUCKET, MOST_IN_BUCKET, Directory, V
+from shoal.node.dataset.structures.extendible_hashing import JOIN_THRESHOLD, MAX_BUCKET_SIZE, Directory, V
 from shoal.node.dataset.structures.invariants import ensure
 
 if TYPE_CHECKING:
     from _collections_abc import dict_items, dict_keys, dict_values
 
 
-MOST_IN_ONE_DICT = 512
-"""Tables of more keys are wide."""
+MAX_DICT_SIZE = 512
+"""A table with more keys becomes wide."""
 WALKS_PER_QUESTION = 4
-"""To ask a wide table for a key takes as long as to walk over so many of its keys."""
+"""A lookup in a wide table costs as much as iterating over this many keys."""
 
 
 class Table(dict[bytes, V], Generic[V]):
-    """Keys and values, the keys added by `put` and removed by `discard`, so that a large one becomes wide."""
+    """Add keys with `put` and remove them with `discard`, so that a large table becomes wide."""
 
     __slots__ = ("directory",)
 
     wide: ClassVar[type[WideTable[Any]]]
-    """What a table of this class becomes when it is large."""
+    """The class that a large table turns into."""
 
     @classmethod
     def holding(cls, pairs: dict[bytes, V]) -> Self:
-        """A table of these."""
-        made = cls(pairs)
-        if len(made) > MOST_IN_ONE_DICT:
-            cls.wide.take_over(made)
-        return made
+        """Return a new table with these pairs."""
+        table = cls(pairs)
+        if len(table) > MAX_DICT_SIZE:
+            cls.wide.convert(table)
+        return table
 
     def put(self, key: bytes, value: V) -> bool:
         """Add or replace; False if the key was there."""
         before = len(self)
         self[key] = value
         size = len(self)
-        if size > MOST_IN_ONE_DICT:
-            self.wide.take_over(self)
+        if size > MAX_DICT_SIZE:
+            self.wide.convert(self)
         return size != before
 
     def exchange(self, key: bytes, value: V) -> V | None:
-        """`put`; returns what was there before."""
+        """Like `put`, but returns the previous value."""
         before = self.get(key)
         self[key] = value
-        if len(self) > MOST_IN_ONE_DICT:
-            self.wide.take_over(self)
+        if len(self) > MAX_DICT_SIZE:
+            self.wide.convert(self)
         return before
 
     def put_all(self, pairs: Iterable[tuple[bytes, V]]) -> None:
-        """`put` for many."""
         self.update(pairs)
-        if len(self) > MOST_IN_ONE_DICT:
-            self.wide.take_over(self)
+        if len(self) > MAX_DICT_SIZE:
+            self.wide.convert(self)
 
     def discard(self, key: bytes) -> bool:
         """Remove a key; False if it was not there."""
@@ -73,16 +72,15 @@ class Table(dict[bytes, V], Generic[V]):
         return True
 
     def copied(self) -> Self:
-        """Another table of the same keys and values."""
-        made: Self = type(self)()
-        made.update(self)
-        return made
+        table: Self = type(self)()
+        table.update(self)
+        return table
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """About `count` keys from the cursor on, and the cursor to go on from: 0 starts and 0 ends.
+        """Return the next cursor and about `count` keys. A scan starts and ends with cursor 0.
 
-        What is there from the first call to the last is returned, whatever comes and goes meanwhile. A table
-        of few keys returns all of them, wherever the cursor stands: it may have been wide before.
+        It returns every key that exists from its start to its end. A small table returns all keys for any
+        cursor, because the scan may have started on a wide table.
         """
         return 0, list(self)
 
@@ -99,7 +97,7 @@ class Table(dict[bytes, V], Generic[V]):
         return key
 
     def random_picks(self, rng: Random, count: int) -> list[bytes]:
-        """Different keys for a positive count; for a negative one that many draws, repeats and all."""
+        """Sample `count` distinct keys, or `-count` keys with repeats if it is negative."""
         return self.random_keys(rng, count) if count >= 0 else self.random_draws(rng, -count)
 
     def random_keys(self, rng: Random, count: int) -> list[bytes]:
@@ -114,7 +112,7 @@ class Table(dict[bytes, V], Generic[V]):
         return list(drawn)
 
     def random_draws(self, rng: Random, count: int) -> list[bytes]:
-        """`count` keys, the same one perhaps several times, in O(count); none from an empty table."""
+        """Sample `count` keys with repeats, in O(count). An empty table gives none."""
         if not self:
             return []
         if count * 3 > len(self):
@@ -122,15 +120,15 @@ class Table(dict[bytes, V], Generic[V]):
         return [self.random_key(rng) for _ in range(count)]
 
     def check(self) -> None:
-        """Raise InvariantError if the table is not as it always has to be. So for all other values."""
-        ensure(len(self) <= MOST_IN_ONE_DICT, "a table of many keys is wide")
+        """Raise InvariantError if an invariant is broken."""
+        ensure(len(self) <= MAX_DICT_SIZE, "a table of many keys is wide")
 
 
 class WideTable(Table[V]):
-    """A table of many keys, kept in the buckets of a directory. The dict that it is by its class stays empty.
+    """A large table, stored in the buckets of a directory.
 
-    So each method of a dict or a table that is of use is redefined here. Python walks over the buckets, not
-    C, so that other threads may run in between (`long_calls.py`).
+    The inherited dict stays empty, so every dict and table method in use is overridden. Iteration steps
+    through the buckets in Python, so that other threads can run in between (`long_calls.py`).
     """
 
     __slots__ = ()
@@ -200,7 +198,7 @@ class WideTable(Table[V]):
         if len(bucket) == before:
             return False
         directory.size += 1
-        if before == MOST_IN_BUCKET:
+        if before == MAX_BUCKET_SIZE:
             directory.split_for(key)
         return True
 
@@ -216,7 +214,7 @@ class WideTable(Table[V]):
         bucket[key] = value
         if before is None:
             directory.size += 1
-            if len(bucket) > MOST_IN_BUCKET:
+            if len(bucket) > MAX_BUCKET_SIZE:
                 directory.split_for(key)
         return before
 
@@ -233,35 +231,35 @@ class WideTable(Table[V]):
             bucket = directory.owned(bucket)
         del bucket[key]
         directory.size -= 1
-        if len(bucket) < FEW_IN_BUCKET:
+        if len(bucket) < JOIN_THRESHOLD:
             directory.join_for(key)
         return True
 
     def copied(self) -> Self:
-        made: Self = type(self)()
-        made.directory = self.directory.copied()
-        return made
+        table: Self = type(self)()
+        table.directory = self.directory.copied()
+        return table
 
     def __delitem__(self, key: bytes) -> None:
         if not self.discard(key):
             raise KeyError(key)
 
     @classmethod
-    def take_over(cls, table: Table[V]) -> None:
-        """Make a table one of this class. It holds what it held."""
+    def convert(cls, table: Table[V]) -> None:
+        """Convert a table to this class in place."""
         pairs = dict(table)
         table.clear()
         table.__class__ = cls
         assert isinstance(table, cls)
-        table._begin(pairs)
+        table._fill_directory(pairs)
 
-    def _begin(self, pairs: dict[bytes, V]) -> None:
-        directory = self.directory = Directory[V]((len(pairs) * 2 // MOST_IN_BUCKET).bit_length() - 1)
+    def _fill_directory(self, pairs: dict[bytes, V]) -> None:
+        directory = self.directory = Directory[V]((len(pairs) * 2 // MAX_BUCKET_SIZE).bit_length() - 1)
         shift = directory.shift
         for key, value in pairs.items():
             directory[hash(key) >> shift][key] = value
         directory.size = len(pairs)
-        for bucket in [bucket for bucket in directory if len(bucket) > MOST_IN_BUCKET]:
+        for bucket in [bucket for bucket in directory if len(bucket) > MAX_BUCKET_SIZE]:
             for key in [*bucket]:
                 directory.split_for(key)
 

@@ -1,7 +1,7 @@
-"""What two tables have in common, found without a question for each key.
+"""Intersects two tables without a lookup per key.
 
-Two wide tables put a key where the leading bits of its hash say. So what one bucket of the first holds, the
-second can only hold in the few buckets that begin with the same bits, and C code compares those at once.
+Wide tables place keys by hash prefix. So the keys of one bucket can only be in the few buckets of the other
+table with the same prefix, and C code intersects those directly.
 """
 
 from __future__ import annotations
@@ -13,17 +13,13 @@ from typing import Any
 from shoal.node.dataset.structures.extendible_hashing import Bucket, Directory
 from shoal.node.dataset.structures.table import Table, WideTable
 
-MOST_TIMES_LARGER = 8
-"""To ask a table that is larger than this for each key is quicker than to walk over all of its buckets."""
+MAX_SIZE_RATIO = 8
+"""Beyond this size ratio, lookups in the larger table are faster than visiting all its buckets."""
 
 
 def common_keys(few: Table[Any], many: Table[Any]) -> Iterator[bytes]:
     """The keys of `few` that `many` holds as well, in no order. Neither may change meanwhile."""
-    if (
-        isinstance(few, WideTable)
-        and isinstance(many, WideTable)
-        and len(many) < MOST_TIMES_LARGER * len(few)
-    ):
+    if isinstance(few, WideTable) and isinstance(many, WideTable) and len(many) < MAX_SIZE_RATIO * len(few):
         return chain.from_iterable(_common_by_bucket(few.directory, many.directory))
     return filter(many.__contains__, few)
 
@@ -31,17 +27,17 @@ def common_keys(few: Table[Any], many: Table[Any]) -> Iterator[bytes]:
 def _common_by_bucket(few: Directory[Any], many: Directory[Any]) -> Iterator[set[bytes]]:
     for bucket in few.buckets:
         keys = bucket.keys()
-        for other in _beside(bucket, many):
+        for other in _overlapping(bucket, many):
             yield keys & other.keys()
 
 
-def _beside(bucket: Bucket[Any], directory: Directory[Any]) -> Iterator[Bucket[Any]]:
-    """The buckets of a directory that may hold a key of this bucket, which is another's."""
+def _overlapping(bucket: Bucket[Any], directory: Directory[Any]) -> Iterator[Bucket[Any]]:
+    """Yield the buckets of `directory` whose prefix overlaps that of another directory's bucket."""
     deeper = directory.depth - bucket.depth
     if deeper <= 0:
-        yield directory[bucket.beginning >> -deeper]
+        yield directory[bucket.prefix >> -deeper]
         return
-    place, end = bucket.beginning << deeper, (bucket.beginning + 1) << deeper
+    place, end = bucket.prefix << deeper, (bucket.prefix + 1) << deeper
     while place < end:
         other = directory[place]
         yield other

@@ -1,0 +1,9 @@
+"""The values that a key can hold. Start with `values.py`, which lists them and defines sets.
+
+- `hashes.py`, `lists.py`, `sorted_sets.py`, `streams.py`: one type each. Modules with the same prefix
+  hold its parts.
+- `hyperloglog.py`: sketches, which are stored as strings.
+- `encodings.py`, `sizes.py`, `lazy_freeing.py`: figures for OBJECT ENCODING, MEMORY USAGE and INFO.
+
+A value does not know its key or database. May import `structures`, `algorithms` and `node.resp`.
+"""

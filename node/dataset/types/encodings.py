@@ -26,7 +26,7 @@ SAMPLED_ELEMENTS = 16
 
 @dataclass(slots=True)
 class EncodingLimits:
-    """The configured sizes up to which Redis keeps a value compact, or goes on in a stream's node."""
+    """The configured size limits of Redis's compact encodings and of stream nodes."""
 
     hash_max_listpack_entries: int = 512
     hash_max_listpack_value: int = 64
@@ -41,9 +41,9 @@ class EncodingLimits:
 
 
 def encoding_of(value: Value, limits: EncodingLimits) -> bytes:
-    """The name of the encoding Redis 8.0 would choose for a value built to this state at once.
+    """Return the encoding that Redis 8.0 would choose if it built this value from scratch.
 
-    Costs no more than the configured sizes: a greater value is told by its length.
+    The limits bound the cost, because a larger value is recognized by its length alone.
     """
     match value:
         case bytearray():
@@ -71,10 +71,10 @@ def encoding_of(value: Value, limits: EncodingLimits) -> bytes:
 
 
 def estimate_list_nodes(value: ListValue, limits: EncodingLimits) -> int:
-    """About how many listpacks Redis would split a list into. Its first elements stand for all."""
-    most_elements, most_bytes = _list_node_limits(limits)
-    sizes = [_packed_size(element, most_bytes) for element in islice(value, SAMPLED_ELEMENTS)]
-    per_node = max(1, min(most_elements, most_bytes * len(sizes) // sum(sizes)))
+    """Estimate from the first elements how many listpacks Redis would split the list into."""
+    max_elements, max_bytes = _list_node_limits(limits)
+    sizes = [_packed_size(element, max_bytes) for element in islice(value, SAMPLED_ELEMENTS)]
+    per_node = max(1, min(max_elements, max_bytes * len(sizes) // sum(sizes)))
     return -(-len(value) // per_node)
 
 
@@ -83,23 +83,23 @@ def _list_node_limits(limits: EncodingLimits) -> tuple[int, int]:
     size = limits.list_max_listpack_size
     if size >= 0:
         return max(size, 1), 8192
-    most_bytes = 2048 << min(-size, 5)
-    return most_bytes // 2, most_bytes
+    max_bytes = 2048 << min(-size, 5)
+    return max_bytes // 2, max_bytes
 
 
-def _packed_size(element: bytes, most_bytes: int) -> int:
-    """An element's bytes in a listpack. One that exceeds the limit is not copied whole to find that out."""
-    return len(listpack.encode_text(element[:most_bytes]))
+def _packed_size(element: bytes, max_bytes: int) -> int:
+    """Return an element's size in a listpack. An oversized element is truncated first, to avoid a copy."""
+    return len(listpack.encode_text(element[:max_bytes]))
 
 
 def _is_compact_list(value: ListValue, limits: EncodingLimits) -> bool:
-    most_elements, most_bytes = _list_node_limits(limits)
-    if len(value) > most_elements:
+    max_elements, max_bytes = _list_node_limits(limits)
+    if len(value) > max_elements:
         return False
     size = listpack.HEADER_BYTES + len(listpack.END)
     for element in value:
-        size += _packed_size(element, most_bytes)
-        if size > most_bytes:
+        size += _packed_size(element, max_bytes)
+        if size > max_bytes:
             return False
     return True
 

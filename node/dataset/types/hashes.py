@@ -1,11 +1,11 @@
-"""Hashes: packed small ones, tables, and those whose fields expire. To commands the three are one.
+"""Hashes in three forms with one interface: packed, table, and table with field expiry.
 
-A hash begins packed and becomes a table, as the same object, once it is too large for that, has fields
-like no other hash, or a field that expires. It does not go back.
+A hash starts packed. It turns into a table in place when it grows too large, has fields that no other hash
+has, or gets a field expiry. It never turns back.
 
-Packed: a shape (see `hash_shapes.py`) says which fields there are, and one `bytes` holds all values, each
-followed by a mark: a byte that is in none of them. So C code finds a value (`split`) and exchanges it
-(`join`), and a hash of ten short fields takes a fourth of what a dict of ten names and ten values would.
+A packed hash has a shape (`hash_shapes.py`) for its fields and one `bytes` for its values. Each value is
+followed by a mark, a byte that occurs in none of them. So `split` and `join` find and replace values in C,
+and a hash of ten short fields takes a quarter of the memory of a dict.
 """
 
 from __future__ import annotations
@@ -22,30 +22,30 @@ from shoal.node.dataset.types.hash_shapes import NO_FIELDS, Fields, Shape, shape
 if TYPE_CHECKING:
     from _collections_abc import dict_items, dict_keys, dict_values
 
-MOST_PACKED_BYTES = 1024
-"""Of a packed hash's values, all together: every change copies them."""
+MAX_PACKED_BYTES = 1024
+"""The limit for all values of a packed hash together, because every write copies them."""
 _USUAL_MARK = b"\xc1"
-"""Found in no UTF-8 text."""
+"""Never occurs in UTF-8."""
 _ALL_BYTES = bytes(range(256))
 
 
 class HashValue(Table[bytes]):
-    """A hash: field -> value, in order of insertion. As it stands a table; `new_hash` makes them.
+    """A hash in table form, and the base class of the other forms. Create one with `new_hash`.
 
-    `expiries` is there once it is an `ExpiringHash`, `shape` and `packed` while it is a `PackedHash`.
+    Only an `ExpiringHash` has `expiries`. Only a `PackedHash` has `shape` and `packed`.
     """
 
     __slots__ = ("expiries", "packed", "shape")
 
     with_expiries: ClassVar[type[ExpiringHash]]
-    """What a hash of this class becomes when a field of it is to expire."""
+    """The class that this hash turns into when a field gets an expiry."""
 
     def replace(self, field: bytes, content: bytes) -> bool:
-        """`put`, but a field that is there keeps its time to live."""
+        """Like `put`, but an existing field keeps its expiry."""
         return self.put(field, content)
 
     def put_pairs(self, words: Sequence[bytes]) -> int:
-        """`put` for fields and values in turn; returns how many fields are new."""
+        """`put` alternating fields and values. Returns the number of new fields."""
         if len(words) == 2:
             return int(self.put(words[0], words[1]))
         return sum(self.put(field, content) for field, content in zip(words[::2], words[1::2], strict=True))
@@ -59,7 +59,7 @@ class HashValue(Table[bytes]):
         return list(self.values())
 
     def expiring(self) -> ExpiringHash:
-        """This very hash, from now on one whose fields may expire. Costs nothing, whatever it holds."""
+        """Turn this hash into an `ExpiringHash` in place, in O(1), and return it."""
         self.__class__ = self.with_expiries
         assert isinstance(self, ExpiringHash)
         self.expiries = ExpiryHeap()
@@ -71,16 +71,13 @@ class HashValue(Table[bytes]):
 
 
 class ExpiringHash(HashValue):
-    """A hash some of whose fields have a time to live.
-
-    A class of its own, so that what is done to other hashes asks nothing and costs nothing more.
-    """
+    """A hash with field expiry. It is a separate class so that other hashes pay nothing for the feature."""
 
     __slots__ = ()
     expiries: ExpiryHeap
 
     def put(self, key: bytes, value: bytes) -> bool:
-        """Add or replace a field, which has no time to live then."""
+        """Add or replace a field and remove its expiry."""
         self.expiries.discard(key)
         return super().put(key, value)
 
@@ -92,20 +89,20 @@ class ExpiringHash(HashValue):
         return super().discard(key)
 
     def copied(self) -> Self:
-        made = super().copied()
-        made.expiries = self.expiries.copy()
-        return made
+        result = super().copied()
+        result.expiries = self.expiries.copy()
+        return result
 
     def expiring(self) -> ExpiringHash:
         return self
 
     def take_due(self, now_ms: int) -> list[bytes]:
-        """Remove the fields whose time has come; returns them, the earliest first."""
-        gone = []
+        """Remove and return the expired fields, earliest first."""
+        expired = []
         while (field := self.expiries.pop_due(now_ms)) is not None:
             super().discard(field)
-            gone.append(field)
-        return gone
+            expired.append(field)
+        return expired
 
     def check(self) -> None:
         super().check()
@@ -113,7 +110,7 @@ class ExpiringHash(HashValue):
         ensure(all(field in self for field in self.expiries.at), "only fields that are there expire")
 
     def at_time(self, now_ms: int) -> HashValue:
-        """A plain copy of what is not over."""
+        """Return a plain copy without the expired fields."""
         left = HashValue()
         at = self.expiries.at
         left.put_all(
@@ -139,10 +136,9 @@ HashValue.with_expiries, WideHash.with_expiries = ExpiringHash, WideExpiringHash
 
 
 class PackedHash(HashValue):
-    """A small hash of a shape that others have too.
+    """A small hash that shares its shape with others.
 
-    The dict that it is by its class stays empty, and is filled when it becomes a table (`_become_table`);
-    so every method of a dict or a table that is of use for a hash is redefined here.
+    The inherited dict stays empty until `_become_table`, so every dict and table method in use is overridden.
     """
 
     __slots__ = ()
@@ -156,19 +152,19 @@ class PackedHash(HashValue):
     # --- reading -----------------------------------------------------------------------------------
 
     def get(self, field: bytes, default: Any = None, /) -> Any:
-        place = self.shape.places.get(field)
-        if place is None:
+        position = self.shape.positions.get(field)
+        if position is None:
             return default
         packed = self.packed
-        return packed.split(packed[-1:], place + 1)[place]
+        return packed.split(packed[-1:], position + 1)[position]
 
     def __getitem__(self, field: bytes) -> bytes:
-        place = self.shape.places[field]
+        position = self.shape.positions[field]
         packed = self.packed
-        return packed.split(packed[-1:], place + 1)[place]
+        return packed.split(packed[-1:], position + 1)[position]
 
     def __contains__(self, field: object) -> bool:
-        return field in self.shape.places
+        return field in self.shape.positions
 
     def __len__(self) -> int:
         return len(self.shape.fields)
@@ -199,17 +195,18 @@ class PackedHash(HashValue):
     __hash__ = None  # type: ignore[assignment]
 
     def copied(self) -> Self:
-        made = type(self)()
-        made.shape, made.packed = self.shape, self.packed
-        return made
+        result = type(self)()
+        result.shape, result.packed = self.shape, self.packed
+        return result
 
     def check(self) -> None:
         shape, packed = self.shape, self.packed
         ensure(not dict.__len__(self), "a packed hash holds nothing beside its values")
         ensure(
-            shape.places == {field: place for place, field in enumerate(shape.fields)}, "fields are unique"
+            shape.positions == {field: position for position, field in enumerate(shape.fields)},
+            "fields are unique",
         )
-        ensure(len(packed) <= MOST_PACKED_BYTES, "a hash of long values is a table")
+        ensure(len(packed) <= MAX_PACKED_BYTES, "a hash of long values is a table")
         marks = packed.count(packed[-1:]) if packed else 0
         ensure(marks == len(shape.fields), "the mark stands behind each value and in none")
 
@@ -218,13 +215,13 @@ class PackedHash(HashValue):
     def put(self, field: bytes, content: bytes) -> bool:
         shape, packed = self.shape, self.packed
         mark = packed[-1:]
-        if mark in content:  # as any content does the mark of an empty hash, which is no byte
+        if mark in content:  # always true for an empty hash, whose mark is b""
             self._put_all((field, content))
             return len(self) > len(shape.fields)
-        place = shape.places.get(field)
-        if place is not None:
-            parts = packed.split(mark, place + 1)
-            parts[place] = content
+        position = shape.positions.get(field)
+        if position is not None:
+            parts = packed.split(mark, position + 1)
+            parts[position] = content
             self.packed = packed = mark.join(parts)
         elif (longer := shape_of((*shape.fields, field))) is not None:
             self.shape = shape = longer
@@ -232,9 +229,9 @@ class PackedHash(HashValue):
         else:
             self._become_table((*shape.fields, field), [*self.contents(), content])
             return True
-        if len(packed) > MOST_PACKED_BYTES:
+        if len(packed) > MAX_PACKED_BYTES:
             self._become_table(shape.fields, self.contents())
-        return place is None
+        return position is None
 
     replace = put
 
@@ -242,22 +239,25 @@ class PackedHash(HashValue):
         before = len(self.shape.fields)
         if len(words) == 2:
             self.put(words[0], words[1])
-        elif len(words) >= 2 * before or not self._exchange(words):
+        elif len(words) >= 2 * before or not self._replace_values(words):
             self._put_all(words)
         return len(self) - before
 
-    def _exchange(self, words: Sequence[bytes]) -> bool:
-        """Change some of the values; False, and no change, if a field is new or the mark will not do."""
-        places, packed = self.shape.places, self.packed
+    def _replace_values(self, words: Sequence[bytes]) -> bool:
+        """Replace existing values.
+
+        Returns False, unchanged, for a new field or a value that cannot be packed.
+        """
+        positions, packed = self.shape.positions, self.packed
         mark = packed[-1:]
         parts = packed.split(mark)
         for field, content in zip(words[::2], words[1::2], strict=True):
-            place = places.get(field)
-            if place is None:
+            position = positions.get(field)
+            if position is None:
                 return False
-            parts[place] = content
+            parts[position] = content
         packed = mark.join(parts)
-        if len(packed) > MOST_PACKED_BYTES or packed.count(mark) != len(places):
+        if len(packed) > MAX_PACKED_BYTES or packed.count(mark) != len(positions):
             return False
         self.packed = packed
         return True
@@ -270,16 +270,16 @@ class PackedHash(HashValue):
         elif fields == before.fields:
             shape = before
         else:
-            fields, contents = self._with(fields, contents)
+            fields, contents = self._merged(fields, contents)
             shape = shape_of(fields) if len(fields) > len(before.fields) else before
         self._become(shape, fields, contents)
 
-    def _with(self, fields: Fields, contents: Sequence[bytes]) -> tuple[Fields, list[bytes]]:
-        """What fields and values there are after these have been put."""
-        places, merged, added = self.shape.places, self.contents(), dict[bytes, bytes]()
+    def _merged(self, fields: Fields, contents: Sequence[bytes]) -> tuple[Fields, list[bytes]]:
+        """Return the fields and values that result from putting these."""
+        positions, merged, added = self.shape.positions, self.contents(), dict[bytes, bytes]()
         for field, content in zip(fields, contents, strict=True):
-            if field in places:
-                merged[places[field]] = content
+            if field in positions:
+                merged[positions[field]] = content
             else:
                 added[field] = content
         merged += added.values()
@@ -287,12 +287,12 @@ class PackedHash(HashValue):
 
     def discard(self, field: bytes) -> bool:
         """Remove a field; False if it was not there."""
-        place = self.shape.places.get(field)
-        if place is None:
+        position = self.shape.positions.get(field)
+        if position is None:
             return False
         fields, contents = self.shape.fields, self.contents()
-        fields = fields[:place] + fields[place + 1 :]
-        del contents[place]
+        fields = fields[:position] + fields[position + 1 :]
+        del contents[position]
         self._become(shape_of(fields), fields, contents)
         return True
 
@@ -301,7 +301,7 @@ class PackedHash(HashValue):
         return HashValue.expiring(self)
 
     def _become(self, shape: Shape | None, fields: Fields, contents: Sequence[bytes]) -> None:
-        """Hold these, packed if possible."""
+        """Replace the contents, packed if possible."""
         packed = None if shape is None else _pack(contents)
         if shape is None:
             self._become_table(fields, contents)
@@ -311,17 +311,17 @@ class PackedHash(HashValue):
             self.shape, self.packed = shape, packed
 
     def _become_table(self, fields: Fields, contents: Sequence[bytes]) -> None:
-        """Go on as a table of these. The names of a shape are shared even then."""
+        """Turn into a table with these contents. It still shares the shape's field names."""
         del self.shape, self.packed
         self.__class__ = HashValue  # type: ignore[assignment]
         self.put_all(zip(fields, contents, strict=True))
 
 
 def _pack(contents: Sequence[bytes]) -> bytes | None:
-    """Values, each followed by a byte that is in none; None if they are too much."""
+    """Join the values, each followed by a mark. Returns None if they are too long or no mark is free."""
     mark = _USUAL_MARK
     packed = mark.join(contents) + mark if contents else b""
-    if len(packed) > MOST_PACKED_BYTES:
+    if len(packed) > MAX_PACKED_BYTES:
         return None
     if packed.count(mark) == len(contents):
         return packed
@@ -330,12 +330,11 @@ def _pack(contents: Sequence[bytes]) -> bytes | None:
 
 
 def new_hash() -> HashValue:
-    """A hash without fields."""
     return PackedHash()
 
 
 def hash_of(words: Sequence[bytes]) -> HashValue:
-    """A hash of these fields and values, given in turn; of a field given twice, the last value."""
-    made = new_hash()
-    made.put_pairs(words)
-    return made
+    """Build a hash from alternating fields and values. The last value of a repeated field wins."""
+    result = new_hash()
+    result.put_pairs(words)
+    return result

@@ -1,10 +1,10 @@
-"""HyperLogLog: how many distinct elements were seen, within about 0.81 %, in at most 12 KB.
+"""HyperLogLog: counts distinct elements within about 0.81 %, in at most 12 KB.
 
 An element's hash chooses one of 16,384 registers and, by its trailing zero bits, a rank; the register keeps
-the greatest rank it has met. Many distinct elements make high ranks likely, so the ranks tell their number.
+the greatest rank it has seen. Many distinct elements make high ranks likely, so the ranks give an estimate.
 
 A sketch is a string in Redis's format, byte for byte: the magic "HYLL", a byte for the encoding, three
-unused ones, eight for the cardinality last counted (little-endian; the top bit says that it is out of date),
+unused ones, eight for the cached cardinality (little-endian; the top bit says that it is out of date),
 then the registers: dense, six bits each from the lowest bit on, or sparse, see `hyperloglog_sparse.py`.
 
 Source: Redis's description of the format; Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog
@@ -28,7 +28,7 @@ HEADER_SIZE = 16
 DENSE, SPARSE = 0, 1
 DENSE_SIZE = HEADER_SIZE + REGISTERS * 6 // 8
 RANK_MAX = 51
-"""The hash has 50 bits beside those that choose the register; if all are zero, the rank is 51."""
+"""50 bits of the hash remain after choosing the register. If all are zero, the rank is 51."""
 
 _MAGIC = b"HYLL"
 _ENCODING_AT = 4
@@ -40,12 +40,12 @@ _ALPHA = 0.721347520444481703680
 
 
 def empty() -> bytearray:
-    """A sketch that has seen nothing."""
+    """Return an empty sketch."""
     return bytearray(_MAGIC + bytes([SPARSE]) + bytes(11) + b"\x7f\xff")
 
 
 def is_sketch(data: bytes | bytearray) -> bool:
-    """Whether a string looks like a sketch. Sparse registers may prove corrupt later all the same."""
+    """Whether the header and size are valid. Sparse registers may still turn out to be corrupt."""
     if len(data) < HEADER_SIZE or data[:4] != _MAGIC or data[_ENCODING_AT] > SPARSE:
         return False
     return is_sparse(data) or len(data) == DENSE_SIZE
@@ -56,7 +56,7 @@ def is_sparse(data: bytes | bytearray) -> bool:
 
 
 def place_of(element: bytes) -> tuple[int, int]:
-    """Which register an element belongs to, and its rank."""
+    """Return an element's register and rank."""
     hashed = murmur_hash_64a(element, _SEED)
     rest = hashed >> 14 | 1 << 50
     return hashed & (REGISTERS - 1), (rest & -rest).bit_length()
@@ -66,14 +66,14 @@ def place_of(element: bytes) -> tuple[int, int]:
 
 
 def add(sketch: bytearray, elements: Iterable[bytes], sparse_max_bytes: int) -> int:
-    """Let the sketch see elements; returns how many changed it. The cardinality is the caller's care."""
+    """Add elements and return how many changed the sketch. The caller invalidates the cardinality."""
     return raise_registers(sketch, map(place_of, elements), sparse_max_bytes)
 
 
 def raise_registers(sketch: bytearray, places: Iterable[tuple[int, int]], sparse_max_bytes: int) -> int:
-    """Raise registers to at least these ranks, one after the other; returns how many rose.
+    """Raise registers to at least these ranks, in order, and return how many changed.
 
-    Sparse registers become dense where a rank, or the room they need, is too great for them.
+    A sparse sketch becomes dense when a rank or its size exceeds the sparse limits.
     """
     changed = 0
     sparse = SparseRegisters(sketch, HEADER_SIZE) if is_sparse(sketch) else None
@@ -107,7 +107,7 @@ def _raise_dense(sketch: bytearray, register: int, rank: int) -> bool:
 
 
 def make_dense(sketch: bytearray) -> bool:
-    """Give the sketch dense registers; False if it has. CorruptSketchError if the sparse ones are no good."""
+    """Convert to dense. Returns False if already dense; raises CorruptSketchError for invalid runs."""
     if not is_sparse(sketch):
         return False
     set_ranks(sketch, expand(sketch, HEADER_SIZE))
@@ -115,8 +115,8 @@ def make_dense(sketch: bytearray) -> bool:
 
 
 # --- all registers at once -------------------------------------------------------------------------
-# Four dense registers are three bytes. Each of the four takes its bits from one or two of them, so that all
-# first ones, all second ones and so on are found by shifting thousands of bytes at a time, in tables.
+# Four dense registers fill three bytes, and each takes its bits from one or two of them. Translation tables
+# shift thousands of bytes at once, which extracts every fourth register in one step.
 
 _SHIFTED_LEFT = {by: bytes(byte << by & 255 for byte in range(256)) for by in (2, 4, 6)}
 _SHIFTED_RIGHT = {by: bytes(byte >> by for byte in range(256)) for by in (2, 4, 6)}
@@ -124,16 +124,16 @@ _LOW_SIX = bytes(byte & 63 for byte in range(256))
 
 
 def ranks_of(sketch: bytes | bytearray) -> bytearray:
-    """The rank in each register. CorruptSketchError if sparse registers make no sense."""
+    """Return the rank in each register. Raises CorruptSketchError for invalid sparse runs."""
     if is_sparse(sketch):
         return expand(sketch, HEADER_SIZE)
     first, second, third = (bytes(sketch[HEADER_SIZE + at :: 3]) for at in range(3))
     ranks = bytearray(REGISTERS)
     ranks[0::4] = first.translate(_LOW_SIX)
-    ranks[1::4] = _either(
+    ranks[1::4] = _bitwise_or(
         first.translate(_SHIFTED_RIGHT[6]), second.translate(_SHIFTED_LEFT[2]).translate(_LOW_SIX)
     )
-    ranks[2::4] = _either(
+    ranks[2::4] = _bitwise_or(
         second.translate(_SHIFTED_RIGHT[4]), third.translate(_SHIFTED_LEFT[4]).translate(_LOW_SIX)
     )
     ranks[3::4] = third.translate(_SHIFTED_RIGHT[2])
@@ -141,10 +141,10 @@ def ranks_of(sketch: bytes | bytearray) -> bytearray:
 
 
 def greatest(one: bytes | bytearray, other: bytes | bytearray) -> bytearray:
-    """The greater rank of each register, for all of them in one subtraction.
+    """Return the maximum of each pair of registers, using one big subtraction.
 
-    A rank leaves the top bit of its byte free. Set in `one`, it is still set after `other` is taken away
-    where `one` was no less, and no byte borrows from the next. From that bit a mask for its byte is made.
+    A rank never uses the top bit of its byte. With that bit set in `one`, no byte borrows from the next, and
+    the bit survives exactly where `one` >= `other`. It is then widened into a mask for its byte.
     """
     a, b = int.from_bytes(one, "little"), int.from_bytes(other, "little")
     no_less = ((a | _TOP_BITS) - b) & _TOP_BITS
@@ -166,14 +166,14 @@ def _pack(ranks: bytearray) -> bytes:
     """Dense registers with these ranks."""
     first, second, third, fourth = (bytes(ranks[at::4]) for at in range(4))
     packed = bytearray(DENSE_SIZE - HEADER_SIZE)
-    packed[0::3] = _either(first, second.translate(_SHIFTED_LEFT[6]))
-    packed[1::3] = _either(second.translate(_SHIFTED_RIGHT[2]), third.translate(_SHIFTED_LEFT[4]))
-    packed[2::3] = _either(third.translate(_SHIFTED_RIGHT[4]), fourth.translate(_SHIFTED_LEFT[2]))
+    packed[0::3] = _bitwise_or(first, second.translate(_SHIFTED_LEFT[6]))
+    packed[1::3] = _bitwise_or(second.translate(_SHIFTED_RIGHT[2]), third.translate(_SHIFTED_LEFT[4]))
+    packed[2::3] = _bitwise_or(third.translate(_SHIFTED_RIGHT[4]), fourth.translate(_SHIFTED_LEFT[2]))
     return bytes(packed)
 
 
-def _either(one: bytes, other: bytes) -> bytes:
-    """Byte by byte, the bits that are in either."""
+def _bitwise_or(one: bytes, other: bytes) -> bytes:
+    """Return the bitwise OR."""
     bits = int.from_bytes(one, "little") | int.from_bytes(other, "little")
     return bits.to_bytes(len(one), "little")
 
@@ -182,24 +182,24 @@ def _either(one: bytes, other: bytes) -> bytes:
 
 
 def invalidate(sketch: bytearray) -> None:
-    """Note that the cardinality last counted is out of date."""
+    """Mark the cached cardinality as stale."""
     sketch[_OUT_OF_DATE_AT] |= _OUT_OF_DATE
 
 
 def known_cardinality(sketch: bytes | bytearray) -> int | None:
-    """The cardinality last counted; None if it is out of date."""
+    """Return the cached cardinality, or None if it is stale."""
     if sketch[_OUT_OF_DATE_AT] & _OUT_OF_DATE:
         return None
     return int.from_bytes(sketch[_CARDINALITY], "little")
 
 
 def note_cardinality(sketch: bytearray, cardinality: int) -> None:
-    """Keep what was counted."""
+    """Cache the cardinality in the header."""
     sketch[_CARDINALITY] = cardinality.to_bytes(8, "little")
 
 
 def estimate(ranks: bytes | bytearray) -> int:
-    """How many distinct elements these ranks stand for, most likely."""
+    """Estimate the cardinality from the ranks."""
     histogram = [ranks.count(rank) for rank in range(RANK_MAX + 1)]
     size = float(REGISTERS)
     total = size * _tau((size - histogram[RANK_MAX]) / size)
@@ -210,7 +210,7 @@ def estimate(ranks: bytes | bytearray) -> int:
 
 
 def _sigma(share: float) -> float:
-    """What registers that have met nothing add."""
+    """The correction term for empty registers."""
     if share == 1:
         return math.inf
     weight, total, before = 1.0, share, -1.0
@@ -223,7 +223,7 @@ def _sigma(share: float) -> float:
 
 
 def _tau(share: float) -> float:
-    """What registers at the greatest rank add."""
+    """The correction term for saturated registers."""
     if share in (0, 1):
         return 0.0
     weight, total, before = 1.0, 1 - share, -1.0

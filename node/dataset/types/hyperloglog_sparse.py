@@ -1,12 +1,12 @@
-"""The registers of a HyperLogLog that has seen little: runs of equal ranks, one or two bytes each.
+"""The sparse HyperLogLog encoding: runs of equal ranks, in one or two bytes each.
 
-    00nnnnnn            n+1 registers without a rank (ZERO, up to 64)
-    01nnnnnn nnnnnnnn   n+1 registers without a rank (XZERO, up to 16384)
-    1rrrrrnn            n+1 registers of rank r+1 (VAL, up to 4 of up to 32)
+    00nnnnnn            n+1 empty registers (ZERO, up to 64)
+    01nnnnnn nnnnnnnn   n+1 empty registers (XZERO, up to 16384)
+    1rrrrrnn            n+1 registers of rank r+1 (VAL, up to 4, rank up to 32)
 
-Which runs stand for given ranks is not unique, and the bytes are seen by GET and DUMP. So a register is
-raised by the steps that Redis takes: split the run it is in, then join equal neighbours, looking at five runs
-from the one before on.
+The same ranks have several encodings, and GET and DUMP expose the bytes. So an update takes the same steps as
+in Redis: split the register's run, then merge equal neighbours among five runs, starting with the previous
+one.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _RUNS_TO_JOIN = 5
 _SPANS = bytes(
     (byte & 0x3F) + 1 if byte & _TYPE == 0 else (byte & 3) + 1 if byte & _VAL else 0 for byte in range(256)
 )
-"""By a run's first byte: how many registers it stands for; 0 if the second byte has to be read too."""
+"""The length of a run, indexed by its first byte. 0 means that it has a second byte."""
 
 
 _RUN = re.compile(rb"[\x40-\x7f].?|.", re.DOTALL)
@@ -50,11 +50,11 @@ def expand(data: bytes | bytearray, start: int) -> bytearray:
 
 
 def describe(data: bytes | bytearray, start: int) -> bytes:
-    """The runs in words: `z:n` and `Z:n` for ZERO and XZERO, `v:rank,n` for VAL."""
-    return b" ".join(_in_words(match[0]) for match in _RUN.finditer(data, start))
+    """The runs as text: `z:n` and `Z:n` for ZERO and XZERO, `v:rank,n` for VAL."""
+    return b" ".join(_describe_run(match[0]) for match in _RUN.finditer(data, start))
 
 
-def _in_words(run: bytes) -> bytes:
+def _describe_run(run: bytes) -> bytes:
     if run[0] & _VAL:
         return b"v:%d,%d" % (_rank_of(run), _span_of(run))
     return b"%b:%d" % (b"Z" if run[0] & _XZERO else b"z", _span_of(run))
@@ -75,14 +75,14 @@ def _val(rank: int, span: int) -> bytes:
 
 
 def _zeros(span: int) -> bytes:
-    """The shortest run of so many registers without a rank."""
+    """Encode a run of empty registers in the shortest form."""
     if span > _ZERO_MAX:
         return bytes((_XZERO | span - 1 >> 8, span - 1 & 0xFF))
     return bytes((span - 1,))
 
 
 class SparseRegisters:
-    """The runs of a sketch, taken apart to raise registers, and to be put back by `store`."""
+    """The decoded runs of a sketch. Call `store` to write changes back."""
 
     def __init__(self, data: bytearray, start: int) -> None:
         self._data = data
@@ -95,11 +95,10 @@ class SparseRegisters:
         self._size = len(data)
 
     def store(self) -> None:
-        """Put the runs back into the sketch."""
         self._data[self._start :] = b"".join(self._runs)
 
     def raise_to(self, register: int, rank: int, max_bytes: int) -> bool | None:
-        """Raise a register to a rank; whether that changed it. None if the sketch would get too long."""
+        """Raise a register to a rank. Returns whether it changed, or None if `max_bytes` is too small."""
         if register >= self._end:
             raise CorruptSketchError
         at = bisect_right(self._firsts, register) - 1
@@ -107,13 +106,13 @@ class SparseRegisters:
         is_val = bool(run[0] & _VAL)
         if is_val and _rank_of(run) >= rank:
             return False
-        before, behind = register - first, first + _span_of(run) - 1 - register
+        before, after = register - first, first + _span_of(run) - 1 - register
         split, firsts = [_val(rank, 1)], [register]
         if before:
             split.insert(0, _val(_rank_of(run), before) if is_val else _zeros(before))
             firsts.insert(0, first)
-        if behind:
-            split.append(_val(_rank_of(run), behind) if is_val else _zeros(behind))
+        if after:
+            split.append(_val(_rank_of(run), after) if is_val else _zeros(after))
             firsts.append(register + 1)
         growth = sum(map(len, split)) - len(run)
         if growth > 0 and self._size + growth > max_bytes:
@@ -125,7 +124,7 @@ class SparseRegisters:
         return True
 
     def _join(self, at: int) -> None:
-        """Make one run of neighbours with the same rank, looking at five runs."""
+        """Merge neighbours of equal rank among the five runs from `at`."""
         runs = self._runs
         for _ in range(_RUNS_TO_JOIN):
             if at + 1 >= len(runs):

@@ -1,19 +1,16 @@
-"""Lists, most of whose elements are kept in the form in which they are sent.
+"""Lists that store most of their elements in wire format.
 
-What LRANGE mostly costs is neither finding elements nor sending them, but making of each a bulk string, and
-no way of doing that in Python is quick. So it is done once, when an element comes to lie inside a list, and
-not at every reading: the wire form is the storage form. It is the compact form as well, for it takes a
-quarter of what an object for each element and a pointer to it do.
+The main cost of LRANGE in Python is encoding each element as a bulk string. So elements are encoded once,
+when they move into the interior of a list. This also takes a quarter of the memory of an object and a pointer
+per element.
 
-A list has three parts. Its head and its tail are plain Python lists, the head turned round, so that pushing
-and popping at either end is an append and a pop. Between them lie nodes, each of `NODE_SIZE` elements
-exactly, so that an index is found by a division. Of these a range is put together: whole ones as they are,
-and at most two that are cut.
+A list has three parts. The head and the tail are plain Python lists. The head is reversed, so a push or pop
+at either end is an `append` or a `pop`. Between them are nodes of exactly `NODE_SIZE` elements, so a division
+locates an index. A range consists of whole nodes and at most two partial ones.
 
-When an end grows beyond `MOST_PLAIN`, all but the outermost of it are sealed into nodes. An end that is empty
-when something is to be taken from it opens the node next to it or, if there is none, takes over half of
-the other end. Between a sealing and an opening lie half an end's elements: so both are paid by as many pushes
-and pops, each of which stays O(1). A list no longer than its ends may be has no nodes.
+When an end exceeds `MAX_END_SIZE`, its inner elements are packed into nodes. Popping from an empty end
+unpacks the adjacent node, or takes half of the other end if there are no nodes. Half an end's worth of pushes
+or pops separates packing from unpacking, so both are amortized O(1). Short lists have no nodes.
 """
 
 from __future__ import annotations
@@ -30,20 +27,19 @@ from shoal.node.dataset.types.list_nodes import (
     check_node,
     cut,
     element_of,
-    moved_on,
-    opened,
-    sealed,
+    pack_node,
+    shift_left,
+    unpack_node,
     with_element,
 )
 from shoal.node.resp.bulk_strings import frame, unframe
 from shoal.node.resp.replies import BulkStrings, FramedBulkStrings
 
-MOST_PLAIN = 2 * NODE_SIZE
-"""Elements at either end."""
-_FEW = 8
-"""So many elements are removed one by one."""
+MAX_END_SIZE = 2 * NODE_SIZE
+_MAX_SINGLE_REMOVALS = 8
+"""Up to this many elements are removed one by one. For more, the list is rebuilt."""
 _NO_NODES: deque[Node] = deque()
-"""Shared by all short lists. It stays empty: sealing puts another in its place."""
+"""Shared by all short lists. It stays empty, because packing replaces it with a new deque."""
 
 
 class ListValue:
@@ -56,50 +52,47 @@ class ListValue:
         self.nodes = _NO_NODES
         self.tail = [*elements]
         self.size = len(self.tail)
-        if self.size > MOST_PLAIN:
-            self._seal_tail()
+        if self.size > MAX_END_SIZE:
+            self._pack_tail()
 
     def copied(self) -> ListValue:
-        """Another list of the same elements."""
-        made = ListValue()
-        made.head, made.tail, made.size = self.head.copy(), self.tail.copy(), self.size
-        made.nodes = self.nodes and self.nodes.copy()
-        return made
+        result = ListValue()
+        result.head, result.tail, result.size = self.head.copy(), self.tail.copy(), self.size
+        result.nodes = self.nodes and self.nodes.copy()
+        return result
 
     # --- at the ends -------------------------------------------------------------------------------
 
     def push_left(self, elements: Sequence[bytes]) -> int:
-        """Put each before the first; returns how many elements there are then."""
+        """Prepend each element in turn and return the new length."""
         head = self.head
         head.extend(elements)
-        if len(head) > MOST_PLAIN:
-            self._seal_head()
+        if len(head) > MAX_END_SIZE:
+            self._pack_head()
         self.size = size = self.size + len(elements)
         return size
 
     def push_right(self, elements: Sequence[bytes]) -> int:
-        """Put each behind the last; returns how many elements there are then."""
+        """Append the elements and return the new length."""
         tail = self.tail
         tail.extend(elements)
-        if len(tail) > MOST_PLAIN:
-            self._seal_tail()
+        if len(tail) > MAX_END_SIZE:
+            self._pack_tail()
         self.size = size = self.size + len(elements)
         return size
 
     def pop_left(self) -> bytes:
-        """Take the first element."""
         head = self.head or self._refilled_head()
         self.size -= 1
         return head.pop()
 
     def pop_right(self) -> bytes:
-        """Take the last element."""
         tail = self.tail or self._refilled_tail()
         self.size -= 1
         return tail.pop()
 
     def take(self, count: int, *, left: bool) -> list[bytes]:
-        """Take up to so many elements, the outermost first."""
+        """Pop up to `count` elements, outermost first."""
         taken: list[bytes] = []
         count = min(count, self.size)
         while len(taken) < count:
@@ -111,7 +104,7 @@ class ListValue:
         return taken
 
     def trim(self, first: int, last: int) -> None:
-        """Leave elements `first` to `last`, both included; nothing if they are `size` and `size` - 1."""
+        """Keep the elements from `first` to `last`, inclusive. `trim(size, size - 1)` empties the list."""
         if last < self.size - 1:
             self._drop_right(self.size - 1 - last)
         if first:
@@ -119,7 +112,7 @@ class ListValue:
         self.size = last + 1 - first
 
     def _drop_left(self, count: int) -> None:
-        """Remove so many; whole nodes unopened."""
+        """Remove `count` elements, without unpacking nodes that are dropped whole."""
         while count > len(self.head):
             count -= len(self.head)
             self.head.clear()
@@ -141,25 +134,25 @@ class ListValue:
                 self._refilled_tail()
         del self.tail[len(self.tail) - count :]
 
-    def _seal_head(self) -> None:
-        """Leave of it more than a node's elements, but not twice as many."""
+    def _pack_head(self) -> None:
+        """Pack the inner part of the head, leaving between one and two nodes' worth of elements."""
         head, self.nodes = self.head, self.nodes or deque()
         surplus = (len(head) - 1) // NODE_SIZE * NODE_SIZE - NODE_SIZE
         for start in range(0, surplus, NODE_SIZE):
-            self.nodes.appendleft(sealed(head[start : start + NODE_SIZE][::-1]))
+            self.nodes.appendleft(pack_node(head[start : start + NODE_SIZE][::-1]))
         del head[:surplus]
 
-    def _seal_tail(self) -> None:
+    def _pack_tail(self) -> None:
         tail, self.nodes = self.tail, self.nodes or deque()
         surplus = (len(tail) - 1) // NODE_SIZE * NODE_SIZE - NODE_SIZE
         for start in range(0, surplus, NODE_SIZE):
-            self.nodes.append(sealed(tail[start : start + NODE_SIZE]))
+            self.nodes.append(pack_node(tail[start : start + NODE_SIZE]))
         del tail[:surplus]
 
     def _refilled_head(self) -> list[bytes]:
-        """The head, which was empty, with the first node's elements; without a node, with half the tail's."""
+        """Refill the empty head from the first node, or else with half of the tail, and return it."""
         if self.nodes:
-            self.head = opened(self.nodes.popleft())[::-1]
+            self.head = unpack_node(self.nodes.popleft())[::-1]
         else:
             half = (len(self.tail) + 1) // 2
             self.head = self.tail[:half][::-1]
@@ -168,7 +161,7 @@ class ListValue:
 
     def _refilled_tail(self) -> list[bytes]:
         if self.nodes:
-            self.tail = opened(self.nodes.pop())
+            self.tail = unpack_node(self.nodes.pop())
         else:
             half = (len(self.head) + 1) // 2
             self.tail = self.head[:half][::-1]
@@ -181,7 +174,7 @@ class ListValue:
         return self.size
 
     def __iter__(self) -> Iterator[bytes]:
-        return chain(reversed(self.head), chain.from_iterable(map(opened, self.nodes)), self.tail)
+        return chain(reversed(self.head), chain.from_iterable(map(unpack_node, self.nodes)), self.tail)
 
     def __getitem__(self, place: int) -> bytes:
         """The element at an index from the head, which must be inside the list."""
@@ -194,7 +187,7 @@ class ListValue:
         return self.tail[place - len(head) - len(nodes) * NODE_SIZE]
 
     def between(self, first: int, last: int) -> BulkStrings | FramedBulkStrings:
-        """Elements `first` to `last`, both included and inside the list, reached from the nearer end."""
+        """Return the elements from `first` to `last`, inclusive. Both must be valid indexes."""
         head, tail = self.head, self.tail
         begin, end = len(head), self.size - len(tail)
         if begin <= first and last < end:
@@ -211,7 +204,7 @@ class ListValue:
         return FramedBulkStrings(last + 1 - first, parts)
 
     def _framed(self, first: int, stop: int) -> list[bytes]:
-        """Of the elements in nodes, those from `first` to before `stop`."""
+        """Return the encoded elements in `[first, stop)`, counted from the first node."""
         number, offset = divmod(first, NODE_SIZE)
         end, more = divmod(stop, NODE_SIZE)
         nodes = self._nodes_between(number, end + 1 if more else end)
@@ -231,13 +224,13 @@ class ListValue:
         return [*islice(reversed(self.nodes), following, len(self.nodes) - number)][::-1]
 
     def places_of(self, element: bytes, *, from_tail: bool = False, most: int = maxsize) -> Iterator[int]:
-        """Where it is among the first `most` elements, counted from the head or else from the tail."""
+        """Yield the positions of an element among the first `most`, counted from the head or the tail."""
         seen, framed = 0, frame((element,))
         for part in self._parts(from_tail=from_tail):
             if seen >= most:
                 return
             if isinstance(part, bytes):
-                if framed not in part:  # if it is, that may be by chance, across a line end
+                if framed not in part:  # a match may be a false positive that spans elements
                     seen += NODE_SIZE
                     continue
                 part = unframe(part, NODE_SIZE)
@@ -252,9 +245,9 @@ class ListValue:
         return chain((self.head[::-1],), self.nodes, (self.tail,))
 
     def check(self) -> None:
-        """Raise InvariantError unless the parts are as long as they may be, and make up the whole."""
-        ensure(len(self.head) <= MOST_PLAIN, "the head is short")
-        ensure(len(self.tail) <= MOST_PLAIN, "the tail is short")
+        """Check the sizes of the three parts, and every node."""
+        ensure(len(self.head) <= MAX_END_SIZE, "the head is short")
+        ensure(len(self.tail) <= MAX_END_SIZE, "the tail is short")
         total = len(self.head) + len(self.nodes) * NODE_SIZE + len(self.tail)
         ensure(total == self.size, "the size is that of head, nodes and tail together")
         ensure(not _NO_NODES, "the nodes that all short lists share are none")
@@ -274,7 +267,7 @@ class ListValue:
             self.tail[place - len(head) - len(nodes) * NODE_SIZE] = element
 
     def insert(self, place: int, element: bytes) -> None:
-        """Put an element before the one at an index. Each node before it passes an element on to the left."""
+        """Insert before an index. Each preceding node shifts one element to the left."""
         head, nodes = self.head, self.nodes
         inside = place - len(head)
         if inside <= 0:
@@ -284,22 +277,22 @@ class ListValue:
         else:
             number, offset = divmod(inside, NODE_SIZE)
             if offset:
-                elements = opened(nodes[number])
+                elements = unpack_node(nodes[number])
                 elements.insert(offset, element)
                 element = elements.pop(0)
-                nodes[number] = sealed(elements)
+                nodes[number] = pack_node(elements)
             for node in reversed([nodes.popleft() for _ in range(number)]):
-                passed, element = moved_on(node, element)
+                passed, element = shift_left(node, element)
                 nodes.appendleft(passed)
             head.insert(0, element)
         self.size += 1
-        if len(self.head) > MOST_PLAIN:
-            self._seal_head()
-        elif len(self.tail) > MOST_PLAIN:
-            self._seal_tail()
+        if len(self.head) > MAX_END_SIZE:
+            self._pack_head()
+        elif len(self.tail) > MAX_END_SIZE:
+            self._pack_tail()
 
     def remove(self, place: int) -> None:
-        """Remove the element at an index. Each node behind it passes an element on to the left."""
+        """Remove the element at an index. Each following node shifts one element to the left."""
         tail = self.tail or self._refilled_tail()
         head, nodes = self.head, self.nodes
         number, offset = divmod(place - len(head), NODE_SIZE)
@@ -309,14 +302,14 @@ class ListValue:
             del tail[place - len(head) - len(nodes) * NODE_SIZE]
         else:
             element = tail.pop(0)
-            behind: list[Node] = []
+            following: list[Node] = []
             while len(nodes) > number + 1:
-                passed, element = moved_on(nodes.pop(), element)
-                behind.append(passed)
-            elements = [*opened(nodes.pop()), element]
+                passed, element = shift_left(nodes.pop(), element)
+                following.append(passed)
+            elements = [*unpack_node(nodes.pop()), element]
             del elements[offset]
-            nodes.append(sealed(elements))
-            nodes.extend(reversed(behind))
+            nodes.append(pack_node(elements))
+            nodes.extend(reversed(following))
         self.size -= 1
 
     def remove_matching(self, element: bytes, count: int) -> int:
@@ -325,7 +318,7 @@ class ListValue:
         places = [*islice(self.places_of(element, from_tail=count < 0), most)]
         if count < 0:
             places = [self.size - 1 - place for place in reversed(places)]
-        if len(places) <= _FEW:
+        if len(places) <= _MAX_SINGLE_REMOVALS:
             for place in reversed(places):
                 self.remove(place)
         else:

@@ -1,7 +1,6 @@
-"""How much memory values take, estimated from what CPython reports of the objects they are made of.
+"""Estimates the memory of values from CPython's object sizes, for MEMORY USAGE.
 
-For MEMORY USAGE. Every byte string and container is counted with its own overhead; what several values share,
-such as small integers, is counted for none.
+Each byte string and container counts with its overhead. Shared objects, such as small integers, do not count.
 """
 
 from __future__ import annotations
@@ -22,14 +21,13 @@ POINTER_BYTES = 8
 
 
 def key_bytes(key: bytes, value: Value, *, expires: bool, samples: int) -> int:
-    """A key with its entries in tables and its value, in bytes. `samples` elements stand for all; 0: all."""
+    """Estimate a key, its table entries and its value from `samples` elements (0 for all)."""
     entry = getsizeof(key) + 4 * POINTER_BYTES
     expiry = 4 * POINTER_BYTES if expires else 0
     return entry + expiry + value_bytes(value, samples)
 
 
 def value_bytes(value: Value, samples: int = 0) -> int:
-    """A value with everything in it, in bytes."""
     match value:
         case bytes() | bytearray():
             return getsizeof(value)
@@ -54,7 +52,7 @@ def value_bytes(value: Value, samples: int = 0) -> int:
 
 
 def _list_bytes(value: ListValue, samples: int) -> int:
-    """Its ends, which are short, and its nodes, of which some stand for all."""
+    """Measure both ends, which are short, and a sample of the nodes."""
     nodes = (
         getsizeof(node) + (sum(map(getsizeof, node)) if isinstance(node, tuple) else 0)
         for node in value.nodes
@@ -79,7 +77,7 @@ def _group_bytes(group: ConsumerGroup, samples: int) -> int:
 
 
 def _total(sizes: Iterable[int], count: int, samples: int) -> int:
-    """The sum of all sizes, or what the first few make likely."""
+    """Sum the sizes, or extrapolate from the first `samples`."""
     if not samples or samples >= count:
         return sum(sizes)
     return sum(islice(sizes, samples)) * count // samples

@@ -25,18 +25,18 @@ class Source:
 
     @property
     def table(self) -> Table[float] | SetValue:
-        """The members, to be asked for one or walked over."""
+        """The members, for lookup and iteration."""
         return self.members if isinstance(self.members, SetValue) else self.members.scores
 
     def score(self, member: bytes) -> float | None:
-        """The member's score, weighted; None if it is not there. NaN if infinity met the weight 0."""
+        """Return the weighted score, or None for a non-member. Infinity with weight 0 gives NaN."""
         if isinstance(self.members, SetValue):
             return self.weight if member in self.members else None
         score = self.members.scores.get(member)
         return None if score is None else score * self.weight
 
     def items(self) -> Iterator[tuple[bytes, float]]:
-        """(member, weighted score), where what is not a number counts as 0; a sorted set's in its order."""
+        """Yield (member, weighted score), with NaN as 0. A sorted set is visited in order."""
         if isinstance(self.members, SetValue):
             return ((member, self.weight) for member in self.members)
         return ((member, _number(score * self.weight)) for score, member in self.members)
@@ -59,7 +59,7 @@ def greater(total: float, score: float) -> float:
 
 
 def union(sources: Sequence[Source], aggregate: Aggregate) -> dict[bytes, float]:
-    """Members of any source, the smaller ones first as in Redis, so that sums round alike."""
+    """Return the union. Smaller sources come first, as in Redis, so that sums round the same way."""
     scores: dict[bytes, float] = {}
     for source in sorted(sources, key=len):
         for member, score in source.items():
@@ -69,7 +69,7 @@ def union(sources: Sequence[Source], aggregate: Aggregate) -> dict[bytes, float]
 
 
 def intersection(sources: Sequence[Source], aggregate: Aggregate) -> Iterator[tuple[bytes, float]]:
-    """Members of all sources, one by one: a walk over the smallest that asks the others."""
+    """Yield the intersection by iterating over the smallest source and probing the others."""
     smallest, *others = sorted(sources, key=len)
     for member, total in smallest.items():
         for other in others:
@@ -82,7 +82,7 @@ def intersection(sources: Sequence[Source], aggregate: Aggregate) -> Iterator[tu
 
 
 def difference(sources: Sequence[Source]) -> dict[bytes, float]:
-    """Members of the first source alone; each other one is walked or asked, whichever is quicker."""
+    """Subtract the other sources from the first, by iteration or lookup, whichever is faster."""
     left = dict(sources[0].items())
     for other in sources[1:]:
         if len(other) < WALKS_PER_QUESTION * len(left):

@@ -26,7 +26,7 @@ class ScoreRange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class LexEnd:
-    """One end of a range of members: a member's bytes, itself inside or not."""
+    """One bound of a lexicographic range. It is exclusive if `open`."""
 
     member: bytes
     open: bool
@@ -34,7 +34,7 @@ class LexEnd:
 
 @dataclass(frozen=True, slots=True)
 class LexRange:
-    """Members from `low` to `high` by their bytes; None is no limit, `nothing` marks a range turned round."""
+    """A lexicographic range. None means unbounded, and `nothing` marks an inverted, empty range."""
 
     low: LexEnd | None
     high: LexEnd | None
@@ -53,16 +53,15 @@ class SortedSet:
     @classmethod
     def of(cls, scores: Mapping[bytes, float]) -> SortedSet:
         """A sorted set with these members, built at once in O(n log n), or faster if nearly in order."""
-        made = cls()
-        made.scores.put_all((member, score + 0.0) for member, score in scores.items())
-        made.order = ScoreIndex((score + 0.0, member) for member, score in scores.items())
-        return made
+        result = cls()
+        result.scores.put_all((member, score + 0.0) for member, score in scores.items())
+        result.order = ScoreIndex((score + 0.0, member) for member, score in scores.items())
+        return result
 
     def copied(self) -> SortedSet:
-        """Another sorted set of the same members and scores."""
-        made = SortedSet()
-        made.scores, made.order = self.scores.copied(), self.order.copied()
-        return made
+        result = SortedSet()
+        result.scores, result.order = self.scores.copied(), self.order.copied()
+        return result
 
     def __len__(self) -> int:
         return len(self.scores)
@@ -72,9 +71,9 @@ class SortedSet:
         return iter(self.order)
 
     def add(self, member: bytes, score: float) -> bool | None:
-        """Set a member's score: True if the member is new, False if it had another score, None if this one.
+        """Set a member's score. Returns True if added, False if updated and None if unchanged.
 
-        Minus zero is kept as zero.
+        Negative zero is stored as zero.
         """
         score += 0.0
         old = self.scores.exchange(member, score)
@@ -115,9 +114,9 @@ class SortedSet:
         return _ranks(first, stop)
 
     def ranks_of_members(self, members: LexRange) -> range:
-        """Ranks of the members in the range, if the order of scores is that of the members' bytes too.
+        """Return the ranks of a lexicographic range.
 
-        It is where all scores are equal, which is what Redis asks for; otherwise the answer means nothing.
+        As in Redis, the result is only meaningful if all scores are equal.
         """
         if members.nothing:
             return _ranks(0, 0)
@@ -129,7 +128,7 @@ class SortedSet:
     # --- reading and removing by rank --------------------------------------------------------------
 
     def at(self, ranks: range) -> list[tuple[bytes, float]]:
-        """(member, score) of these ranks, a falling range from the highest down. O(log n + len(ranks))."""
+        """Return (member, score) for an ascending or descending range of ranks, in O(log n + len(ranks))."""
         return list(zip(self.members(ranks), self.scores_at(ranks), strict=True))
 
     def members(self, ranks: range) -> list[bytes]:
@@ -156,7 +155,7 @@ class SortedSet:
         return member, score
 
     def remove(self, ranks: range) -> None:
-        """Remove the members of these ranks, a rising or falling range without gaps."""
+        """Remove a contiguous range of ranks, ascending or descending."""
         if not ranks:
             return
         first, stop = _ends(ranks)
@@ -173,7 +172,7 @@ class SortedSet:
 
 
 def _ranks(first: int, stop: int) -> range:
-    """Ranks from `first` up to, not including, `stop`; the one empty range if there are none."""
+    """Return `range(first, stop)`, normalized to `range(0)` if it is empty."""
     return range(first, stop) if first < stop else range(0)
 
 

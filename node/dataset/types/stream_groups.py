@@ -1,6 +1,6 @@
-"""Consumer groups: how far a group has read a stream, and who was given what and has not acknowledged it.
+"""Consumer groups: the read position in a stream, and the delivered but unacknowledged entries.
 
-A pending entry is known to its group and to its consumer, both in the order of ids.
+Both the group and the consumer index a pending entry by its id.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from shoal.node.dataset.structures.invariants import ensure
 
 
 class PendingEntry:
-    """An entry given to a consumer: when the last time, and how often."""
+    """An unacknowledged entry: its consumer, last delivery time and delivery count."""
 
     __slots__ = ("consumer", "delivered_ms", "deliveries")
 
@@ -26,14 +26,15 @@ class PendingEntry:
 
     @property
     def next_count(self) -> int:
-        """The count after one more delivery. The greatest stays: Redis marks poison messages with it."""
+        """The count after one more delivery. It saturates: Redis marks poison messages with the maximum."""
         return min(self.deliveries + 1, INT64_MAX)
 
 
 class Consumer:
-    """One reader of a group. `seen_ms` is when it last asked for something.
+    """One reader in a group.
 
-    `active_ms` is when it was last given something to acknowledge; None if it never was.
+    `seen_ms` is the time of its last request. `active_ms` is when it last received an entry to acknowledge,
+    or None if it never did.
     """
 
     __slots__ = ("active_ms", "name", "pending", "seen_ms")
@@ -46,10 +47,9 @@ class Consumer:
 
 
 class ConsumerGroup:
-    """One group of a stream: `last_id` was given out last.
+    """A consumer group. `last_id` is the last delivered id.
 
-    `entries_read` is how many entries were added up to that id, since the stream's beginning; None if nobody
-    can tell.
+    `entries_read` counts all entries ever added up to that id, or is None if that is unknown.
     """
 
     __slots__ = ("_by_delivery", "consumers", "entries_read", "last_id", "pending")
@@ -92,19 +92,19 @@ class ConsumerGroup:
         return (self.consumers[name] for name in sorted(self.consumers))
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
-        """A new consumer; there is none of this name."""
+        """Create a consumer. The name must be unused."""
         consumer = self.consumers[name] = Consumer(name, now_ms)
         return consumer
 
     def delete_consumer(self, consumer: Consumer) -> int:
-        """Drop a consumer and what is pending for it; returns how much that was."""
+        """Delete a consumer and its pending entries, and return how many it had."""
         for entry_id in consumer.pending:
             self._unindex(entry_id, self.pending.pop(entry_id))
         del self.consumers[consumer.name]
         return len(consumer.pending)
 
     def assign(self, entry_id: int, consumer: Consumer, now_ms: int) -> PendingEntry:
-        """Make an entry pending for this consumer, whosever it was; a new one counts as delivered once."""
+        """Make an entry pending for this consumer, taking it from any other. A new one has one delivery."""
         pending: PendingEntry | None = self.pending.get(entry_id)
         if pending is None:
             pending = self.pending[entry_id] = PendingEntry(consumer, now_ms)
@@ -125,7 +125,7 @@ class ConsumerGroup:
         return self.assign(entry_id, consumer, at_ms)
 
     def forget(self, entry_id: int) -> bool:
-        """An entry is pending no more: acknowledged, or found to be gone. False if it was not pending."""
+        """Remove an acknowledged or deleted entry from the pending lists. False if it was not pending."""
         pending: PendingEntry | None = self.pending.pop(entry_id, None)
         if pending is None:
             return False
@@ -154,7 +154,7 @@ class ConsumerGroup:
             ensure(indexed == expected, "each pending entry is indexed by the time of its last delivery")
 
     def copy(self) -> ConsumerGroup:
-        """A group that shares nothing alterable with this one."""
+        """Return an independent copy."""
         other = ConsumerGroup(self.last_id, self.entries_read)
         for consumer in self.consumers.values():
             other.add_consumer(consumer.name, consumer.seen_ms).active_ms = consumer.active_ms

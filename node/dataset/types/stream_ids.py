@@ -1,6 +1,6 @@
-"""Stream ids: milliseconds and a sequence number, each of 64 bits, kept as one number of 128 bits.
+"""Stream ids: 64 bits of milliseconds and a 64-bit sequence number, stored as one integer.
 
-So ids compare, step and serve as keys as numbers do; `ms-seq` is how clients see them.
+This makes ids easy to compare, increment and hash. Clients see them as `ms-seq`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ ID_BYTES = 16
 INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
 
 NUMERALS = tuple(b"%d" % number for number in range(1024))
-"""The sequence numbers of nearly all ids that are given out, as text."""
+"""Preformatted sequence numbers, enough for nearly all generated ids."""
 
 _LONGEST_ID = 127
-_MOST_DIGITS = 20
-"""Of a number of 64 bits: what has fewer is one."""
+_MAX_DIGITS = 20
+"""Any number with fewer digits fits in 64 bits."""
 _NEGATIVE = re.compile(rb"-[1-9][0-9]*\Z")
 
 
@@ -38,22 +38,21 @@ def format_id(entry_id: int) -> bytes:
 
 
 def next_id(last_id: int, now_ms: int) -> tuple[int, bytes]:
-    """The id that `*` stands for, of this moment but behind the last one; and its text."""
-    first, beginning = now_ms << SEQUENCE_BITS, beginning_of_ids(now_ms)
+    """Generate the id for `*`, from the current time but after `last_id`. Returns it with its text."""
+    first, prefix = now_ms << SEQUENCE_BITS, id_prefix(now_ms)
     following = last_id + 1
     sequence = following - first
     if sequence <= 0:
-        return first, beginning + b"0"
+        return first, prefix + b"0"
     if sequence < len(NUMERALS):
-        return following, beginning + NUMERALS[sequence]
+        return following, prefix + NUMERALS[sequence]
     if last_id == MAX_ID:
         raise CommandError("ERR The stream has exhausted the last possible ID, unable to add more items")
     return following, format_id(following)
 
 
-@lru_cache(maxsize=1)  # all that a turn adds is of the same moment
-def beginning_of_ids(milliseconds: int) -> bytes:
-    """How the texts of all ids of a millisecond begin."""
+@lru_cache(maxsize=1)  # the time is constant during a turn
+def id_prefix(milliseconds: int) -> bytes:
     return b"%d-" % milliseconds
 
 
@@ -75,7 +74,7 @@ def parse_strict_id(text: bytes, missing_sequence: int = 0) -> int:
 
 
 def parse_range_start(text: bytes) -> int:
-    """Where a range begins; after `(`, with the id that follows."""
+    """Parse the start of a range. A leading `(` makes it exclusive."""
     if len(text) < 2 or text[:1] != b"(":
         return parse_id(text)
     start = parse_strict_id(text[1:])
@@ -85,7 +84,7 @@ def parse_range_start(text: bytes) -> int:
 
 
 def parse_range_end(text: bytes) -> int:
-    """Where a range ends; after `(`, with the id before."""
+    """Parse the end of a range. A leading `(` makes it exclusive."""
     if len(text) < 2 or text[:1] != b"(":
         return parse_id(text, SEQUENCE_MAX)
     end = parse_strict_id(text[1:], SEQUENCE_MAX)
@@ -95,8 +94,8 @@ def parse_range_end(text: bytes) -> int:
 
 
 def _number(text: bytes) -> int:
-    """An unsigned number of 64 bits, read as generously as C's strtoull reads, which Redis falls back on."""
-    if text.isdigit() and len(text) < _MOST_DIGITS:
+    """Parse an unsigned 64-bit number as leniently as C's strtoull, which Redis falls back on."""
+    if text.isdigit() and len(text) < _MAX_DIGITS:
         return int(text)
     number = parse_c_unsigned(text)
     if number is None or _NEGATIVE.match(text):

@@ -1,13 +1,12 @@
-"""A block of consecutive stream entries, packed as Redis packs them.
+"""A block of consecutive stream entries, in Redis's listpack layout.
 
-A stream is a row of such nodes. Inside, entries stand one after the other in the elements of a listpack,
-each as a difference to the node's first id and, where its fields are those of the node's first entry, without
-their names. So a small entry takes some thirty bytes and not as many objects, a node is written to RDB as
-it stands, and it is full exactly when it is in Redis, which is what `MAXLEN ~` trims by.
+Each entry stores its id as a delta from the node's first id. It omits its field names if they match the first
+entry's. So a small entry takes about 30 bytes, and a node is written to RDB unchanged. A node also fills up
+exactly when it would in Redis, which matters because `MAXLEN ~` trims whole nodes.
 
-The offsets of the entries still there lie beside it: an id is found by bisection, and only entries that
-are asked for are unpacked. An entry that is deleted stays as bytes with a mark until its node goes. How
-entries are added is the matter of `stream_append.py`.
+A separate array holds the offsets of the live entries. Ids are found by binary search, and only requested
+entries are decoded. A deleted entry stays as a tombstone until its node is dropped. Appending is in
+`stream_append.py`.
 """
 
 from __future__ import annotations
@@ -30,17 +29,17 @@ from shoal.node.dataset.structures.listpack import (
 )
 from shoal.node.dataset.types.stream_ids import SEQUENCE_BITS, make_id
 
-WORDS_OF_AN_ENTRY = 4
-"""What an entry has beside its contents: flags, two differences, and how many elements it has."""
-_WORDS_OF_THE_NODE = 4
-"""What a node has beside its names: two counts of entries, one of names, and a zero."""
+ENTRY_OVERHEAD = 4
+"""The elements of an entry besides its values: flags, two deltas and an element count."""
+_HEADER_OVERHEAD = 4
+"""The elements of a node's header besides the field names: two entry counts, a field count and a zero."""
 
 DELETED = 1
 SAME_FIELDS = 2
 
 
 class StreamNode:
-    """Entries from `first_id` on. `fields` are the names that its first entry has."""
+    """A block of entries starting at `first_id`. `fields` are the field names of the first entry."""
 
     __slots__ = (
         "_head",
@@ -64,23 +63,22 @@ class StreamNode:
         self.packed = bytearray()
         """The elements of all entries."""
         self.offsets = array("I")
-        """Where in it those begin that are there."""
+        """The offset of each live entry in `packed`."""
         self.more_elements = 0
-        """What entries with other fields have more than the others."""
+        """The additional elements of entries that have their own field names."""
 
     def __len__(self) -> int:
-        """How many entries are there."""
+        """The number of live entries."""
         return len(self.offsets)
 
     @property
     def size(self) -> int:
-        """Bytes of the whole listpack."""
+        """The size of the listpack in bytes."""
         counts = len(encode_integer(len(self))) + len(encode_integer(self.deleted))
         return HEADER_BYTES + counts + len(self._head) + len(self.packed) + len(END)
 
     @property
     def memory_bytes(self) -> int:
-        """What the node takes here."""
         fields = getsizeof(self.fields) + sum(map(getsizeof, self.fields)) + getsizeof(self._head)
         return getsizeof(self) + fields + getsizeof(self.packed) + getsizeof(self.offsets)
 
@@ -94,7 +92,7 @@ class StreamNode:
     # --- reading -----------------------------------------------------------------------------------
 
     def position(self, entry_id: int) -> int:
-        """How many of the entries have a lesser id."""
+        """Return the number of live entries with a smaller id."""
         return bisect_left(self.offsets, entry_id, key=self._id_at)
 
     def id(self, position: int) -> int:
@@ -102,7 +100,7 @@ class StreamNode:
         return self._id_at(self.offsets[position])
 
     def entry(self, position: int) -> tuple[int, list[bytes]]:
-        """The entry at this position: its id, names and contents in turn."""
+        """Return the id and the alternating fields and values of the entry at this position."""
         packed, offset = self.packed, self.offsets[position]
         flags = packed[offset]
         milliseconds, offset = integer_at(packed, offset + 2)
@@ -120,7 +118,7 @@ class StreamNode:
         return self._absolute(milliseconds, sequence), pairs
 
     def copy(self) -> StreamNode:
-        """A node that shares nothing alterable with this one."""
+        """Return an independent copy."""
         other = StreamNode(self.first_id, ())
         other.last_id, other.fields, other.deleted = self.last_id, self.fields, self.deleted
         other._head, other.more_elements = self._head, self.more_elements
@@ -130,8 +128,8 @@ class StreamNode:
     def listpack(self) -> bytes:
         """The node as Redis keeps it."""
         counts = encode_integer(len(self)) + encode_integer(self.deleted)
-        alike = (len(self) + self.deleted) * (WORDS_OF_AN_ENTRY + len(self.fields))
-        elements = _WORDS_OF_THE_NODE + len(self.fields) + alike + self.more_elements
+        alike = (len(self) + self.deleted) * (ENTRY_OVERHEAD + len(self.fields))
+        elements = _HEADER_OVERHEAD + len(self.fields) + alike + self.more_elements
         return assemble(elements, counts + self._head + self.packed)
 
     def check(self) -> None:
@@ -154,20 +152,20 @@ class StreamNode:
             ensure(is_inside, "no id is less than the node's first or greater than its last")
 
     def _end_of_entry(self, at: int) -> tuple[int, int]:
-        """Where the entry at this offset ends, and how many elements it has more than one like the first."""
+        """Return the end of the entry at this offset, and its contribution to `more_elements`."""
         packed, flags, start = self.packed, self.packed[at], at
         _, at = integer_at(packed, at)
         for _ in range(2):
             _, at = integer_at(packed, at)
-        texts, elements = len(self.fields), WORDS_OF_AN_ENTRY + len(self.fields)
+        texts, elements = len(self.fields), ENTRY_OVERHEAD + len(self.fields)
         if not flags & SAME_FIELDS:
             count, at = integer_at(packed, at)
-            texts, elements = 2 * count, WORDS_OF_AN_ENTRY + 1 + 2 * count
+            texts, elements = 2 * count, ENTRY_OVERHEAD + 1 + 2 * count
         for _ in range(texts):
             _, at = text_at(packed, at)
-        told, at = integer_at(packed, at)
-        ensure(told == elements - 1, f"the entry at {start} says how many elements stand before its end")
-        return at, elements - WORDS_OF_AN_ENTRY - len(self.fields)
+        declared, at = integer_at(packed, at)
+        ensure(declared == elements - 1, f"the entry at {start} says how many elements stand before its end")
+        return at, elements - ENTRY_OVERHEAD - len(self.fields)
 
     def _id_at(self, offset: int) -> int:
         milliseconds, offset = integer_at(self.packed, offset + 2)
@@ -178,4 +176,4 @@ class StreamNode:
 
 
 ZERO = encode_integer(0)
-"""Ends the description of a node; begins an entry with fields of its own."""
+"""Ends a node's header. Also the flags of an entry with its own field names."""

@@ -1,8 +1,8 @@
-"""How many nodes a compressed radix tree over stream ids has: the figure XINFO gives for Redis's.
+"""Counts the nodes of the radix tree that Redis would build for a stream, for XINFO.
 
-The tree branches by the bytes of its keys, here sixteen each. A branch is a node, a leaf is a node, and the
-bytes in between, if there are any, are one more. Nobody needs the tree itself, since the keys
-lie in order: what one key adds to the count follows from its neighbours.
+The tree branches on the 16 bytes of each id. Every branch and every leaf is a node, and so is each compressed
+run of bytes between them. The tree is never built: the keys are sorted, so a key's contribution follows from
+its neighbours.
 """
 
 from __future__ import annotations
@@ -11,16 +11,15 @@ from typing import Any
 
 from shoal.node.dataset.types.stream_ids import ID_BYTES
 
-NODES_OF_NOTHING = 1
+EMPTY_TREE_NODES = 1
 """The root."""
 
 
 def nodes_of_key(keys: Any, key: int) -> int:
-    """How many nodes the tree over these sorted keys has more than it would have without this one.
+    """Return how many nodes `key`, one of the sorted `keys`, adds to the tree.
 
-    `key` is one of them. Below, depths are in bytes from the root: the key leaves the others at `branch`. If
-    just one child is left there without it, that branch goes too, and the bytes above and below it
-    become one stretch.
+    Depths are in bytes from the root. The key diverges from the others at depth `branch`. If only one other
+    child is there, the branch exists only because of this key, and splits one compressed run in two.
     """
     before, after = _before(keys, key), _after(keys, key)
     branch = max(_common(before, key), _common(after, key))
@@ -48,7 +47,7 @@ def _after(keys: Any, key: int) -> int | None:
 
 
 def _common(one: int | None, other: int | None) -> int:
-    """How many bytes two keys begin with in common; -1 if there is no such key."""
+    """Return the length of the common prefix in bytes, or -1 if a key is None."""
     if one is None or other is None:
         return -1
     return ID_BYTES - ((one ^ other).bit_length() + 7) // 8

@@ -1,6 +1,6 @@
 """A stream: entries in the order of their ids, and the groups that read it.
 
-Entries lie in nodes (`stream_nodes.py`), found by their first id in O(log n). Appending fills the last node;
+Entries are in nodes (`stream_nodes.py`), found by their first id in O(log n). Appending fills the last node;
 trimming drops whole nodes from the front.
 """
 
@@ -18,10 +18,10 @@ from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import MAX_ID, next_id
 from shoal.node.dataset.types.stream_nodes import StreamNode
-from shoal.node.dataset.types.stream_radix_tree import NODES_OF_NOTHING, nodes_of_key
+from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 
 Entry = tuple[int, list[bytes]]
-"""An id, and names and contents in turn."""
+"""An id with alternating fields and values."""
 
 
 class Trim(NamedTuple):
@@ -37,7 +37,7 @@ class Trim(NamedTuple):
 
 
 class Stream:
-    """Its length, its ids and its nodes. A stream without entries stays."""
+    """A stream. Unlike other containers, it is not deleted when it becomes empty."""
 
     __slots__ = (
         "_filler",
@@ -55,14 +55,14 @@ class Stream:
         self.last_id = 0
         """The greatest id ever given; the next one is greater."""
         self.max_deleted_id = 0
-        """The greatest id that was taken out from between others, by XDEL."""
+        """The greatest id deleted by XDEL."""
         self.entries_added = 0
         self.nodes: SortedDict[int, StreamNode] = SortedDict()
         """All nodes by their first ids."""
-        self.radix_nodes = NODES_OF_NOTHING
+        self.radix_nodes = EMPTY_TREE_NODES
         """Nodes of the radix tree that Redis would keep them in, for XINFO."""
         self._filler: NodeFiller | None = None
-        """Adds to the last node; None if nothing was added since it is the last."""
+        """Appends to the last node. Created on demand."""
         self.groups: dict[bytes, ConsumerGroup] = {}
 
     def __len__(self) -> int:
@@ -71,18 +71,18 @@ class Stream:
     # --- changing ----------------------------------------------------------------------------------
 
     def append(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
-        """Add an entry, to a node within these limits; its id is greater than `last_id`."""
+        """Append an entry. Its id must be greater than `last_id`."""
         filler = self._filler
         if filler is None or filler.limits is not limits or not filler.add(entry_id, pairs):
-            self._append_apart(entry_id, pairs, limits)
+            self._append_slow(entry_id, pairs, limits)
         self.length += 1
         self.entries_added += 1
         self.last_id = entry_id
 
     def append_next(self, now_ms: int, pairs: Pairs, limits: NodeLimits) -> bytes:
-        """`append` with the id that `*` stands for; returns its text.
+        """`append` with an automatic id, and return that id as text.
 
-        As in most cases it is one more than the last id, of the same moment, it need not be found out first.
+        The fast path handles the usual case, where the id is the last one plus 1.
         """
         filler = self._filler
         if filler is not None and filler.limits is limits and (text := filler.add_next(now_ms, pairs)):
@@ -94,8 +94,8 @@ class Stream:
         self.append(entry_id, pairs, limits)
         return text
 
-    def _append_apart(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
-        """Add an entry to a new node, or to a last one that nothing was added to within these limits."""
+    def _append_slow(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
+        """Append when the filler is missing, has outdated limits, or its node is full."""
         filler = self._filler
         if self.nodes and (filler is None or filler.limits is not limits):
             self._filler = filler = NodeFiller(self.nodes.peekitem()[1], limits)
@@ -107,12 +107,12 @@ class Stream:
         self._filler.append(entry_id, pairs)
 
     def set_last_id(self, last_id: int) -> None:
-        """Let the next id be greater than this. It may be lesser than those of entries that were deleted."""
+        """Set the last id. It may be smaller than the ids of deleted entries."""
         self.last_id = last_id
         self._filler = None
 
     def delete(self, entry_id: int) -> bool:
-        """Take out an entry; False if there is none of this id."""
+        """Delete an entry. Returns False if it does not exist."""
         node = self._node_of(entry_id)
         if node is None:
             return False
@@ -128,7 +128,7 @@ class Stream:
         return True
 
     def trim(self, trim: Trim) -> int:
-        """Drop entries from the front; returns how many. O(1) for each node that goes, and for one more."""
+        """Drop entries from the front and return how many. Takes O(1) per affected node."""
         before = self.length
         while self.nodes and (trim.max_length is None or self.length > trim.max_length):
             node = self.nodes.peekitem(0)[1]
@@ -152,16 +152,16 @@ class Stream:
         last_id = trim.min_id - 1 if trim.max_length is None else MAX_ID
         if only_acknowledged:
             last_id = min([last_id, *(group.last_id for group in self.groups.values())])
-        least_length = trim.max_length or 0
+        min_length = trim.max_length or 0
         deleted: list[int] = []
         emptied: list[StreamNode] = []
         for first_id in self.nodes.irange(maximum=last_id):
             node = self.nodes[first_id]
-            if self.length <= least_length or (trim.limit and len(deleted) + len(node) > trim.limit):
+            if self.length <= min_length or (trim.limit and len(deleted) + len(node) > trim.limit):
                 break
             is_whole = self._trims_whole(node, trim)
             position = 0
-            while position < len(node) and self.length > least_length:
+            while position < len(node) and self.length > min_length:
                 entry_id = node.id(position)
                 if entry_id > last_id:
                     break
@@ -186,7 +186,7 @@ class Stream:
         return self.length - len(node) >= trim.max_length
 
     def add_node(self, node: StreamNode) -> None:
-        """Put a node behind the others."""
+        """Append a node."""
         self.nodes[node.first_id] = node
         self.radix_nodes += nodes_of_key(self.nodes, node.first_id)
 
@@ -221,11 +221,9 @@ class Stream:
                 yield node.entry(position)
 
     def get(self, entry_id: int) -> Entry | None:
-        """The entry of this id."""
         return next(self.entries(entry_id, entry_id), None)
 
     def has(self, entry_id: int) -> bool:
-        """Whether there is an entry of this id."""
         node = self._node_of(entry_id)
         position = 0 if node is None else node.position(entry_id)
         return node is not None and position < len(node) and node.id(position) == entry_id
@@ -237,13 +235,13 @@ class Stream:
 
     @property
     def trimmed_to(self) -> int:
-        """The id below which everything is gone, as whole nodes went."""
+        """The first id of the first node. Everything below it has been trimmed."""
         first: int = self.nodes.peekitem(0)[0] if self.nodes else MAX_ID
         return first
 
     @property
     def top_id(self) -> int:
-        """The id of the last entry that is there; 0 without entries."""
+        """The id of the last live entry, or 0 if the stream is empty."""
         if not self.length:
             return 0
         nodes: Iterator[StreamNode] = (self.nodes[key] for key in reversed(self.nodes))
@@ -254,14 +252,14 @@ class Stream:
         key = next(self.nodes.irange(maximum=entry_id, reverse=True), None)
         return None if key is None else self.nodes[key]
 
-    # --- how far a group is ------------------------------------------------------------------------
+    # --- consumer group progress -------------------------------------------------------------------
 
     def is_referenced(self, entry_id: int) -> bool:
         """Whether some group has not read this entry yet, or has not acknowledged it."""
         return any(group.last_id < entry_id or entry_id in group.pending for group in self.groups.values())
 
     def deliver(self, group: ConsumerGroup, entry_id: int) -> None:
-        """Let a group's reading reach an entry, which is greater than what it read last."""
+        """Advance the group to an entry after its last delivered id."""
         if group.entries_read is not None and self._has_all_after(group.last_id):
             group.entries_read = as_int64(group.entries_read + 1)
         elif self.entries_added:
@@ -269,7 +267,7 @@ class Stream:
         group.last_id = entry_id
 
     def lag(self, group: ConsumerGroup) -> int | None:
-        """How many entries the group has still to read; None if entries taken out make that unknown."""
+        """Return how many entries the group has yet to read, or None if deletions make that unknown."""
         if not self.entries_added or not self.length:
             return 0
         if max(group.last_id, self.max_deleted_id) < self.first_id:
@@ -280,10 +278,9 @@ class Stream:
         return None if read is None else as_int64(self.entries_added - read)
 
     def count_added_until(self, entry_id: int) -> int | None:
-        """How many entries were ever added up to this id; None where that is not known.
+        """Return how many entries were ever added up to this id, or None if that is unknown.
 
-        It is known at either end: before and at the first entry (unless XDEL took one out behind it, since
-        nobody knows how many) and at the last id.
+        It is known at the last id. It is also known up to the first entry, unless XDEL deleted a later one.
         """
         if not self.entries_added:
             return 0
@@ -324,7 +321,7 @@ class Stream:
             group.check()
 
     def copied(self) -> Stream:
-        """A stream that shares nothing alterable with this one."""
+        """Return an independent copy."""
         other = Stream()
         other.length, other.last_id = self.length, self.last_id
         other.max_deleted_id, other.entries_added = self.max_deleted_id, self.entries_added

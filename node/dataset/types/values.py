@@ -1,8 +1,8 @@
-"""What a key can hold: one Python type per Redis type.
+"""The value types: one Python type per Redis type.
 
-A string is `bytes`, or a `bytearray` once it was appended to or written in the middle (so that many
-small appends cost what they say). Read it through `Database.read_string`, which always gives `bytes`.
-The others are structures with methods; commands never reach inside them.
+A string is `bytes`. It becomes a `bytearray` once it is modified in place, so that appends are amortized
+O(1). `Database.read_string` always returns `bytes`. The other types are classes, which commands use through
+their methods.
 """
 
 from __future__ import annotations
@@ -17,13 +17,12 @@ from shoal.node.dataset.types.streams import Stream
 
 
 class SetValue(Table[int]):
-    """A set of members, each with the value 0, which says nothing."""
+    """A set, stored as a table whose values are all 0."""
 
     __slots__ = ()
 
     @classmethod
     def of(cls, members: Iterable[bytes]) -> SetValue:
-        """A set of these members, repeated ones once."""
         return cls.holding(dict.fromkeys(members, 0))
 
 
@@ -40,19 +39,19 @@ Value = bytes | bytearray | ListValue | HashValue | SetValue | SortedSet | Strea
 
 
 def type_name(value: Value) -> bytes:
-    """The word TYPE answers with."""
+    """Return the name that TYPE reports."""
     return _TYPE_NAMES[type(value)]
 
 
 def copy_value(value: Value) -> Value:
-    """A value that shares nothing alterable with the original."""
+    """Return an independent copy."""
     if isinstance(value, bytes | bytearray):
         return value[:]
     return value.copied()
 
 
 def parts_of(value: Value) -> int:
-    """How many things a container holds: how long it takes to walk through it."""
+    """Return the number of elements, as a measure of the cost of iterating over the value."""
     if isinstance(value, bytes | bytearray):
         return 1
     if isinstance(value, Stream):

@@ -36,15 +36,15 @@ HASHING = Hashing()
 def low_limits() -> Iterator[None]:
     """Tables are wide from 17 keys on, values large from 13 elements on, and few shapes are known."""
     limits: dict[Any, dict[str, int]] = {
-        database: {"MOST_IN_ONE_DICT": IN_ONE_DICT},
+        database: {"MAX_DICT_SIZE": IN_ONE_DICT},
         table: {
-            "MOST_IN_ONE_DICT": IN_ONE_DICT,
-            "MOST_IN_BUCKET": IN_BUCKET,
-            "FEW_IN_BUCKET": IN_BUCKET // 4,
+            "MAX_DICT_SIZE": IN_ONE_DICT,
+            "MAX_BUCKET_SIZE": IN_BUCKET,
+            "JOIN_THRESHOLD": IN_BUCKET // 4,
         },
-        extendible_hashing: {"MOST_IN_BUCKET": IN_BUCKET, "FEW_IN_BUCKET": IN_BUCKET // 4},
-        hashes: {"MOST_PACKED_BYTES": 64},
-        hash_shapes: {"MOST_FIELDS": 6, "MOST_SHAPES": 20, "MOST_MET": 40},
+        extendible_hashing: {"MAX_BUCKET_SIZE": IN_BUCKET, "JOIN_THRESHOLD": IN_BUCKET // 4},
+        hashes: {"MAX_PACKED_BYTES": 64},
+        hash_shapes: {"MAX_FIELDS": 6, "MAX_SHAPES": 20, "MAX_SEEN": 40},
         snapshot: {"LARGE_VALUE_ELEMENTS": 12, "MOST_KEYS_AHEAD": 3, "MOST_KEYS_AT_ONCE": 4},
     }
     with pytest.MonkeyPatch.context() as patch:
@@ -54,5 +54,5 @@ def low_limits() -> Iterator[None]:
         for module in (table, extendible_hashing):
             patch.setattr(module, "hash", HASHING, raising=False)
         patch.setattr(hash_shapes, "_shapes", {(): hash_shapes.NO_FIELDS})
-        patch.setattr(hash_shapes, "_met", set())
+        patch.setattr(hash_shapes, "_seen", set())
         yield

@@ -62,7 +62,7 @@ def test_it_agrees_with_the_reference(pattern: bytes, text: bytes) -> None:
 def no_regexes() -> Iterator[None]:
     """Every pattern is taken for a long one."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(glob, "MOST_FOR_A_REGEX", -1)
+        patch.setattr(glob, "MAX_REGEX_SIZE", -1)
         glob.compile_glob.cache_clear()
         yield
     glob.compile_glob.cache_clear()

@@ -16,7 +16,7 @@ from shoal.node.dataset.database import CONTENTS
 from shoal.node.dataset.expiry import key_expiry as expiries
 from shoal.node.dataset.expiry.key_expiry import ORDER_LIMIT, ExpiryIndex
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.slot_tables import NOTHING, TIMES_SHIFT
+from shoal.node.dataset.slot_tables import EMPTY_TABLE, TIMES_SHIFT
 from shoal.node.dataset.structures import expiry_heap
 from shoal.node.dataset.structures.lfu import LfuSettings
 
@@ -98,13 +98,13 @@ class ExpiriesChanges(RuleBasedStateMachine):
         self.model.pop((slot, key), None)
 
     @rule(slot=st.sampled_from(SLOTS))
-    def forget(self, slot: int) -> None:
+    def release_group(self, slot: int) -> None:
         """As when the last key of a group of slots goes."""
         for other, key in [at for at in self.model if at[0] >> TIMES_SHIFT == slot >> TIMES_SHIFT]:
             self.expiries.discard(other, key)
             del self.model[other, key]
-        self.expiries.forget(slot)
-        assert not self.expiries.near(slot)
+        self.expiries.release_group(slot)
+        assert not self.expiries.group_table(slot)
 
     @rule(now_ms=MOMENTS, count=st.integers(1, 9))
     def pop_due(self, now_ms: int, count: int) -> None:
@@ -128,7 +128,7 @@ class ExpiriesChanges(RuleBasedStateMachine):
         assert expiries.count == len(moments)
         assert sorted(expiries) == sorted(moments)
         assert sorted(expiries.values()) == sorted(moments.values())
-        assert all(expiries.near(slot)[key] == at_ms for (slot, key), at_ms in self.model.items())
+        assert all(expiries.group_table(slot)[key] == at_ms for (slot, key), at_ms in self.model.items())
         assert {*expiries.random_keys(Random(1), 3)} <= moments.keys()
         assert {*expiries.random_keys(Random(1), len(moments))} == moments.keys()
 
@@ -177,21 +177,21 @@ def test_a_time_to_live_is_known_to_every_slot_beside_and_goes_with_their_last_k
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
     database = keyspace.databases[0]
-    near = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> TIMES_SHIFT == 7]
-    assert len({key_slot(key) for key in near}) > 5
-    for key in near:
+    group_table = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> TIMES_SHIFT == 7]
+    assert len({key_slot(key) for key in group_table}) > 5
+    for key in group_table:
         database.set(key, b"v")
-    database.set_expiry(near[0], NOW_MS + 1)
-    for key in near[1:]:
+    database.set_expiry(group_table[0], NOW_MS + 1)
+    for key in group_table[1:]:
         assert database.expiry(key) is None
         database.set_expiry(key, NOW_MS + 1)
-    assert [database.expiry(key) for key in near] == [NOW_MS + 1] * len(near)
+    assert [database.expiry(key) for key in group_table] == [NOW_MS + 1] * len(group_table)
     keyspace.now_ms += 1
-    assert database.expire_due(len(near) + 1) == len(near)
-    assert database.tables == [NOTHING] * SLOT_COUNT
-    assert not any(database.last_access) and not any(map(database.expires.near, range(SLOT_COUNT)))
-    database.set(near[1], b"w")
-    assert (database.expiry(near[1]), database.expires.next()) == (None, None)
+    assert database.expire_due(len(group_table) + 1) == len(group_table)
+    assert database.tables == [EMPTY_TABLE] * SLOT_COUNT
+    assert not any(database.last_access) and not any(map(database.expires.group_table, range(SLOT_COUNT)))
+    database.set(group_table[1], b"w")
+    assert (database.expiry(group_table[1]), database.expires.next()) == (None, None)
 
 
 def test_a_string_that_keeps_a_time_to_live_that_is_over_is_new() -> None:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from shoal.node.dataset.structures import score_index
-from shoal.node.dataset.structures.score_index import ScoreIndex, Sizes
+from shoal.node.dataset.structures.score_index import ChunkSizes, ScoreIndex
 
 SCORES = st.sampled_from([float("-inf"), -1.0, 0.0, 0.5, 1.0, 2.0, 3.0, float("inf")])
 MEMBERS = st.binary(max_size=2)
@@ -133,7 +133,7 @@ def test_chunks_go_with_their_pairs_and_are_no_more_than_a_chunk_may_hold() -> N
 
 def test_sizes_are_summed_and_found() -> None:
     sizes = [3, 1, 4, 1, 5, 9, 2]
-    summed = Sizes(sizes)
+    summed = ChunkSizes(sizes)
     for chunk, amount in ((2, 2), (6, 1), (0, -1)):
         sizes[chunk] += amount
         summed.add(chunk, amount)

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from shoal.node.dataset.structures.extendible_hashing import FEW_IN_BUCKET, MOST_IN_BUCKET, Directory
-from shoal.node.dataset.structures.table import MOST_IN_ONE_DICT, Table
+from shoal.node.dataset.structures.extendible_hashing import JOIN_THRESHOLD, MAX_BUCKET_SIZE, Directory
+from shoal.node.dataset.structures.table import MAX_DICT_SIZE, Table
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, WideExpiringHash, WideHash, new_hash
 from shoal.node.dataset.types.values import SetValue, WideSet, copy_value
 
@@ -37,7 +37,7 @@ class LargeTable(RuleBasedStateMachine):
         super().__init__()
         self.copies: list[tuple[Table[int], dict[bytes, int]]] = []
 
-    @initialize(size=st.integers(0, 3 * MOST_IN_ONE_DICT))
+    @initialize(size=st.integers(0, 3 * MAX_DICT_SIZE))
     def begin(self, size: int) -> None:
         self.table: Table[int] = table_of(size)
         self.model = dict.fromkeys([b"%d" % number for number in range(size)], 0)
@@ -123,7 +123,9 @@ def test_a_bucket_is_joined_with_the_last_one_while_a_copy_shares_both() -> None
     *_, bucket, neighbour = directory.buckets
     keys = [b"%d" % number for number in range(1000)]
     stay = [key for key in keys if directory[hash(key) >> directory.shift] is neighbour][:10]
-    gone, *others = [key for key in keys if directory[hash(key) >> directory.shift] is bucket][:FEW_IN_BUCKET]
+    gone, *others = [key for key in keys if directory[hash(key) >> directory.shift] is bucket][
+        :JOIN_THRESHOLD
+    ]
     stay += others
     for key in (gone, *stay):
         directory[hash(key) >> directory.shift][key] = 0
@@ -143,7 +145,7 @@ def test_a_scan_returns_all_that_stays_once_whatever_comes_and_goes(
     kind: type[Table[int]], seed: int, count: int, changes: int
 ) -> None:
     rng = Random(seed)
-    table = table_of(3 * MOST_IN_ONE_DICT, kind)
+    table = table_of(3 * MAX_DICT_SIZE, kind)
     staying = set(rng.sample(list(table), 300))
     found: Counter[bytes] = Counter()
     cursor, rounds = 0, 0
@@ -166,7 +168,7 @@ def test_a_scan_returns_all_that_stays_once_whatever_comes_and_goes(
 
 
 def test_a_scan_returns_as_many_as_it_is_asked_for() -> None:
-    table = table_of(5 * MOST_IN_ONE_DICT)
+    table = table_of(5 * MAX_DICT_SIZE)
     for count in (1, 10, 1000):
         cursor, keys = table.scan(0, count)
         assert len(keys) == count
@@ -175,13 +177,13 @@ def test_a_scan_returns_as_many_as_it_is_asked_for() -> None:
 
 @pytest.mark.parametrize("cursor", [(1 << 48) - 1, 1 << 48, (1 << 64) - 1])
 def test_a_cursor_that_nobody_gave_ends_the_scan(cursor: int) -> None:
-    table = table_of(5 * MOST_IN_ONE_DICT)
+    table = table_of(5 * MAX_DICT_SIZE)
     assert table.scan(cursor, 10) == (0, [])
 
 
-@pytest.mark.parametrize("left", [1, 3, 2 * FEW_IN_BUCKET, MOST_IN_BUCKET, 2 * MOST_IN_ONE_DICT])
+@pytest.mark.parametrize("left", [1, 3, 2 * JOIN_THRESHOLD, MAX_BUCKET_SIZE, 2 * MAX_DICT_SIZE])
 def test_draws_are_fair_however_much_was_taken_away(left: int) -> None:
-    table = table_of(4 * MOST_IN_ONE_DICT)
+    table = table_of(4 * MAX_DICT_SIZE)
     while len(table) > left:
         _, keys = table.scan(0, len(table) - left)
         for key in keys[: len(table) - left]:
@@ -194,7 +196,7 @@ def test_draws_are_fair_however_much_was_taken_away(left: int) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("size", [10, 3 * MOST_IN_ONE_DICT])
+@pytest.mark.parametrize("size", [10, 3 * MAX_DICT_SIZE])
 def test_what_is_popped_at_random_is_each_key_once(kind: type[Table[int]], size: int) -> None:
     table = table_of(size, kind)
     rng = Random(4)
@@ -219,7 +221,7 @@ def test_a_wide_table_takes_no_more_memory_than_a_dict_of_as_many() -> None:
 
 def test_a_hash_of_many_fields_stays_itself_and_its_fields_may_expire() -> None:
     value = new_hash()
-    fields = [b"%d" % number for number in range(2 * MOST_IN_ONE_DICT)]
+    fields = [b"%d" % number for number in range(2 * MAX_DICT_SIZE)]
     value.put_pairs([word for field in fields for word in (field, b"v" + field)])
     assert type(value) is WideHash
     other = value.copied()
@@ -246,7 +248,7 @@ def test_a_hash_of_many_fields_stays_itself_and_its_fields_may_expire() -> None:
 
 def test_a_hash_that_expires_becomes_wide_as_well() -> None:
     value: HashValue = new_hash().expiring()
-    for number in range(2 * MOST_IN_ONE_DICT):
+    for number in range(2 * MAX_DICT_SIZE):
         value.put(b"%d" % number, b"")
     assert type(value) is WideExpiringHash
     value.expiries.set(b"1", 5)

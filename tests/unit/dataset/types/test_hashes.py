@@ -14,14 +14,14 @@ from hypothesis import strategies as st
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types import hash_shapes
 from shoal.node.dataset.types.hash_shapes import (
-    MOST_FIELD_BYTES,
-    MOST_FIELDS,
-    MOST_MET,
-    MOST_SHAPES,
+    MAX_FIELD_BYTES,
+    MAX_FIELDS,
+    MAX_SEEN,
+    MAX_SHAPES,
     shape_of,
 )
 from shoal.node.dataset.types.hashes import (
-    MOST_PACKED_BYTES,
+    MAX_PACKED_BYTES,
     ExpiringHash,
     HashValue,
     PackedHash,
@@ -155,21 +155,21 @@ def test_a_byte_of_any_value_may_be_in_what_is_packed() -> None:
     assert value[b"died"] == b"\xff"
 
 
-@pytest.mark.parametrize("size", [MOST_PACKED_BYTES - 14, MOST_PACKED_BYTES])
+@pytest.mark.parametrize("size", [MAX_PACKED_BYTES - 14, MAX_PACKED_BYTES])
 def test_what_is_too_large_becomes_a_table_and_shares_its_names(size: int) -> None:
     value = packed_hash(RECORD)
     names = value.shape.fields
     value.put(b"name", b"x" * size)
-    assert (type(value) is HashValue) == (size == MOST_PACKED_BYTES)
+    assert (type(value) is HashValue) == (size == MAX_PACKED_BYTES)
     assert value[b"name"] == b"x" * size
-    made = hash_of([b"name", b"x" * MOST_PACKED_BYTES, *RECORD[2:]])
+    made = hash_of([b"name", b"x" * MAX_PACKED_BYTES, *RECORD[2:]])
     assert type(made) is HashValue
     assert all(mine is shared for mine, shared in zip(made, names, strict=True))
 
 
 def test_fields_that_are_many_long_or_repeated_have_no_shape() -> None:
-    many = tuple(b"%d" % number for number in range(MOST_FIELDS + 1))
-    for fields in (many, (b"x" * (MOST_FIELD_BYTES + 1),), (b"a", b"a")):
+    many = tuple(b"%d" % number for number in range(MAX_FIELDS + 1))
+    for fields in (many, (b"x" * (MAX_FIELD_BYTES + 1),), (b"a", b"a")):
         assert [shape_of(fields) for _ in range(3)] == [None] * 3
     shape_of(many[1:])
     assert shape_of(many[1:]) is not None
@@ -177,12 +177,12 @@ def test_fields_that_are_many_long_or_repeated_have_no_shape() -> None:
 
 def test_fields_of_single_hashes_are_no_shapes_and_do_not_fill_the_memory() -> None:
     packed_hash(RECORD)
-    for number in range(3 * MOST_MET):
+    for number in range(3 * MAX_SEEN):
         assert type(hash_of([b"id:%d" % number, b"1"])) is HashValue
-    assert len(hash_shapes._met) <= MOST_MET
-    for number in range(2 * MOST_SHAPES):
+    assert len(hash_shapes._met) <= MAX_SEEN
+    for number in range(2 * MAX_SHAPES):
         packed_hash([b"twice:%d" % number, b"1"])
-    assert len(hash_shapes._shapes) <= MOST_SHAPES
+    assert len(hash_shapes._shapes) <= MAX_SHAPES
     assert packed_hash(RECORD) == dict(zip(RECORD[::2], RECORD[1::2], strict=True))
 
 

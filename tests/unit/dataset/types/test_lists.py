@@ -11,8 +11,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from shoal.node.dataset.types.list_nodes import NODE_SIZE, opened
-from shoal.node.dataset.types.lists import MOST_PLAIN, ListValue
+from shoal.node.dataset.types.list_nodes import NODE_SIZE, unpack_node
+from shoal.node.dataset.types.lists import MAX_END_SIZE, ListValue
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import copy_value
 from shoal.node.resp.replies import BulkStrings
@@ -135,7 +135,7 @@ def check(value: ListValue, model: list[bytes], rng: Random) -> None:
     size = len(model)
     assert [*value] == model
     assert (len(value), value.size, bool(value)) == (size, size, size > 0)
-    assert len(value.head) <= MOST_PLAIN and len(value.tail) <= MOST_PLAIN
+    assert len(value.head) <= MAX_END_SIZE and len(value.tail) <= MAX_END_SIZE
     if not model:
         return
     for _ in range(3):
@@ -178,7 +178,9 @@ def test_an_element_of_any_kind_can_be_put_and_removed_anywhere(odd: bytes) -> N
         assert [*value] == other
         value[place] = other[place] = odd
         assert [*value] == other
-        assert all(isinstance(node, tuple) for node in value.nodes if odd != b"tame" and odd in opened(node))
+        assert all(
+            isinstance(node, tuple) for node in value.nodes if odd != b"tame" and odd in unpack_node(node)
+        )
 
 
 def framed_nodes(value: ListValue) -> int:
@@ -197,7 +199,7 @@ def test_what_holds_a_line_end_or_is_large_is_not_framed_but_its_neighbours_are(
 
 
 def test_a_short_list_has_no_nodes_and_an_end_keeps_what_was_last_pushed() -> None:
-    value = ListValue([b"e"] * MOST_PLAIN)
+    value = ListValue([b"e"] * MAX_END_SIZE)
     assert not value.nodes
     value.push_right((b"one more",))
     assert len(value.nodes) == 1 and len(value.tail) == NODE_SIZE + 1

@@ -12,7 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import MAX_ID, format_id, next_id
-from shoal.node.dataset.types.stream_radix_tree import NODES_OF_NOTHING, nodes_of_key
+from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 from shoal.node.dataset.types.streams import Stream, Trim
 from shoal.node.dataset.types.values import copy_value
 
@@ -166,7 +166,7 @@ class StreamChanges(RuleBasedStateMachine):
 
 def radix_nodes(stream: Stream) -> int:
     """Counted anew, a key at a time."""
-    keys, count = stream.nodes.copy(), NODES_OF_NOTHING
+    keys, count = stream.nodes.copy(), EMPTY_TREE_NODES
     while keys:
         count += nodes_of_key(keys, keys.peekitem()[0])
         keys.popitem()

@@ -19,7 +19,7 @@ from shoal.node.dataset.types.stream_ids import (
     parse_range_start,
 )
 from shoal.node.dataset.types.stream_nodes import StreamNode
-from shoal.node.dataset.types.stream_radix_tree import NODES_OF_NOTHING, nodes_of_key
+from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 from shoal.node.dataset.types.streams import Stream, Trim
 from shoal.node.persistence.rdb_encodings import listpack
 from shoal.node.resp.replies import CommandError
@@ -40,7 +40,7 @@ def radix_nodes(keys: list[bytes]) -> int:
 
 @given(st.lists(IDS, max_size=12, unique=True), st.data())
 def test_the_nodes_of_the_radix_tree_are_counted_key_by_key(ids, data):
-    keys, count = SortedDict(), NODES_OF_NOTHING
+    keys, count = SortedDict(), EMPTY_TREE_NODES
     for step in range(2 * len(ids)):
         key = ids[step] if step < len(ids) else data.draw(st.sampled_from(list(keys)))
         if key in keys:
