@@ -60,7 +60,7 @@ class Keyspace(KeyspaceState):
                     database.replace_access_table(group, converted)
 
     def empty_copy(self) -> Keyspace:
-        """Return an empty keyspace with the same databases and clocks, to load data for `adopt` or `merge`."""
+        """Return an empty keyspace like this one, to load data for `adopt` or `merge`."""
         copy = Keyspace(len(self.databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
         copy.set_lfu(self.lfu_settings)

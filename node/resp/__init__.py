@@ -1,0 +1,8 @@
+"""The client protocol, RESP2 and RESP3, without any I/O.
+
+- `replies.py`: the values that commands return. Start here.
+- `parser.py`, `inline.py`, `limits.py`: bytes to argument vectors.
+- `writer.py`, `bulk_strings.py`, `floats.py`: replies and commands to bytes.
+
+This is the lowest layer of a node. It imports no other package of Shoal.
+"""

@@ -1,7 +1,7 @@
-"""Many bulk strings one after the other: what stands in an array of nothing else, without its header.
+"""Encodes ("frames") runs of bulk strings: the body of an array, without its header.
 
-Framing is what a long reply mostly costs, so it is done with no call for each string, and in parts: each
-string is looked at several times, and a few hundred strings stay in the processor's caches meanwhile.
+Framing is the main cost of a long reply, so it avoids a call per string. It also works in batches: each
+string is read several times, and a few hundred strings fit in the CPU cache.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from collections.abc import Sequence
 import hiredis
 
 NEXT_HEADERS = tuple(b"\r\n$%d\r\n" % size for size in range(512))
-"""What stands between two bulk strings, by the size of the second: a short one, of less than 512 bytes."""
+"""The bytes between two bulk strings, indexed by the length of the second."""
 PART = 512
 """How many strings of a long reply are framed at a time."""
 _reader = hiredis.Reader()
-"""Holds nothing between two calls of `unframe`."""
+"""Empty between calls of `unframe`."""
 
 
 def frame(texts: Sequence[bytes]) -> bytes:
-    """Bulk strings, at least one."""
+    """Encode one or more bulk strings."""
     if len(texts) > PART:
         return b"".join([frame(texts[start : start + PART]) for start in range(0, len(texts), PART)])
     framed = frame_short(texts)
@@ -29,7 +29,10 @@ def frame(texts: Sequence[bytes]) -> bytes:
 
 
 def frame_short(texts: Sequence[bytes]) -> bytes | None:
-    """Bulk strings, at least one; None if one is long. Ends of unequal sizes spare the look at the others."""
+    """Like `frame`, but returns None if a string has 512 bytes or more.
+
+    Strings of equal length need only one `join`. Comparing the first and last rules that case out cheaply.
+    """
     try:
         if len(texts[0]) == len(texts[-1]) and len(sizes := set(map(len, texts))) == 1:
             header = NEXT_HEADERS[sizes.pop()]
@@ -40,7 +43,7 @@ def frame_short(texts: Sequence[bytes]) -> bytes | None:
 
 
 def unframe(framed: bytes, count: int) -> list[bytes]:
-    """The strings of what `frame` made of so many."""
+    """The inverse of `frame`."""
     _reader.feed(b"*%d\r\n%b" % (count, framed))
     texts: list[bytes] = _reader.gets()
     return texts

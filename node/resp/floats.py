@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 
-_GREATEST_PLAIN = float(1 << 62)
-_LEAST_PLAIN = -_GREATEST_PLAIN
-"""Between these an integer has all its digits and no exponent."""
+_MAX_PLAIN = float(1 << 62)
+_MIN_PLAIN = -_MAX_PLAIN
+"""Integers in this range are printed without an exponent."""
 
 
 def format_float(number: float) -> bytes:
     """The shortest text that reads back as the same double, as Redis prints scores: 3, 0.1, inf, 1e+20."""
-    if _LEAST_PLAIN <= number <= _GREATEST_PLAIN and (whole := int(number)) == number:
+    if _MIN_PLAIN <= number <= _MAX_PLAIN and (whole := int(number)) == number:
         return b"-0" if not whole and math.copysign(1, number) < 0 else b"%d" % whole
     text = repr(number)
     if 0.001 <= abs(number) < 10_000.0 or not math.isfinite(number):

@@ -11,7 +11,7 @@ _ESCAPES = {ord("n"): 10, ord("r"): 13, ord("t"): 9, ord("b"): 8, ord("a"): 7}
 _SPACE = b" \t\n\r\v\f\0"
 _HEX_DIGITS = b"0123456789abcdefABCDEF"
 _has_special = re.compile(rb"[\"'\0]").search
-"""A quote, or the one space that `bytes.split` does not know."""
+"""Finds quotes, and NUL, the only separator that `bytes.split` does not handle."""
 
 
 class UnbalancedQuotes(ValueError):  # noqa: N818

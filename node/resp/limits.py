@@ -1,22 +1,22 @@
-"""Every limit of the client protocol, named once. Each has a test at its edge.
+"""The limits of the client protocol. Each has a test at its boundary.
 
-The numbers are Redis's, so that a client which fits there fits here.
+The values are Redis's, so that any client that works there works here.
 """
 
 MAX_INLINE_BYTES = 64 * 1024
-"""Longest inline command, and longest header line (`*…`, `$…`), without its end."""
+"""The longest inline command or header line (`*…`, `$…`), without the line ending."""
 
 MAX_ARGUMENTS = (1 << 31) - 1
-"""Most words in one command."""
+"""Per command, including its name."""
 
 MAX_BULK_BYTES = 512 * 1024 * 1024
-"""Longest argument, unless `proto-max-bulk-len` says otherwise."""
+"""The default of `proto-max-bulk-len`: the longest argument."""
 
 MAX_QUERY_BUFFER_BYTES = 1024 * 1024 * 1024
-"""Most bytes of one unfinished command, unless `client-query-buffer-limit` says otherwise."""
+"""The default of `client-query-buffer-limit`: the size of an incomplete command."""
 
 UNAUTHENTICATED_MAX_ARGUMENTS = 10
-"""Most words in a command before the client has authenticated, where it must."""
+"""Applies while a client still has to authenticate."""
 
 UNAUTHENTICATED_MAX_BULK_BYTES = 16 * 1024
-"""Longest argument before the client has authenticated, where it must."""
+"""Applies while a client still has to authenticate."""

@@ -1,21 +1,23 @@
-"""Bytes from a client become argument vectors.
+"""Parses a client's bytes into argument vectors.
 
-Three ways, the cheapest that is safe. A read that is one short command is split at its line ends, and every
-length compared with what it announces. A longer one goes through hiredis, which takes whole commands apart in
-C. hiredis is generous, though: it accepts integers, nulls and nested arrays where a command must be an array
-of bulk strings, other kinds of strings and arrays besides, waits for ever behind an absurd header, and drops
-what it was fed when it meets an inline command. So of what it returns only commands count that are made of
-byte strings, lie wholly within the read and, where it may have met other kinds, are spelled as they came.
-Whatever is left goes to `CarefulParser`, which checks each header as it arrives, knows inline commands, and
-gives Redis's error texts; it keeps the floor until the command that is unfinished ends.
+`CommandParser` uses the fastest of three parsers that is safe for the input:
 
-How it is proven that a read ended where a command does: hiredis has nothing left right after giving one.
-(Asked once more it might take in the beginning of another, and have nothing left either.) Otherwise the
-commands are spelled anew: there is one way to do it, so if the read begins with that, they are sound, and the
-rest of it begins behind them.
+1. `parse_short` handles a read that is one short command. It splits at CRLF and verifies every length.
+2. `FastParser` passes longer reads to hiredis, which parses in C.
+3. `IncrementalParser` handles everything else. It checks each header as it arrives, understands inline
+   commands and produces Redis's error texts. It stays in use until the incomplete command ends.
 
-Cost: O(bytes) over all feeds, however they are cut. The careful way takes some microseconds for each command,
-so one feed makes no more than `COMMANDS_AT_ONCE` of them: the caller runs those before it asks for more.
+hiredis is too lenient on its own. It accepts integers, nulls, nested arrays and RESP3 types in a command,
+waits forever after an absurd header, and drops its input at an inline command. So a command from hiredis
+counts only if it consists of byte strings and lies entirely within the read. If the read may contain other
+types, the command must also encode back to the same bytes.
+
+A read ended at a command boundary if hiredis has no data left right after returning a command. (After another
+call, it might have consumed the start of the next one.) Otherwise the commands are encoded again. The
+encoding is unique, so if the read starts with it, the commands are valid and the remainder follows.
+
+Parsing takes O(bytes), however the input is split. The incremental parser needs a few microseconds per
+command, so it stops after `COMMANDS_AT_ONCE`. The caller runs those before it asks for more.
 """
 
 from __future__ import annotations
@@ -36,14 +38,14 @@ _BULK = ord("$")
 _LONG_COPY_BYTES = 64 * 1024
 
 COMMANDS_AT_ONCE = 256
-"""How many commands, empty ones included, one feed makes the careful way."""
+"""The incremental parser's limit per feed, including empty commands."""
 
 _MANY_ARGUMENTS = 16
-"""A command that lacks so many gets what is here of them in one go."""
+"""If more arguments than this are missing, the buffered ones are parsed in bulk."""
 
 SHORT_READ_BYTES = 128
-_SHORT_WORD_BYTES = 512
-_BULK_HEADERS = tuple(b"$%d" % size for size in range(_SHORT_WORD_BYTES))
+_SHORT_ARGUMENT_BYTES = 512
+_BULK_HEADERS = tuple(b"$%d" % size for size in range(_SHORT_ARGUMENT_BYTES))
 _ARRAY_HEADERS = tuple(b"*%d" % size for size in range(SHORT_READ_BYTES))
 _SHORT_COUNTS = {header: count for count, header in enumerate(_ARRAY_HEADERS)}
 
@@ -51,8 +53,11 @@ _LONGEST_COUNT = 7
 _PLUS, _EQUALS, _PARENTHESIS, _TILDE, _GREATER, _PERCENT, _BAR = b"+=(~>%|"
 
 _find_odd_header = re.compile(rb"\*(?:0|[0-9]{6})").search
-"""An empty array, which is no command; or one longer than any read, and hiredis makes room for all elements
-(and later walks through that room) before it has seen one."""
+"""Finds headers that must not reach hiredis.
+
+An empty array is not a command. For a huge one, hiredis would allocate and later traverse space for all
+elements before it has seen any.
+"""
 
 
 class ProtocolError(Exception):
@@ -60,18 +65,18 @@ class ProtocolError(Exception):
 
 
 class QueryBufferExceeded(ProtocolError):  # noqa: N818
-    """An unfinished command grew too long: the client is closed without a word."""
+    """An incomplete command grew too long. The client is closed without a reply."""
 
 
 class CommandParser:
     """One client's incoming bytes. `feed` returns the commands completed by them, in order."""
 
-    __slots__ = ("_careful", "at_boundary", "error", "has_more")
+    __slots__ = ("_incremental", "at_boundary", "error", "has_more")
 
     def __init__(self) -> None:
-        self._careful = CarefulParser()
+        self._incremental = IncrementalParser()
         self.error: ProtocolError | None = None
-        """Set once the protocol is broken. Commands before the break are still returned."""
+        """Set after a protocol error. The commands before it are still returned."""
         self.has_more = False
         """Whether `feed` stopped early, so that feeding b"" may give more."""
         self.at_boundary = True
@@ -79,38 +84,38 @@ class CommandParser:
     @property
     def buffered(self) -> int:
         """Bytes of an unfinished command."""
-        return self._careful.unfinished_bytes
+        return self._incremental.unfinished_bytes
 
     @property
     def unparsed(self) -> int:
-        """Those of them that are no complete argument."""
-        return len(self._careful.buffer)
+        """The buffered bytes that do not form a complete argument yet."""
+        return len(self._incremental.buffer)
 
     @property
     def lacking(self) -> int:
-        """How many bytes an argument whose beginning has come still lacks."""
-        return self._careful.lacking
+        """The bytes still missing from a partly received argument."""
+        return self._incremental.lacking
 
     @property
     def restricted(self) -> bool:
-        """Whether the small limits apply. While they do, `feed` stops after each command."""
-        return self._careful.restricted
+        """Whether the limits for unauthenticated clients apply. If so, `feed` stops after each command."""
+        return self._incremental.restricted
 
     def restrict(self, restricted: bool) -> None:
-        """Apply (or lift) the small limits for a client that has not authenticated where it must."""
-        self._careful.restricted = restricted
-        self._note_boundary()
+        """Apply or lift the limits for a client that still has to authenticate."""
+        self._incremental.restricted = restricted
+        self._update_boundary()
 
     def limit(self, max_bulk_bytes: int, max_query_bytes: int) -> None:
-        """Set the longest argument (`proto-max-bulk-len`) and the most bytes of an unfinished command."""
-        self._careful.max_bulk_bytes = max_bulk_bytes
-        self._careful.max_query_bytes = max_query_bytes
+        """Set `proto-max-bulk-len` and `client-query-buffer-limit`."""
+        self._incremental.max_bulk_bytes = max_bulk_bytes
+        self._incremental.max_query_bytes = max_query_bytes
 
     def feed(self, data: bytes) -> list[Arguments]:
-        """The commands that are complete now. Empty ones (`*0`, a blank line) are left out.
+        """Return the commands that are now complete, skipping empty ones (`*0` or a blank line).
 
-        While `restricted`, at most one: it may be the one that lifts the restriction for those behind it.
-        If it `has_more`, feed b"" to get them. After an error there are no more.
+        While `restricted`, returns at most one, because it may lift the restriction for the next. If
+        `has_more` is set, feed b"" to continue. Nothing is returned after an error.
         """
         if self.at_boundary and len(data) <= SHORT_READ_BYTES:
             command = parse_short(data)
@@ -118,44 +123,44 @@ class CommandParser:
                 return [command]
         commands: list[Arguments] = []
         if not self.at_boundary and self.error is None:
-            data = self._feed_carefully(data, commands, only_one=True)
-        if self.at_boundary and data and data[0] == _ARRAY and len(data) <= self._careful.max_bulk_bytes:
-            quick, data = _quick.parse(data)
-            commands += quick
+            data = self._feed_incrementally(data, commands, only_one=True)
+        if self.at_boundary and data and data[0] == _ARRAY and len(data) <= self._incremental.max_bulk_bytes:
+            parsed, data = _fast_parser.parse(data)
+            commands += parsed
             if not data:
                 return commands
         if self.error is None and data:
-            self._feed_carefully(data, commands, only_one=self.restricted)
+            self._feed_incrementally(data, commands, only_one=self.restricted)
         return commands
 
-    def _feed_carefully(self, data: bytes, commands: list[Arguments], *, only_one: bool) -> bytes:
-        """Parse with care; with `only_one`, up to a command's end; what is left then comes back."""
-        careful = self._careful
+    def _feed_incrementally(self, data: bytes, commands: list[Arguments], *, only_one: bool) -> bytes:
+        """Use the incremental parser. With `only_one`, stop after a command and return the remainder."""
+        incremental = self._incremental
         try:
-            careful.feed(data, commands, only_one=only_one)
+            incremental.feed(data, commands, only_one=only_one)
         except ProtocolError as error:
             self.error = error
         rest = b""
-        if only_one and careful.stopped_early and not careful.restricted and self.error is None:
-            rest = bytes(careful.buffer)
-            careful.buffer.clear()
-            careful.stopped_early = False
-        self._note_boundary()
+        if only_one and incremental.stopped_early and not incremental.restricted and self.error is None:
+            rest = bytes(incremental.buffer)
+            incremental.buffer.clear()
+            incremental.stopped_early = False
+        self._update_boundary()
         return rest
 
-    def _note_boundary(self) -> None:
-        """Whether the next read may be taken apart the quick ways: nothing is unfinished, nothing special."""
-        careful = self._careful
-        self.has_more = careful.stopped_early and self.error is None
+    def _update_boundary(self) -> None:
+        """Update `has_more`, and `at_boundary`, which allows the fast parsers for the next read."""
+        incremental = self._incremental
+        self.has_more = incremental.stopped_early and self.error is None
         self.at_boundary = self.error is None and not (
-            careful.buffer or careful.missing or careful.restricted
+            incremental.buffer or incremental.missing or incremental.restricted
         )
 
 
-class QuickParser:
-    """Takes apart what is nothing but whole, plain commands, and keeps nothing from one read to the next.
+class FastParser:
+    """Parses complete, well-formed commands with hiredis.
 
-    So one is enough for all clients, and what it works with stays in the processor's caches.
+    It keeps no state between reads, so all clients share one instance, which stays in the CPU cache.
     """
 
     def __init__(self) -> None:
@@ -163,10 +168,10 @@ class QuickParser:
         self._reader = hiredis.Reader(notEnoughData=self._not_enough)
 
     def parse(self, data: bytes) -> tuple[list[Arguments], bytes]:
-        """The commands of a read as far as it holds nothing else; and the rest of it.
+        """Return the leading commands of a read, and the remainder.
 
-        A long pipeline is cut anywhere. The command it was cut in is left out at once: without it the read
-        mostly ends where a command does, and nothing has to be spelled anew.
+        A read of a long pipeline can end anywhere. The truncated command is set aside first, so the rest
+        usually ends at a boundary and need not be encoded again.
         """
         if _find_odd_header(data):
             return _parse_lines(data)
@@ -177,36 +182,35 @@ class QuickParser:
             whole, rest = data[:last], data[last:]
         if self._take(whole, commands) and not _may_hold_lookalikes(whole):
             return commands, rest
-        spelled = encode_commands(commands)
-        return (commands, data[len(spelled) :]) if data.startswith(spelled) else ([], data)
+        encoded = encode_commands(commands)
+        return (commands, data[len(encoded) :]) if data.startswith(encoded) else ([], data)
 
     def _take(self, data: bytes, commands: list[Arguments]) -> bool:
-        """What hiredis makes of a read, as far as it might be commands; whether that is all of it."""
-        reader, not_enough, is_over = self._reader, self._not_enough, False
+        """Append hiredis's results while they look like commands. Returns whether it consumed all data."""
+        reader, not_enough, is_done = self._reader, self._not_enough, False
         try:
             reader.feed(data)
             gets, has_data = reader.gets, reader.has_data
-            while not is_over and (command := gets()) and command is not not_enough:
+            while not is_done and (command := gets()) and command is not not_enough:
                 b"".join(command)  # raises TypeError unless this is an array of byte strings
                 commands.append(command)
-                is_over = not has_data()
+                is_done = not has_data()
         except (hiredis.ProtocolError, TypeError):
             pass
         finally:
-            if not is_over:  # nothing of this read may come up in another client's
+            if not is_done:  # leftovers must not leak into another client's read
                 self._reader = hiredis.Reader(notEnoughData=not_enough)
-        return is_over
+        return is_done
 
 
-_quick = QuickParser()
+_fast_parser = FastParser()
 
 
 def parse_short(data: bytes) -> Arguments | None:
-    """The command of a read that is exactly one command; otherwise None, and more care is needed.
+    """Parse a read that is exactly one command, or return None.
 
-    Every length is compared with what it announces, so a word that holds a line break is no danger: the
-    parts do not fit then. Two to five words, which most commands have, are compared without a loop, in half
-    the time.
+    Every length is verified, so an argument that contains CRLF safely gives None. The common cases of two to
+    five arguments are unrolled because this is the hot path.
     """
     parts = data.split(b"\r\n")
     headers = _BULK_HEADERS
@@ -248,43 +252,43 @@ def parse_short(data: bytes) -> Arguments | None:
         ):
             return [name, first, second, third, fourth]
     else:
-        words = parts[2::2]
-        if words and parts[0] == _ARRAY_HEADERS[len(words)] and not parts[-1]:
-            return words if parts[1:-1:2] == [headers[len(word)] for word in words] else None
+        args = parts[2::2]
+        if args and parts[0] == _ARRAY_HEADERS[len(args)] and not parts[-1]:
+            return args if parts[1:-1:2] == [headers[len(arg)] for arg in args] else None
     return None
 
 
 def _parse_lines(data: bytes) -> tuple[list[Arguments], bytes]:
-    """The commands at the start of a read whose words hold no line break; and the rest of it."""
+    """Return the leading commands whose arguments contain no CRLF, and the remainder."""
     parts = data.split(b"\r\n")
     commands: list[Arguments] = []
-    at, end, short = 0, len(parts) - 1, _SHORT_WORD_BYTES
+    at, end, short = 0, len(parts) - 1, _SHORT_ARGUMENT_BYTES
     while at < end:
-        count = _SHORT_COUNTS.get(parts[at]) or _count_of_words(parts[at])
+        count = _SHORT_COUNTS.get(parts[at]) or _argument_count(parts[at])
         stop = at + 1 + 2 * count
         if not count or stop > end:
             break
-        words = parts[at + 2 : stop : 2]
-        headers = [_BULK_HEADERS[n] if (n := len(word)) < short else b"$%d" % n for word in words]
+        args = parts[at + 2 : stop : 2]
+        headers = [_BULK_HEADERS[n] if (n := len(arg)) < short else b"$%d" % n for arg in args]
         if parts[at + 1 : stop : 2] != headers:
             break
-        commands.append(words)
+        commands.append(args)
         at = stop
     return commands, b"\r\n".join(parts[at:])
 
 
-def _count_of_words(header: bytes) -> int:
-    """How many words follow; 0 if this is no plain header of a command."""
+def _argument_count(header: bytes) -> int:
+    """Return the count in an array header, or 0 if the header is not a plain positive count."""
     count = header[1:]
     is_plain = header[:1] == b"*" and count.isdigit() and count[:1] != b"0" and len(count) <= _LONGEST_COUNT
     return int(count) if is_plain else 0
 
 
 def _may_hold_lookalikes(data: bytes) -> bool:
-    """Whether there may be types in it that hiredis returns as it does bulk strings and their arrays.
+    """Whether the data may contain types that hiredis returns just like bulk strings or arrays.
 
-    Mostly none of the bytes that they begin with is there at all. (A bulk string need not end with a line
-    end, just with two bytes more, so they need not stand behind one.)
+    Usually none of their type bytes occurs at all. Checking only after CRLF is not enough, because any two
+    bytes can terminate a bulk string.
     """
     return (
         _PLUS in data
@@ -297,7 +301,7 @@ def _may_hold_lookalikes(data: bytes) -> bool:
     )
 
 
-class CarefulParser:
+class IncrementalParser:
     """The reference parser, in Python: incremental, bounded, exact about every error."""
 
     __slots__ = (
@@ -327,19 +331,19 @@ class CarefulParser:
 
     @property
     def unfinished_bytes(self) -> int:
-        """How much has come of a command that is not complete."""
+        """The bytes received of the incomplete command."""
         return self._used_bytes + len(self.buffer)
 
     @property
     def lacking(self) -> int:
-        """What is still to come of the argument whose header was read."""
+        """The bytes still missing from the argument whose header was read."""
         return max(self._bulk_size + 2 - len(self.buffer), 0) if self._bulk_size >= 0 else 0
 
     def feed(self, data: bytes, commands: list[Arguments], *, only_one: bool = False) -> None:
-        """Append the commands completed by `data`, or `only_one`. Raises ProtocolError, once for all."""
+        """Append the commands that `data` completes, or `only_one`. A ProtocolError is final."""
         self.buffer += data
         self.stopped_early = False
-        position, begun, in_one_go = 0, 0, not self.restricted
+        position, begun, in_bulk = 0, 0, not self.restricted
         try:
             while position < len(self.buffer) or self._bulk_size >= 0:
                 if self.missing == 0:
@@ -348,9 +352,9 @@ class CarefulParser:
                         return
                     begun += 1
                     after = self._begin_command(position, commands)
-                elif in_one_go and self.missing > _MANY_ARGUMENTS and self._bulk_size < 0:
+                elif in_bulk and self.missing > _MANY_ARGUMENTS and self._bulk_size < 0:
                     after = position + self._next_arguments(position)
-                    in_one_go = after > position
+                    in_bulk = after > position
                 else:
                     after = self._next_argument(position, commands)
                 if after < 0:
@@ -365,7 +369,7 @@ class CarefulParser:
             raise QueryBufferExceeded("query buffer limit exceeded")
 
     def _begin_command(self, position: int, commands: list[Arguments]) -> int:
-        """Read `*count` or an inline command at `position`. Returns where to go on, or -1: more is needed."""
+        """Parse `*count` or an inline command. Returns the next position, or -1 if data is missing."""
         if self.buffer[position] != _ARRAY:
             return self._inline(position, commands)
         line, after = self._header(position, "too big mbulk count string")
@@ -381,20 +385,20 @@ class CarefulParser:
         return after
 
     def _next_arguments(self, position: int) -> int:
-        """Take what is here of many arguments in one go, in a fifth of the time; returns their size.
+        """Parse the buffered arguments in bulk with hiredis, and return their size in bytes.
 
-        They are taken apart by hiredis as strings of their own. As in the quick parser only those count that
-        are spelled as they came. The last argument is left to `_next_argument`, which ends the command.
+        As in `FastParser`, they count only if they encode back to the same bytes. The last argument is left
+        to `_next_argument`, which completes the command.
         """
         data = bytes(self.buffer[position:])
         arguments = _take_strings(data, self.missing - 1) if len(data) <= self.max_bulk_bytes else []
-        spelled = frame(arguments) if arguments else b""
-        if not data.startswith(spelled):
+        encoded = frame(arguments) if arguments else b""
+        if not data.startswith(encoded):
             return 0
         self._arguments += arguments
         self.missing -= len(arguments)
-        self._used_bytes += len(spelled)
-        return len(spelled)
+        self._used_bytes += len(encoded)
+        return len(encoded)
 
     def _next_argument(self, position: int, commands: list[Arguments]) -> int:
         start = position
@@ -405,7 +409,7 @@ class CarefulParser:
             self._bulk_size = self._checked_bulk_size(self.buffer[start], line)
         end = position + self._bulk_size
         if len(self.buffer) < end + 2:
-            # The header is done with: forget it, so that waiting for a long bulk never reads it again.
+            # Drop the header, so that it is not parsed again while a long argument arrives.
             self._used_bytes += position - start
             del self.buffer[:position]
             return 0 if position else -1
@@ -437,7 +441,7 @@ class CarefulParser:
             return bytes(view[start:end])
 
     def _header(self, position: int, too_big: str) -> tuple[bytes, int]:
-        """The line after its first byte, and where the next begins; -1 if its end has not come.
+        """Return a header without its type byte, and the next position or -1 if it is incomplete.
 
         A line ends at a CR and whatever byte follows it, as in Redis.
         """
@@ -456,23 +460,23 @@ class CarefulParser:
             return -1
         line = bytes(self.buffer[position:end])
         try:
-            words = split_words(line)
+            args = split_words(line)
         except UnbalancedQuotes:
             raise ProtocolError("unbalanced quotes in request") from None
-        if words:
-            commands.append(words)
+        if args:
+            commands.append(args)
         return end + 1
 
 
-def _take_strings(data: bytes, most: int) -> list[bytes]:
-    """What hiredis takes for whole bulk strings at the start of `data`."""
+def _take_strings(data: bytes, limit: int) -> list[bytes]:
+    """Return up to `limit` complete strings that hiredis finds at the start of `data`."""
     not_enough = object()
     reader = hiredis.Reader(notEnoughData=not_enough)
     strings: list[bytes] = []
     try:
         reader.feed(data)
         gets = reader.gets
-        while len(strings) < most and type(string := gets()) is bytes:
+        while len(strings) < limit and type(string := gets()) is bytes:
             strings.append(string)
     except hiredis.ProtocolError:
         pass
@@ -486,3 +490,8 @@ def _parse_length(text: bytes) -> int | None:
         return None
     number = int(text)
     return number if -(1 << 63) <= number < 1 << 63 else None
+
+
+# Aliases for plug-ins.
+CarefulParser = IncrementalParser
+QuickParser = FastParser

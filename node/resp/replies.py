@@ -1,8 +1,8 @@
-"""The values a command answers with, before they become RESP2 or RESP3 bytes.
+"""The values that commands return, before they become RESP2 or RESP3 bytes.
 
 A reply is a plain Python value wherever one fits: `bytes` is a bulk string, `int` an integer, `None`
 the null, `list` an array, `dict` a map, `set`-like replies a `SetReply`, `float` a double, `bool` a boolean.
-The few things Python has no value for are the small classes here. Only `writer.py` turns them
+The small classes here cover the remaining RESP types. Only `writer.py` turns them
 into bytes, so a command never knows which protocol its client speaks.
 """
 
@@ -22,19 +22,19 @@ class Status(bytes):
 
 
 class BulkStrings(list[bytes]):
-    """An array of bulk strings and nothing else: the writer need not look what each is, as in a `list`."""
+    """An array of bulk strings only. Faster to encode than a `list`, whose types must be checked."""
 
     __slots__ = ()
 
 
 class BulkPairs(list[bytes]):
-    """Fields and values in turn, bulk strings all: a map in RESP3, a flat array in RESP2."""
+    """Alternating fields and values as bulk strings: a map in RESP3, a flat array in RESP2."""
 
     __slots__ = ()
 
 
 class FramedBulkStrings:
-    """`BulkStrings` that are kept in the form in which they are sent: each part is some of them, framed."""
+    """An array of bulk strings that are already encoded. Each part holds one or more."""
 
     __slots__ = ("count", "parts")
 
@@ -43,12 +43,12 @@ class FramedBulkStrings:
         self.parts = parts
 
     def __iter__(self) -> Iterator[bytes]:
-        """The strings themselves, for who reads a reply without sending it."""
+        """Decode the strings, for callers such as scripts that read the reply."""
         return iter(unframe(b"".join(self.parts), self.count))
 
 
 class Decimal(bytes):
-    """A double printed already, in more or fewer digits than usual: a bulk string in RESP2."""
+    """A preformatted double with a custom precision. It is a bulk string in RESP2."""
 
     __slots__ = ()
 
@@ -59,13 +59,13 @@ QUEUED = Status(b"QUEUED")
 
 
 class CommandError(Exception):
-    """A command's refusal: `text` is the whole line after the `-`, its first word the error code.
+    """An error reply. `text` is the line after the `-`, and its first word is the error code.
 
-    Raised by a handler it ends the command; inside EXEC it is one element of the array.
+    A handler raises it to end the command. Inside EXEC, it becomes one element of the array.
     """
 
     is_from_script = False
-    """A script may have made up its code."""
+    """Scripts can invent error codes."""
 
     def __init__(self, text: str | bytes) -> None:
         self.text = text if isinstance(text, bytes) else text.encode()
@@ -79,7 +79,7 @@ class CommandError(Exception):
 
 
 def quoted(word: bytes) -> bytes:
-    """A client's word in an error text: as it came, but that it ends with a zero byte, as C's strings do."""
+    """Prepare an argument for an error text. Like a C string, it ends at the first zero byte."""
     return word.partition(b"\0")[0]
 
 
@@ -91,7 +91,7 @@ NULL_ARRAY = NullArray()
 
 
 class NoReply:
-    """Nothing is sent now: the command is blocked, or its client was not to be answered."""
+    """Nothing is sent now, because the client is blocked or gets no reply."""
 
 
 NO_REPLY = NoReply()
@@ -135,9 +135,9 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Pushes:
-    """Out-of-band messages one after the other: the answer of SUBSCRIBE, one for each channel.
+    """Several out-of-band messages, such as SUBSCRIBE's confirmation for each channel.
 
-    They are told to a client even if it switched off its answers.
+    They are sent even if the client has turned replies off.
     """
 
     messages: list[list[Reply]]

@@ -1,4 +1,4 @@
-"""Replies become bytes: the only place where CR and LF are written, for RESP2 and RESP3.
+"""Encodes replies as RESP2 or RESP3.
 
 One table per protocol, from a reply's type to the function that encodes it. Status and error lines are
 stripped of CR and LF here, so that no value, whatever a client put into it, can forge a second reply.
@@ -41,15 +41,14 @@ def encode(reply: Reply, resp: int) -> bytes:
     try:
         return encoders[type(reply)](reply)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
-        # A handler answered with what is no reply. Its client waits for one all the same.
+        # A handler returned an invalid value, but the client still needs a reply.
         return _error(CommandError(f"ERR internal error: a reply that cannot be encoded: {error!r}"))
 
 
 def encode_command(words: Sequence[bytes]) -> bytes:
-    """A command as an array of bulk strings: what replicas, the append-only file and other nodes get.
+    """Encode a command as an array of bulk strings, for replicas, the AOF and other nodes.
 
-    Every write passes here once somebody is told of it. The commonest, of three words, is put together in one
-    go, in a third of the time.
+    Three arguments are the most common case among propagated writes and have a fast path.
     """
     if len(words) == 3:
         name, first, second = words
@@ -59,7 +58,7 @@ def encode_command(words: Sequence[bytes]) -> bytes:
 
 
 def encode_commands(commands: Iterable[Sequence[bytes]]) -> bytes:
-    """`encode_command` for many, one after the other, in two thirds of the time."""
+    """Encode consecutive commands. Faster than calling `encode_command` for each."""
     parts: list[bytes] = []
     for words in commands:
         if len(words) == 3 and len(words[0]) < _SHORT > len(words[1]) and len(words[2]) < _SHORT:
@@ -85,10 +84,10 @@ _ONLY_DOUBLES: set[type] = {float}
 
 
 def _items(items: Sequence[Reply], encoders: dict[type, Encoder]) -> bytes:
-    """The elements of an array, without its header.
+    """Encode the elements of an array, without its header.
 
-    Most long arrays are short bulk strings and nothing else (LRANGE, HGETALL, ZRANGE), often all of one
-    size: these are put together with no call for each, five to ten times as quickly.
+    Most long arrays contain only short bulk strings (LRANGE, HGETALL, ZRANGE). `frame` encodes those five to
+    ten times faster.
     """
     if len(items) > PART:
         parts = [items[start : start + PART] for start in range(0, len(items), PART)]
@@ -150,7 +149,7 @@ def _array2(reply: Sequence[Reply]) -> bytes:
 
 
 def _tuple2(reply: tuple[Reply, ...]) -> bytes:
-    """Nearly always one member with its score (ZPOPMIN), which is put together in one go, in two thirds."""
+    """Has a fast path for the most common tuple: a member and its score, from ZPOPMIN."""
     if len(reply) == 2 and type(member := reply[0]) is bytes and type(score := reply[1]) is float:
         text = format_float(score)
         return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(member), member, len(text), text)
@@ -158,7 +157,7 @@ def _tuple2(reply: tuple[Reply, ...]) -> bytes:
 
 
 def _pair_list2(reply: PairList) -> bytes:
-    """Scores become texts first: then all are strings, which take no call for each."""
+    """Formats the scores first, so that `frame` can encode everything in bulk."""
     keys, values = reply.keys, reply.values
     if set(map(type, values)) != _ONLY_DOUBLES:
         return _array2([item for pair in zip(keys, values, strict=True) for item in pair])

@@ -1,13 +1,14 @@
-"""Whether a script ends soon by itself, whatever it is given.
+"""Decides from its bytecode whether a script always ends quickly.
 
-How it arises: a script may run for ever, so the server runs scripts where they can be suspended, on a stack
-of their own (`node/server/scripting/suspension.py`). Going there and back costs an eighth of a short script.
-The rule: a script that has few instructions and no loop, no function of its own, which could call itself or
-be called again and again by another, and calls nothing that takes long, is over after so many instructions.
-What it calls can only come from the globals and fields that it names, and those are listed here. A string has
-fields too, functions that may search it for minutes, so a field whose name is computed will not do.
-What goes wrong if the rule were broken: nobody would be served until the script ends.
-Why it holds: an instruction, a global or a field that is not listed makes a script one that may take long.
+Why: a script may run forever, so the server runs it on a separate stack where it can be suspended
+(`node/server/scripting/suspension.py`). Switching stacks takes an eighth of a short script's time. A bounded
+script can skip that, but a wrong verdict would block all clients until the script ends.
+
+The rule: a bounded script has few instructions and no loops. It defines no functions, which could recurse or
+be called repeatedly. It uses only the globals and fields listed here, so it calls nothing slow. Computed
+field names are excluded, because they could reach string methods that search for minutes.
+
+Why it holds: these are allow-lists. Any other instruction, global or field makes a script unbounded.
 
 Source: the format of Lua 5.1's precompiled chunks, and its instruction set.
 """
@@ -17,24 +18,24 @@ from __future__ import annotations
 from struct import unpack_from
 
 INSTRUCTIONS_MAX = 250
-"""A client may as well send as many commands in one transaction."""
+"""A client could just as well send this many commands in one transaction."""
 
 GLOBALS = frozenset(b"KEYS ARGV redis server tonumber tostring type error".split())
 FIELDS = frozenset(b"call pcall error_reply status_reply sha1hex ok err".split())
-"""Of `redis` and of replies. None of the functions runs anything but a command."""
+"""Fields of `redis` and of replies. Each function runs at most one command."""
 
 _HEADER_BYTES, _BYTES_BEFORE_CODE = 12, 12
 _GET_GLOBAL, _GET_TABLE, _JUMP = 5, 6, 22
 _HARMLESS = frozenset({*range(4), 9, 10, *range(12, 22), *range(23, 31), 34, 37})
-"""All instructions but those, and those of loops, upvalues, closures, methods and changes of globals."""
+"""All opcodes except the three above and those for loops, upvalues, closures, methods and SETGLOBAL."""
 _IS_CONSTANT = 1 << 8
 _NO_JUMP = (1 << 17) - 1
 _CONSTANT_BYTES = {0: 0, 1: 1, 3: 8}
-"""How long a nil, a boolean and a number are."""
+"""The sizes of nil, boolean and number constants."""
 
 
-def ends_by_itself(dumped: bytes) -> bool:
-    """Whether a script, given as a precompiled chunk, does."""
+def is_bounded(dumped: bytes) -> bool:
+    """Whether a precompiled chunk is certain to end quickly."""
     source_at = _HEADER_BYTES + dumped[8]
     (source_bytes,) = unpack_from("<Q" if dumped[8] == 8 else "<I", dumped, _HEADER_BYTES)
     at = source_at + source_bytes + _BYTES_BEFORE_CODE
@@ -61,7 +62,7 @@ def _is_harmless(instruction: int, names: list[bytes | None]) -> bool:
 
 
 def _names(dumped: bytes, at: int) -> list[bytes | None]:
-    """The strings among a function's constants, which begin here; None for each of the others."""
+    """Read a function's constants at `at`. Each one that is not a string becomes None."""
     names: list[bytes | None] = []
     size_bytes = dumped[8]
     (count,) = unpack_from("<I", dumped, at)

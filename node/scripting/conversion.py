@@ -1,8 +1,9 @@
-"""Replies become Lua values and Lua values become replies.
+"""Converts between replies and Lua values.
 
-Values with parts cross the border as a string of marks, one per value, and a flat table of the values that
-need one: a border crossed once is quicker than one crossed for each part, and what a script built is
-never touched from outside, where an error of its metamethods could not be caught.
+A nested value passes between Python and Lua as a string of type marks and a flat table of values. One
+transfer is faster than one per element. Python also never touches a table that a script built, because it
+could not catch errors from its metamethods.
+
 Source of the rules: Redis's manual, "Data type conversion" of Lua scripts.
 """
 
@@ -44,7 +45,7 @@ _LINES: dict[bytes, tuple[str, Callable[[bytes], object]]] = {
 
 
 def to_lua(reply: Reply, resp: int, table: ToTable) -> Any:
-    """What `redis.call` gives back: a value, or marks and what they stand for. `table` makes a Lua table."""
+    """Convert a reply for `redis.call`: a plain value, or marks and values. `table` builds a Lua table."""
     kind = type(reply)
     if kind is bytes or kind is int:
         return reply
@@ -62,11 +63,11 @@ def to_lua(reply: Reply, resp: int, table: ToTable) -> Any:
         return b"*", True, table(reply)  # type: ignore[arg-type]
     marks: list[str] = []
     values: list[Any] = []
-    _take_apart(encode(reply, resp) or encode(None, resp), 0, marks, values)
+    _flatten(encode(reply, resp) or encode(None, resp), 0, marks, values)
     return "".join(marks).encode(), True, table(values)
 
 
-def _take_apart(data: bytes, at: int, marks: list[str], values: list[Any]) -> int:
+def _flatten(data: bytes, at: int, marks: list[str], values: list[Any]) -> int:
     """Append the marks and values of the encoded reply that begins at `at`; returns where it ends.
 
     A script reads the bytes that a client would get. So it understands every class of reply that the writer
@@ -86,7 +87,7 @@ def _take_apart(data: bytes, at: int, marks: list[str], values: list[Any]) -> in
         opening, closing, parts = _AGGREGATES[kind]
         marks.append(opening)
         for _ in range(parts * int(line)):
-            at = _take_apart(data, at, marks, values)
+            at = _flatten(data, at, marks, values)
         marks.append(closing)
     elif kind == b"=":
         end = at + int(line)
@@ -103,7 +104,7 @@ def _take_apart(data: bytes, at: int, marks: list[str], values: list[Any]) -> in
 
 
 def from_lua(marks: bytes, values: Iterator[Any], resp: int) -> Reply:
-    """The reply to the client of a script that set this protocol version."""
+    """Convert a script's result to a reply. `resp` is the protocol version that the script selected."""
     position = 0
 
     def one() -> Reply:
@@ -145,21 +146,20 @@ def from_lua(marks: bytes, values: Iterator[Any], resp: int) -> Reply:
 
 
 def boolean(value: bool, resp: int) -> Reply:
-    """True is 1 and False nothing to a script that knows no booleans."""
+    """Convert a Lua boolean. In RESP2, true is 1 and false is null."""
     if resp == 3:
         return value
     return 1 if value else None
 
 
 def to_integer(number: float) -> int:
-    """A Lua number as an integer: cut off towards zero, and the least one there is for what has no place."""
+    """Truncate a Lua number. NaN and values out of range become INT64_MIN."""
     if type(number) is float:
         number = int(number) if number - number == 0 else INT64_MIN
     return int(number) if INT64_MIN <= number <= INT64_MAX else INT64_MIN
 
 
 def script_error(text: bytes, *, counted: bool) -> CommandError:
-    """The error of a script."""
     error = CommandError(text)
     error.counted, error.is_from_script = counted, True
     return error

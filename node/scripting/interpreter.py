@@ -1,9 +1,13 @@
-"""A Lua 5.1 interpreter that scripts cannot get out of.
+"""A sandboxed Lua 5.1 interpreter.
 
-Three walls: the environment of `lua/sandbox.lua`, which holds what its list allows and nothing else; no
-Python object ever reaches a script, only functions of the sandbox that hold one; and should one get through
-all the same, it has no attributes to a script. Memory is bounded, and `look_up` is called again and again
-while a script runs, so that whoever owns the interpreter may turn to other things or end it.
+Three layers contain a script:
+
+1. Its environment is built from an allow-list, in `lua/sandbox.lua`.
+2. It never receives a Python object, only sandbox functions that wrap one.
+3. If a Python object leaks anyway, all attribute access on it fails.
+
+Memory is limited too. While a script runs, the interpreter calls `Caller.look_up` regularly, so that the
+server can do other work or kill the script.
 """
 
 from __future__ import annotations
@@ -19,16 +23,16 @@ from lupa.lua51 import LuaError, LuaMemoryError, LuaRuntime
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.inline import quote
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
-from shoal.node.scripting.bounded_scripts import ends_by_itself
+from shoal.node.scripting.bounded_scripts import is_bounded
 from shoal.node.scripting.conversion import boolean, from_lua, script_error, to_integer, to_lua
 from shoal.node.scripting.numbers import numeric_tools
 from shoal.node.scripting.tail_calls import keep_frames
 
 MEMORY_MAX_BYTES = 512 * 1024 * 1024
-"""What all scripts of an interpreter may hold together."""
+"""The limit for all scripts of one interpreter together."""
 
-WORDS_MAX = 1000
-"""More words than these are passed as a table; Lua's stack holds few thousand."""
+ARGUMENTS_MAX = 1000
+"""More arguments are passed as a table, because Lua's stack holds only a few thousand."""
 
 FILES = (
     "base",
@@ -52,7 +56,7 @@ FILES = (
     "table",
     "watch",
 )
-"""What `lua/sandbox.lua` puts together."""
+"""The modules that `lua/sandbox.lua` assembles."""
 
 Script = Any
 """A compiled script; only the interpreter that made it can run it."""
@@ -60,7 +64,7 @@ Script = Any
 
 @dataclass(slots=True)
 class RegisteredFunction:
-    """What a library said of a function of it."""
+    """A function as its library registered it."""
 
     name: bytes
     flags: list[bytes]
@@ -72,23 +76,23 @@ Accept = Callable[[RegisteredFunction], bytes | None]
 
 
 Request = tuple[bytes, bytes | None]
-"""What a debugger wants to see (`variable`, `variables`, `trace`, `eval`), or how the script is to end."""
+"""A debugger request (`variable`, `variables`, `trace`, `eval`, or to abort) and its argument."""
 
 
 class Debugger(Protocol):
-    """Whoever sits at the debugger of a script that runs. None of it may raise."""
+    """The debugging session of a running script. Its methods must not raise."""
 
     def stops_at(self, line: int) -> bool:
-        """The script is about to begin a line: whether to stop there."""
+        """Called before each line. Returns whether to stop there."""
 
     def next_request(self) -> Request | None:
-        """What is to be shown next; None if the script goes on. May let others work before it returns."""
+        """Return the next request, or None to resume. May suspend the script while it waits."""
 
     def note(self, text: bytes) -> None:
-        """What was asked for."""
+        """Output the result of a request."""
 
     def note_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
-        """A function of the call stack that was asked for."""
+        """Output one frame of a stack trace."""
 
     def say(self, text: bytes) -> None:
         """`redis.debug`"""
@@ -98,28 +102,28 @@ class Debugger(Protocol):
 
 
 class Caller(Protocol):
-    """What the functions of the `redis` table do. None of it may raise."""
+    """The server's side of the `redis` table. Its methods must not raise."""
 
     resp: int
-    """The protocol version in whose terms the running script gets replies."""
+    """The protocol version of the replies that the running script receives."""
 
     @property
     def debugger(self) -> Debugger | None:
-        """That of the running script, if it has one."""
+        """The running script's debugger, if it has one."""
 
     @property
     def call(self) -> Callable[[tuple[bytes, ...]], Reply]:
-        """What runs a command; an error is its reply."""
+        """The function that runs a command. It returns errors instead of raising them."""
 
     def look_up(self) -> bytes | None:
-        """Called every so often; words end the script with them. May let others work before it returns."""
+        """Called regularly. May suspend the script, or return an error text to kill it."""
 
     def log(self, level: int, text: bytes) -> None: ...
 
     def set_repl(self, targets: int) -> None: ...
 
-    def may_run(self, words: Sequence[bytes]) -> bool | bytes:
-        """Whether the user may run a command; an error text if the words are no command."""
+    def may_run(self, args: Sequence[bytes]) -> bool | bytes:
+        """Return whether the user may run a command, or an error text if the command is invalid."""
 
     def cpu_seconds(self) -> float:
         """`os.clock`"""
@@ -130,7 +134,7 @@ class Caller(Protocol):
 
 
 class Interpreter:
-    """One Lua state, its sandbox, and the way in and out."""
+    """One sandboxed Lua state, which compiles and runs scripts and functions."""
 
     def __init__(
         self, caller: Caller, version: str, version_number: int, *, deprecated_api: bool = False
@@ -173,8 +177,8 @@ class Interpreter:
                 **numeric_tools(),
             }
         )
-        self._is_brief = False
-        """Whether the script compiled last ends by itself."""
+        self._is_bounded = False
+        """Whether the last compiled script is bounded."""
         self._registered: list[RegisteredFunction] = []
         self._accept: Accept = lambda function: None
         files = self._lua.table_from({name.encode(): self._load(name) for name in FILES})
@@ -188,40 +192,39 @@ class Interpreter:
 
     @property
     def memory_bytes(self) -> int:
-        """What the Lua state holds."""
         return int(self._lua.get_memory_used() or 0)
 
     def compile(self, source: bytes, name: bytes) -> tuple[Script, bool]:
-        """A script, compiled, and whether it ends by itself; CommandError with Lua's words if it is none."""
+        """Return the compiled script and whether it is bounded. Raises CommandError with Lua's message."""
         script, *message = _as_tuple(self._compile(source, name))
         if script is None:
             raise CommandError(message[0])
-        return script, self._is_brief
+        return script, self._is_bounded
 
     def _prepare(self, dumped: bytes) -> bytes:
-        self._is_brief = ends_by_itself(dumped)
+        self._is_bounded = is_bounded(dumped)
         return keep_frames(dumped)
 
-    def run(self, script: Script, name: bytes, keys: int, words: Sequence[bytes]) -> Reply:
-        """Run a script or function, of whose arguments the first `keys` are keys. Its error is raised."""
+    def run(self, script: Script, name: bytes, keys: int, args: Sequence[bytes]) -> Reply:
+        """Run a script or function. The first `keys` arguments are keys. Errors raise CommandError."""
         try:
-            if len(words) > WORDS_MAX:
-                answer = script(keys, self._lua.table_from(words))
+            if len(args) > ARGUMENTS_MAX:
+                result = script(keys, self._lua.table_from(args))
             else:
-                answer = script(keys, None, *words)
+                result = script(keys, None, *args)
         except LuaMemoryError:
             self.collect()
             raise CommandError(b"ERR Error running script " + name + b", not enough memory") from None
         except LuaError as error:
             raise CommandError(f"ERR Error running script {name.decode()}, {error}") from None
-        kind = type(answer)
+        kind = type(result)
         if kind is bytes:
-            return answer  # type: ignore[no-any-return]
+            return result  # type: ignore[no-any-return]
         if kind is int or kind is float:
-            return to_integer(answer)
+            return to_integer(result)
         if kind is not tuple:
-            return boolean(answer, self._caller.resp) if kind is bool else None
-        marks, is_table, *values = answer
+            return boolean(result, self._caller.resp) if kind is bool else None
+        marks, is_table, *values = result
         if marks == b"+":
             return OK if values[0] == b"OK" else Status(values[0])
         if marks == b"!":
@@ -233,11 +236,11 @@ class Interpreter:
             raise reply
         return reply
 
-    def debug(self, script: Script, name: bytes, keys: int, words: Sequence[bytes]) -> Reply:
+    def debug(self, script: Script, name: bytes, keys: int, args: Sequence[bytes]) -> Reply:
         """`run`, with the caller's debugger called at each line."""
         self._set_debugging(True)
         try:
-            return self.run(script, name, keys, words)
+            return self.run(script, name, keys, args)
         finally:
             self._set_debugging(False)
 
@@ -261,7 +264,7 @@ class Interpreter:
         return True
 
     def load_library(self, source: bytes, name: bytes, accept: Accept) -> list[RegisteredFunction]:
-        """Run a library's code; the functions it registers, each of which `accept` may refuse with words."""
+        """Run a library's code and return its functions. `accept` rejects one by returning an error text."""
         self._registered, self._accept = [], accept
         try:
             callbacks, *message = _as_tuple(self._load_library(source, name))
@@ -284,7 +287,7 @@ class Interpreter:
         return refused
 
     def collect(self) -> None:
-        """Free what no script can reach any more."""
+        """Run Lua's garbage collector."""
         self._lua.gccollect()
 
     def _fail(
@@ -302,15 +305,15 @@ class Interpreter:
             text = b"%b script: %b, on %b:%b." % (text, name, source, line)
         raise script_error(text, counted=counted)
 
-    def _call(self, *words: Any) -> Any:
-        for word in words:
-            if type(word) is not bytes:
-                spelled = _spell(words)
-                if spelled is None:
-                    return b"-", True, self._lua.table_from([_NOT_WORDS])
-                words = spelled
+    def _call(self, *args: Any) -> Any:
+        for arg in args:
+            if type(arg) is not bytes:
+                encoded = _encode_arguments(args)
+                if encoded is None:
+                    return b"-", True, self._lua.table_from([_INVALID_ARGUMENTS])
+                args = encoded
                 break
-        reply = self._caller.call(words)
+        reply = self._caller.call(args)
         kind = type(reply)
         if kind is bytes or kind is int:
             return reply
@@ -318,37 +321,37 @@ class Interpreter:
             return True
         return to_lua(reply, self._caller.resp, self._lua.table_from)
 
-    def _call_many(self, count: int, words: Any) -> Any:
-        return self._call(*[words[position] for position in range(1, int(count) + 1)])
+    def _call_many(self, count: int, args: Any) -> Any:
+        return self._call(*[args[position] for position in range(1, int(count) + 1)])
 
-    def _may_run(self, *words: Any) -> Any:
-        spelled = _spell(words)
-        if spelled is None:
-            return _NOT_WORDS.removeprefix(b"ERR ")
-        return self._caller.may_run(spelled)
+    def _may_run(self, *args: Any) -> Any:
+        encoded = _encode_arguments(args)
+        if encoded is None:
+            return _INVALID_ARGUMENTS.removeprefix(b"ERR ")
+        return self._caller.may_run(encoded)
 
     def _set_resp(self, version: int) -> None:
         self._caller.resp = int(version)
 
 
 _OUT_OF_MEMORY = b"ERR Error running script, not enough memory"
-_NOT_WORDS = b"ERR Lua redis lib command arguments must be strings or integers"
+_INVALID_ARGUMENTS = b"ERR Lua redis lib command arguments must be strings or integers"
 
 
-def _spell(words: Sequence[Any]) -> tuple[bytes, ...] | None:
-    """The arguments of a call as a command's words; None if one is neither a string nor a number."""
-    spelled = list(words)
-    for position, word in enumerate(words):
-        kind = type(word)
+def _encode_arguments(args: Sequence[Any]) -> tuple[bytes, ...] | None:
+    """Convert the arguments of `redis.call` to bytes. Returns None unless all are strings or numbers."""
+    encoded = list(args)
+    for position, arg in enumerate(args):
+        kind = type(arg)
         if kind is not bytes:
             if kind is not int and kind is not float:
                 return None
-            spelled[position] = format_float(word + 0.0)  # the sum turns -0 into 0
-    return tuple(spelled)
+            encoded[position] = format_float(arg + 0.0)  # the sum turns -0 into 0
+    return tuple(encoded)
 
 
-def _as_tuple(answer: Any) -> tuple[Any, ...]:
-    return answer if type(answer) is tuple else (answer,)
+def _as_tuple(result: Any) -> tuple[Any, ...]:
+    return result if type(result) is tuple else (result,)
 
 
 def _no_attributes(target: object, name: object, is_setting: bool) -> NoReturn:

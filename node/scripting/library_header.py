@@ -15,7 +15,7 @@ _NAME_BYTES = frozenset((ascii_letters + digits + "_").encode())
 
 
 def split_header(code: bytes) -> tuple[bytes, bytes]:
-    """A library's name, and its source: what follows the header, whose line stays as an empty one."""
+    """Return a library's name and source. The header becomes an empty line, which keeps line numbers."""
     if not code.startswith(b"#!"):
         raise CommandError("ERR Missing library metadata")
     line, newline, _ = code.partition(b"\n")
@@ -42,5 +42,5 @@ def split_header(code: bytes) -> tuple[bytes, bytes]:
 
 
 def is_name(name: bytes) -> bool:
-    """Whether a library or function may be called so."""
+    """Whether this is a valid library or function name."""
     return bool(name) and _NAME_BYTES.issuperset(name)

@@ -6,13 +6,13 @@ _MASK = (1 << 48) - 1
 
 
 class Lrand48:
-    """The POSIX generator of that name: 48 bits of state, of which the upper 31 are given out."""
+    """The POSIX generator `lrand48`. It returns the upper 31 bits of a 48-bit state."""
 
     def __init__(self, seed: int) -> None:
         self.seed(seed)
 
     def seed(self, seed: int) -> None:
-        """Begin the sequence of this seed, of which 32 bits count."""
+        """Restart the sequence. Only the low 32 bits of the seed are used."""
         self._state = (seed & 0xFFFFFFFF) << 16 | 0x330E
 
     def next(self) -> int:

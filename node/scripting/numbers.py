@@ -1,4 +1,4 @@
-"""What Lua 5.1 cannot do with numbers by itself: their bits."""
+"""The bit-level operations on numbers that Lua 5.1 lacks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from struct import pack, unpack
 
 
 def numeric_tools() -> dict[bytes, Callable[..., object]]:
-    """Functions for the libraries of the sandbox; doubles and floats have their first byte first."""
+    """Return the host functions for the sandbox's libraries. Doubles and floats are big-endian."""
     return {
         b"bit_and": lambda a, b: int(a) & int(b),
         b"bit_or": lambda a, b: int(a) | int(b),
@@ -21,7 +21,7 @@ def numeric_tools() -> dict[bytes, Callable[..., object]]:
 
 
 def _pack_float(number: float) -> bytes:
-    """A double cut down to a float; what is too great becomes infinite, as in C."""
+    """Pack a double as a float. Overflow gives infinity, as in C."""
     try:
         return pack(">f", number)
     except OverflowError:

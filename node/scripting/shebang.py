@@ -1,4 +1,4 @@
-"""The first line of a script or library: which engine it is for, and what it says about itself."""
+"""Parses a script's shebang line, such as `#!lua flags=no-writes`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.node.resp.replies import CommandError
 
 
 class ScriptFlag(IntFlag):
-    """What a script or function declares. COMPATIBLE: nothing, for it is a script without a shebang."""
+    """The flags of a script or function. COMPATIBLE marks a script without a shebang."""
 
     NONE = 0
     NO_WRITES = 1
@@ -31,7 +31,7 @@ FLAG_NAMES = {
 
 
 def split_shebang(body: bytes) -> tuple[ScriptFlag, bytes]:
-    """A script's flags, and its source: what follows the shebang, whose line stays as an empty one."""
+    """Return a script's flags and source. The shebang becomes an empty line, which keeps line numbers."""
     if not body.startswith(b"#!"):
         return ScriptFlag.COMPATIBLE, body
     line, newline, _ = body.partition(b"\n")

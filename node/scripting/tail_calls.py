@@ -1,11 +1,11 @@
-"""Tail calls of built-in functions become plain calls, so that their errors know the line they came from.
+"""Turns tail calls of built-in functions into plain calls, so that their errors have a line number.
 
-How it arises: in Redis the functions scripts call are C functions, and a tail call of one
-(`return redis.call(...)`) leaves the script's own frame in place: an error names its line. Ours are Lua
-functions, and Lua gives a tail call of these the caller's frame, so the line would be gone.
-The rule: a tail call of what was just taken from a table or a global (`redis.call`, `s:rep`, `error`) is
-made a plain call in the compiled script. A tail call of a local function or an upvalue stays what it is, for
-a script may recur that way without end. The two instructions differ in nothing but that.
+In Redis, built-ins are C functions. A tail call such as `return redis.call(...)` keeps the script's frame,
+and an error names its line. Shoal's built-ins are Lua functions, so a tail call would replace that frame.
+
+The rule: a tail call of a function just loaded from a table or global (`redis.call`, `s:rep`, `error`) is
+patched into a plain call. Tail calls of locals and upvalues stay, because scripts may use them for unbounded
+recursion. The two instructions are otherwise equivalent.
 
 Source: the format of Lua 5.1's precompiled chunks, and its instruction set.
 """
@@ -25,15 +25,15 @@ _NIL, _BOOLEAN, _NUMBER, _STRING = 0, 1, 3, 4
 
 
 def keep_frames(dumped: bytes) -> bytes:
-    """The precompiled chunk with its tail calls of built-in functions made plain."""
+    """Return the precompiled chunk with its tail calls of built-in functions patched."""
     chunk = bytearray(dumped)
     size_t = chunk[8]
-    _Walk(chunk, size_t).function(_HEADER_BYTES)
+    _ChunkPatcher(chunk, size_t).function(_HEADER_BYTES)
     return bytes(chunk)
 
 
-class _Walk:
-    """Walks over the functions of a chunk; each method returns the position behind what it walked over."""
+class _ChunkPatcher:
+    """Traverses a chunk's functions. Methods that skip a structure return the position after it."""
 
     def __init__(self, chunk: bytearray, size_t: int) -> None:
         self.chunk = chunk
@@ -58,10 +58,10 @@ class _Walk:
 
     def instructions(self, at: int, count: int) -> None:
         for index in range(count):
-            place = at + 4 * index
-            instruction = self.number(place)
+            offset = at + 4 * index
+            instruction = self.number(offset)
             if instruction & _OPCODE == _TAIL_CALL and self._is_from_table(at, index, instruction):
-                self.chunk[place] = self.chunk[place] & ~_OPCODE | _CALL
+                self.chunk[offset] = self.chunk[offset] & ~_OPCODE | _CALL
 
     def _is_from_table(self, at: int, index: int, call: int) -> bool:
         """Whether the function called was put into its register by an access to a table."""

@@ -1,4 +1,4 @@
--- The functions of Lua that belong to no library, as far as they are not harmless as they are.
+-- Safe replacements for those of Lua's base functions that the sandbox cannot expose directly.
 
 local errors, tables, compiling, string_library, is_killed = ...
 
@@ -16,7 +16,7 @@ local RESULTS_MAX = 1000000
 
 local functions = {}
 
--- The count of results overflows in C where the ends are far apart.
+-- In C, the number of results overflows if the bounds are far apart.
 function functions.unpack(...)
     local list, first, last = ...
     first, last = tonumber(first) or 1, tonumber(last) or (type(list) == "table" and #list) or 0
@@ -36,25 +36,25 @@ function functions.rawset(...)
 end
 
 function functions.rawget(...)
-    local shown = contents[(...)]
-    if shown then
-        return rawget(shown, select(2, ...))
+    local target = contents[(...)]
+    if target then
+        return rawget(target, select(2, ...))
     end
     return rawget(...)
 end
 
 function functions.next(...)
-    local shown = contents[(...)]
-    if shown then
-        return next(shown, select(2, ...))
+    local target = contents[(...)]
+    if target then
+        return next(target, select(2, ...))
     end
     return next(...)
 end
 
 function functions.pairs(...)
-    local shown = contents[(...)]
-    if shown then
-        return pairs(shown)
+    local target = contents[(...)]
+    if target then
+        return pairs(target)
     end
     return pairs(...)
 end
@@ -102,7 +102,7 @@ function functions.load(reader, name)
     return in_environment(load(source_only, name or "=(load)"))
 end
 
--- Collecting is harmless; switching the collector off or down is not.
+-- Scripts may run the collector, but not stop or tune it.
 function functions.collectgarbage(option, ...)
     if option == nil or option == "collect" or option == "count" or option == "step" then
         return collectgarbage(option or "collect", ...)

@@ -7,8 +7,8 @@ local select, sub = select, string.sub
 local tonumber, type = host.tonumber, type
 
 local WORD = 4294967296
--- Added to a number it leaves the low 32 bits of its nearest integer in the low bits of the sum's mantissa. Sums
--- that are no integers of 53 bits come from numbers too great for that; there, too, the mantissa's bits count.
+-- Adding this puts the low 32 bits of the nearest integer into the low bits of the mantissa. For larger
+-- numbers the sum is not a 53-bit integer, but the mantissa's bits still decide the result.
 local ROUNDING = 6755399441055744
 local LEAST, GREATEST = 2 ^ 52, 2 ^ 53
 

@@ -43,7 +43,7 @@ local function encode_number(number, settings)
     return format("%." .. settings.precision .. "g", number)
 end
 
--- The length of an array; nil for what becomes an object.
+-- Returns the length of an array, or nil if the table is encoded as an object.
 local function array_length(value, settings)
     local greatest, count = 0, 0
     for key in next, value do
@@ -147,7 +147,7 @@ local function hex4(text, at)
     return digits and tonumber(digits, 16)
 end
 
--- The character a \u escape at this place stands for and where it ends; nil for none.
+-- Decodes a \u escape. Returns the character and the next position, or nil if it is invalid.
 local function unicode_escape(text, at)
     local code = hex4(text, at + 2)
     if not code then
@@ -163,7 +163,7 @@ local function unicode_escape(text, at)
     return utf8(code), at + 6
 end
 
--- A token is its kind, its value (an error's is its text), its place, and the place behind it.
+-- A token is four values: its kind, its value or error text, its position and the next position.
 local function string_token(text, start)
     local parts = {}
     local at = start + 1
@@ -194,7 +194,7 @@ local function string_token(text, start)
     end
 end
 
--- The longest number at this place, as C's strtod reads it.
+-- Reads the longest number at this position, as C's strtod does.
 local function number_token(text, start)
     local sign, rest = match(text, "^([+-]?)()", start)
     local word = lower(match(text, "^%a*", rest))
@@ -204,7 +204,7 @@ local function number_token(text, start)
     elseif sub(word, 1, 3) == "inf" then
         value, stop = 1 / 0, rest + 3
     elseif sub(word, 1, 3) == "nan" then
-        value, stop = -(0 / 0), rest + 3  -- 0 / 0 itself has a sign where processors are of x86
+        value, stop = -(0 / 0), rest + 3  -- on x86, 0 / 0 has its sign bit set
     elseif find(text, "^0[xX]%.?%x", rest) then
         local digits = match(text, "^0[xX]%x*%.?%x*", rest)
         digits = digits .. (match(text, "^[pP][+-]?%d+", rest + #digits) or "")

@@ -1,4 +1,4 @@
--- MessagePack: cmsgpack.pack and unpack, byte for byte as the C library of that name.
+-- MessagePack, compatible byte for byte with the C library cmsgpack.
 
 local host = ...
 
@@ -8,7 +8,7 @@ local next, pairs, unpack, tostring = next, pairs, unpack, tostring
 local pack_double, unpack_double = host.pack_double, host.unpack_double
 local pack_float, unpack_float = host.pack_float, host.unpack_float
 
--- Deeper tables become nil, so that one that holds itself comes to an end.
+-- Deeper tables become nil, so that packing a cyclic table terminates.
 local DEPTH_MAX = 16
 
 -- An unsigned integer below 2^(8 * size), the most significant byte first.
@@ -53,7 +53,7 @@ local function pack_integer(number)
     elseif number >= -2147483648 then
         return "\210" .. big_endian(4294967296 + number, 4)
     end
-    -- two's complement in two halves, for a double holds 53 bits only
+    -- Two's complement in two halves, because a double holds only 53 bits.
     local low = number % 4294967296
     return "\211" .. big_endian((number - low) / 4294967296 % 4294967296, 4) .. big_endian(low, 4)
 end
@@ -252,7 +252,7 @@ local function text_argument(value, name)
     return value
 end
 
--- Up to `limit` values from an offset on; with a limit, where the next begins comes first, -1 at the end.
+-- Unpacks up to `limit` values. With a limit, the first result is the next offset, or -1 at the end.
 local function unpack_many(data, limit, offset)
     if limit < 0 or offset < 0 then
         error("Invalid request to unpack with offset of " .. offset .. " and limit of " .. #data .. ".")

@@ -1,5 +1,5 @@
--- From source to a function in a script's environment. Bytecode could be made to break the interpreter; only
--- source is taken.
+-- Compiles source into a function in the sandbox. Bytecode is rejected, because crafted bytecode can break
+-- the interpreter.
 
 local host, environment = ...
 
@@ -17,7 +17,7 @@ local function in_environment(chunk, message)
     return chunk, message
 end
 
--- A script; the host looks at its instructions and may change some.
+-- Compiles a script. The host inspects its bytecode and may patch it.
 local function compile(source, name)
     if is_bytecode(source) then
         return nil, "bad code in precompiled chunk"
@@ -29,7 +29,7 @@ local function compile(source, name)
     return in_environment(chunk, message)
 end
 
--- What a script finds under a global name.
+-- Returns a global as scripts see it.
 local function global(name)
     return environment[name]
 end

@@ -1,15 +1,17 @@
--- The library of that name. Each coroutine that runs within another takes of the C stack, of which Lua keeps no
--- account; so we do. Each counts its instructions by itself, anew each time it is resumed, so after so many of
--- these somebody looks up as well. It is watched only while it runs: Lua keeps what watches one that is gone.
+-- The `coroutine` library.
+--
+-- Each nested coroutine uses C stack space that Lua does not track, so nesting is limited here. A coroutine's
+-- instruction count restarts on every resume, so resumes also trigger polls. Its hook is set only while it
+-- runs, because Lua would leak the hook of a collected coroutine.
 
 local watch = ...
 
 local error, create, resume, status, type = error, coroutine.create, coroutine.resume, coroutine.status, type
 
 local NESTED_COROUTINES_MAX = 150
-local RESUMED_BETWEEN_LOOKS = 50
+local RESUMES_PER_POLL = 50
 
-local nested, resumed_since_look = 0, 0
+local nested, resumes_since_poll = 0, 0
 
 local function leave(thread, ...)
     watch.unwatch(thread)
@@ -20,13 +22,13 @@ end
 local function enter(...)
     local thread = ...
     if type(thread) ~= "thread" or status(thread) ~= "suspended" then
-        return resume(...) -- which says what is wrong
+        return resume(...) -- let Lua report the error
     elseif nested >= NESTED_COROUTINES_MAX then
         return false, "C stack overflow"
     end
-    resumed_since_look = resumed_since_look + 1
-    if resumed_since_look == RESUMED_BETWEEN_LOOKS then
-        resumed_since_look = 0
+    resumes_since_poll = resumes_since_poll + 1
+    if resumes_since_poll == RESUMES_PER_POLL then
+        resumes_since_poll = 0
         watch.look_up()
     end
     nested = nested + 1
@@ -36,7 +38,7 @@ end
 
 local function resumed(ok, ...)
     if not ok then
-        error((...), 3) -- at the place of whoever called the coroutine
+        error((...), 3) -- at the position of the coroutine's caller
     end
     return ...
 end
@@ -55,7 +57,7 @@ local functions = {
     end,
 }
 
--- A run begins, and nothing is nested.
+-- Called at the start of each run.
 local function begin()
     nested = 0
 end

@@ -1,6 +1,6 @@
--- The debugger's eyes: it stops a script at its lines, and shows what is there.
+-- The Lua side of the debugger: it stops a script at lines and inspects the stack.
 --
--- What the person at the other end wants is understood by the host. Here is only what takes a look into the stack.
+-- The host parses the user's commands.
 
 local host, errors, watch, compiling, redis = ...
 
@@ -12,11 +12,11 @@ local compile, error_table, plain_error = compiling.compile, errors.error_table,
 
 local SCRIPT, SNIPPET = "@user_script", "@ldb_eval"
 local DEPTH_MAX = 10
-local LINES_BETWEEN_LOOKS = 2000
+local LINES_PER_POLL = 2000
 
 local show
 
--- A table as a list if it is one, otherwise as pairs.
+-- Formats a table as a list if it is one, otherwise as pairs.
 local function show_table(value, depth)
     local list, pairs, expected, is_list = {}, {}, 1, true
     for key, element in next, value do
@@ -28,7 +28,7 @@ local function show_table(value, depth)
     return "{" .. concat(is_list and list or pairs, "; ") .. "}"
 end
 
--- A value as a person reads it.
+-- Formats a value for display.
 function show(value, depth)
     if depth == DEPTH_MAX then
         return "<max recursion level reached! Nested table?>"
@@ -46,13 +46,13 @@ function show(value, depth)
     return '"' .. gsub(tostring(value), ": ", "@", 1) .. '"'
 end
 
--- The levels of the script's own functions, as getinfo counts for the hook's helpers.
+-- Whether a stack level, counted from the caller, belongs to the script.
 local function is_script(level)
     local info = getinfo(level + 1, "S")
     return info and info.source == SCRIPT
 end
 
--- The value of a local variable of the innermost function that has one of this name.
+-- Prints the innermost local variable with this name.
 local function print_variable(name)
     local level = 3
     while getinfo(level, "S") do
@@ -75,7 +75,7 @@ local function print_variable(name)
     host.debug_note("No such variable.")
 end
 
--- All local variables of the function that was stopped.
+-- Prints all local variables of the stopped function.
 local function print_variables()
     local position, count = 1, 0
     local name, value = getlocal(3, position)
@@ -92,7 +92,7 @@ local function print_variables()
     end
 end
 
--- Who called whom, the innermost first.
+-- Prints the call stack, innermost first.
 local function trace()
     local level = 3
     local info = getinfo(level, "Snl")
@@ -105,8 +105,8 @@ local function trace()
     end
 end
 
--- Run a piece of code, an expression or a statement, apart from the script. It gets a thread of its own, for Lua
--- calls no hook within a hook, and a piece that never ends could not be ended.
+-- Evaluates an expression or statement. It runs in its own coroutine, because Lua calls no hook inside a hook
+-- and an endless loop could not be killed.
 local function evaluate(code)
     local chunk = compile("return " .. code, SNIPPET)
     local message
@@ -125,14 +125,14 @@ local function evaluate(code)
     host.debug_note(ok and "<retval> " .. show(value, 0) or "<error> " .. tostring(value))
 end
 
-local lines_left = LINES_BETWEEN_LOOKS
+local lines_left = LINES_PER_POLL
 
--- Called at each line, and looks up for those who wait after so many. A hook that counts instructions would
--- count its own as well, and be due when it cannot be called.
+-- Called at each line, and polls the host periodically. A count hook would also count this hook's
+-- instructions, and become due while it cannot be called.
 local function hook(_, line)
     lines_left = lines_left - 1
     if lines_left == 0 then
-        lines_left = LINES_BETWEEN_LOOKS
+        lines_left = LINES_PER_POLL
         local killed = host.look_up()
         if killed then
             error(error_table(killed), 0)
@@ -173,7 +173,7 @@ function redis.debug(...)
     host.debug_say(concat(shown, ", "))
 end
 
--- From now on the next script is debugged, or no script is.
+-- Turns debugging on or off.
 return function(on)
     if on then
         sethook(hook, "l")

@@ -1,5 +1,5 @@
--- What Lua 5.1 offers and later versions took away, for `lua-enable-deprecated-api`. Only what belongs to scripts
--- can be looked at and changed by it.
+-- The functions that Lua removed after 5.1, for `lua-enable-deprecated-api`. They can inspect and change only
+-- a script's own functions.
 
 local errors, tables, environment = ...
 
@@ -8,7 +8,7 @@ local newproxy, rawset, setfenv, setmetatable, type = newproxy, rawset, setfenv,
 
 local functions = {}
 
--- A script's own function, given as such or as a level of the stack; nil for any other.
+-- Resolves a function or stack level. The result is false or nil unless it is the script's own.
 local function own_function(given)
     local info
     if type(given) == "number" then
@@ -34,7 +34,7 @@ function functions.setfenv(given, fields)
     return setfenv(found, fields)
 end
 
--- A finalizer would run in the midst of whatever allocates memory, and no look interrupts it: none is kept.
+-- Finalizers are dropped: they would run during any allocation, where no hook can interrupt them.
 local without_finalizer = {
     __metatable = false,
     __newindex = function(metatable, name, value)

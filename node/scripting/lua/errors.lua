@@ -1,18 +1,17 @@
--- Errors: how they look, and the place in the script that they name.
+-- Error formats and source positions.
 --
--- Errors of the sandbox's own files begin with "lib:"; `locate` puts the place in the script there instead, as
--- if the function were built in.
+-- Errors from the sandbox's own files start with "lib:". `locate` replaces that with the position in the
+-- script, as if the function were built in.
 
 local tostring, type = tostring, type
 local find, gsub, match, reverse, sub = string.find, string.gsub, string.match, string.reverse, string.sub
 local getinfo = debug.getinfo
 
--- A text without the line breaks that it begins with.
-local function without_first_breaks(text)
+local function strip_leading_breaks(text)
     return (gsub(text, "^[\r\n]+", ""))
 end
 
--- An error as a table: the code first, then the text. `message` may bring its code, behind a "-".
+-- Builds an error table. A `message` that starts with "-" has its own code; otherwise the code is ERR.
 local function error_table(message)
     local code, text = "ERR", message
     if sub(message, 1, 1) == "-" then
@@ -23,16 +22,16 @@ local function error_table(message)
             text = sub(message, 2)
         end
     end
-    -- The last ones are the first of the text read backwards: a pattern that ends with them would be tried at
-    -- each line break of the text, and for each of these at all that follow.
-    return { err = code .. " " .. reverse(without_first_breaks(reverse(without_first_breaks(text)))) }
+    -- Trailing line breaks are stripped from the reversed text. A pattern anchored at the end would take
+    -- quadratic time.
+    return { err = code .. " " .. reverse(strip_leading_breaks(reverse(strip_leading_breaks(text)))) }
 end
 
 local function is_ours(info)
     return info.source == "=lib"
 end
 
--- The first level of the script's own code at or above this one, as getinfo counts for the function that asks.
+-- Returns the first stack level at or above `level` that is script code, counted from the caller.
 local function script_level(level)
     level = level + 1
     local info = getinfo(level, "S")
@@ -43,8 +42,8 @@ local function script_level(level)
     return info and level - 1
 end
 
--- A message of ours as a built-in function would have put it: with the caller's place and name for it.
--- To be called by an error handler.
+-- Rewrites a sandbox error as a built-in function would report it, with the caller's position and the name
+-- that the caller used. Must be called from an error handler.
 local function locate(message)
     local text = match(message, "^lib:%d+: (.*)$")
     if not text then
@@ -84,7 +83,7 @@ local function locate(message)
     return text
 end
 
--- What a script ended with, as a table that knows where.
+-- An error handler that returns an error table with its source and line.
 local function describe_error(err)
     if type(err) == "string" then
         err = locate(err)
@@ -100,7 +99,8 @@ local function describe_error(err)
     return err
 end
 
--- An error that is a table arrives as its text, as it did before errors were tables.
+-- An error handler for pcall. It turns an error table into its text, as scripts written before Redis 7
+-- expect.
 local function plain_error(err)
     if type(err) == "string" then
         return locate(err)

@@ -1,4 +1,4 @@
--- Libraries of functions.
+-- Loads function libraries, for FUNCTION LOAD.
 
 local host, errors, tables, compiling, shared, redis, begin, nonexistent = ...
 
@@ -6,8 +6,8 @@ local concat, error, ipairs, next, pairs, select = table.concat, error, ipairs, 
 local setfenv, setmetatable, sub, tostring, type, xpcall = setfenv, setmetatable, string.sub, tostring, type, xpcall
 local error_table, describe_error = errors.error_table, errors.describe_error
 
--- While a library is loaded it sees the `redis` table below and nothing else; what it defines then sees
--- all that scripts see. Both are the contents of one and the same environment.
+-- While a library loads, it sees only a reduced `redis` table. Its functions later see the full API. Both use
+-- one environment, whose contents are swapped.
 local function_contents = {}
 for name, value in pairs(shared) do
     function_contents[name] = value
@@ -122,7 +122,7 @@ local function_environment = setmetatable({}, function_access)
 tables.contents[function_environment] = function_contents
 function_contents._G = function_environment
 
--- Runs a library's code; the functions it registers, in order, or "!" and what went wrong.
+-- Runs a library's code. Returns its functions in order, or "!" and an error text.
 local function load_library(source, name)
     local chunk, message = compiling.compile(source, name)
     if not chunk then

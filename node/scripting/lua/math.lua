@@ -1,4 +1,4 @@
--- The library of that name; the random numbers are the server's.
+-- The `math` library. Random numbers come from the host.
 
 local pick, host = ...
 

@@ -1,11 +1,11 @@
--- Pattern matching in Lua, for patterns that may take very long.
+-- An interruptible pattern matcher, written in Lua.
 --
--- Lua's own matcher is C code that tries every way to divide a string among the repetitions of a pattern, and
--- nothing interrupts it: `find` with four of them may hold a node for hours. So where the count of steps could
--- become great, the match is made here: slower, but counted and interrupted as any other code of a script.
+-- Lua's own matcher backtracks in C, where nothing can interrupt it: `find` with four repetitions can block a
+-- node for hours. So potentially expensive matches run here. This is slower, but the hook can interrupt it
+-- like any other script code.
 --
--- A pattern becomes a list of items: a set of bytes with its repetition, or one of the others below. Results
--- and errors are those of the C functions.
+-- A pattern compiles to a list of items, most of them a set of bytes with a quantifier. Results and errors
+-- match those of the C functions.
 
 local byte, char, find, gsub = string.byte, string.char, string.find, string.gsub
 local match, sub, concat = string.match, string.sub, table.concat
@@ -14,7 +14,7 @@ local error, select, tostring, type, unpack = error, select, tostring, type, unp
 local CAPTURES_MAX = 32
 local UNFINISHED, POSITION = -1, -2
 
--- The bytes that a class such as `%a`, `[^x-z]` or `.` stands for; `sets` are those made so far.
+-- Returns the bytes that a class such as `%a`, `[^x-z]` or `.` matches. `sets` is a cache.
 local function set_of(class, sets)
     local set = sets[class]
     if not set then
@@ -29,7 +29,7 @@ local function set_of(class, sets)
     return set
 end
 
--- Where a class that begins here ends.
+-- Returns the position after the class that starts at `at`.
 local function class_end(pattern, at)
     local first = sub(pattern, at, at)
     at = at + 1
@@ -53,7 +53,7 @@ local function class_end(pattern, at)
     return at
 end
 
--- The item that begins here, and where the next one does.
+-- Returns the item at `at` and the next position.
 local function next_item(pattern, at, sets)
     local first, two = sub(pattern, at, at), sub(pattern, at, at + 1)
     if first == "(" then
@@ -189,7 +189,7 @@ local function referred(state, at, item)
     end
 end
 
--- Where a match of the items from `index` on ends that begins here; nil if there is none.
+-- Matches the items from `index` at position `at`. Returns the end of the match, or nil.
 function try(state, index, at)
     local items, text = state.items, state.text
     while true do
@@ -256,7 +256,7 @@ local function new_state(text, pattern, has_anchors)
     return { text = text, items = compile(pattern, has_anchors), level = 0, starts = {}, sizes = {} }
 end
 
--- The first match at or behind `at`: where it starts and ends.
+-- Returns the start and end of the first match at or after `at`.
 local function search(state, at)
     repeat
         state.level = 0
@@ -311,7 +311,6 @@ function functions.gmatch(text, pattern)
     end
 end
 
--- What a match is replaced by.
 local function replacement(state, start, stop, with)
     local value
     if type(with) == "string" then

@@ -1,25 +1,25 @@
--- Tables that all scripts share are shown through empty stand-ins that refuse every change: Lua 5.1 knows no
--- read-only tables, and a script that could alter `string.format` would reach into every later script.
+-- Scripts see shared tables through empty proxies that reject writes. Lua 5.1 has no read-only tables, and a
+-- script that replaced `string.format` would affect every later script.
 
 local errors = ...
 
 local error, setmetatable = error, setmetatable
 local error_table = errors.error_table
 
--- What a stand-in shows.
+-- Maps each proxy to its real table.
 local contents = setmetatable({}, { __mode = "k" })
 
 local function refuse_change()
     error("Attempt to modify a readonly table")
 end
 
-local function readonly(shown, fallback)
-    local stand_in = {}
-    contents[stand_in] = shown
+local function readonly(target, fallback)
+    local proxy = {}
+    contents[proxy] = target
     if fallback then
-        setmetatable(shown, { __index = fallback })
+        setmetatable(target, { __index = fallback })
     end
-    return setmetatable(stand_in, { __index = shown, __newindex = refuse_change })
+    return setmetatable(proxy, { __index = target, __newindex = refuse_change })
 end
 
 local function refuse_if_readonly(value)
@@ -33,6 +33,6 @@ return {
     refuse_change = refuse_change,
     readonly = readonly,
     refuse_if_readonly = refuse_if_readonly,
-    -- Metatables of userdata, which must not come by a finalizer.
+    -- The metatables of userdata, which must not get a finalizer.
     without_finalizers = setmetatable({}, { __mode = "k" }),
 }

@@ -1,4 +1,4 @@
--- The table by which a script asks for commands and speaks to the server.
+-- The `redis` table: the API through which scripts run commands.
 
 local host, errors, replies = ...
 
@@ -6,7 +6,7 @@ local concat, error, floor, select = table.concat, error, math.floor, select
 local sub, tonumber, tostring, type = string.sub, tonumber, tostring, type
 local call, error_table, received = host.call, errors.error_table, replies.received
 
-local WORDS_MAX = 1000
+local ARGUMENTS_MAX = 1000
 
 local redis = {
     REDIS_VERSION = host.version,
@@ -22,13 +22,13 @@ local redis = {
     REPL_ALL = 3,
 }
 
-local NO_WORDS = "Please specify at least one argument for this redis lib call"
+local NO_ARGUMENTS = "Please specify at least one argument for this redis lib call"
 
 function redis.pcall(...)
     local count = select("#", ...)
     if count == 0 then
-        return error_table(NO_WORDS)
-    elseif count > WORDS_MAX then
+        return error_table(NO_ARGUMENTS)
+    elseif count > ARGUMENTS_MAX then
         return received(host.call_many(count, { ... }))
     end
     return received(call(...))
@@ -37,10 +37,10 @@ end
 function redis.call(...)
     local count = select("#", ...)
     if count == 0 then
-        error(error_table(NO_WORDS), 0)
+        error(error_table(NO_ARGUMENTS), 0)
     end
     local reply, has_parts, values
-    if count > WORDS_MAX then
+    if count > ARGUMENTS_MAX then
         reply, has_parts, values = host.call_many(count, { ... })
     else
         reply, has_parts, values = call(...)

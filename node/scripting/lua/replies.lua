@@ -1,4 +1,4 @@
--- Replies: what Redis says becomes Lua values, and what a script returns becomes a reply.
+-- Converts between replies and Lua values. The Python side is `conversion.py`.
 
 local errors, tables = ...
 
@@ -7,7 +7,7 @@ local error_table, contents = errors.error_table, tables.contents
 
 local REPLY_DEPTH_MAX = 150
 
--- A reply with parts comes as a string of marks, one per value in Redis's own order, and the values themselves.
+-- Builds a nested reply from a string of type marks, in RESP order, and a flat table of values.
 local function build(marks, values)
     local mark_at, value_at = 0, 0
     local function one()
@@ -61,8 +61,8 @@ local function build(marks, values)
     return one()
 end
 
--- The other way: what a script returned as marks and values.
-local function take_apart(value, marks, values, depth)
+-- The reverse: flattens a script's result into marks and values.
+local function flatten(value, marks, values, depth)
     local kind = type(value)
     if kind == "string" then
         marks[#marks + 1] = "s"
@@ -121,8 +121,8 @@ local function take_apart(value, marks, values, depth)
     if type(field) == "table" then
         marks[#marks + 1] = "{"
         for key, item in next, contents[field] or field do
-            take_apart(key, marks, values, depth + 1)
-            take_apart(item, marks, values, depth + 1)
+            flatten(key, marks, values, depth + 1)
+            flatten(item, marks, values, depth + 1)
         end
         marks[#marks + 1] = "}"
         return
@@ -131,7 +131,7 @@ local function take_apart(value, marks, values, depth)
     if type(field) == "table" then
         marks[#marks + 1] = "<"
         for key in next, contents[field] or field do
-            take_apart(key, marks, values, depth + 1)
+            flatten(key, marks, values, depth + 1)
         end
         marks[#marks + 1] = ">"
         return
@@ -140,14 +140,14 @@ local function take_apart(value, marks, values, depth)
     local n = 1
     local item = rawget(value, 1)
     while item ~= nil do
-        take_apart(item, marks, values, depth + 1)
+        flatten(item, marks, values, depth + 1)
         n = n + 1
         item = rawget(value, n)
     end
     marks[#marks + 1] = "]"
 end
 
--- The commonest reply of a write, OK, comes as true, which stands for nothing else; any other without parts as it is.
+-- Decodes a reply from the host. A bare `true` means OK, the most common reply. Other scalars are unchanged.
 local function received(reply, has_parts, values)
     if not has_parts then
         return reply == true and { ok = "OK" } or reply
@@ -159,4 +159,4 @@ local function received(reply, has_parts, values)
     return build(reply, values)
 end
 
-return { received = received, take_apart = take_apart }
+return { received = received, flatten = flatten }

@@ -1,17 +1,17 @@
--- The way in: a script or function is run, and what it returns or ends with comes out.
+-- Runs a script or function and passes its result or error to the host.
 
 local shared, errors, replies, begin, is_killed = ...
 
 local concat, rawget, select, tostring = table.concat, rawget, select, tostring
 local type, unpack, xpcall = type, unpack, xpcall
-local describe_error, take_apart = errors.describe_error, replies.take_apart
+local describe_error, flatten = errors.describe_error, replies.flatten
 
 local RESULTS_MAX = 1000
 
--- A single value comes back as it is. Parts come as marks and the values they stand for, as a table if there
--- are many; an error as "!" with all that is known of it.
+-- A scalar is returned directly. A table becomes marks and values, and the values go in a table if there are
+-- many. An error becomes "!" and its details.
 local function finished(ok, value)
-    if ok and is_killed() then -- and caught the error
+    if ok and is_killed() then -- the script caught the kill error
         ok, value = false, errors.error_table(is_killed())
     end
     if ok then
@@ -20,10 +20,10 @@ local function finished(ok, value)
         end
         local status = rawget(value, "ok")
         if type(status) == "string" and type(rawget(value, "err")) ~= "string" then
-            return "+", false, status -- as `take_apart` has it, at a tenth of the cost
+            return "+", false, status -- a fast path for `flatten`
         end
         local marks, values = {}, {}
-        take_apart(value, marks, values, 0)
+        flatten(value, marks, values, 0)
         if #values > RESULTS_MAX then
             return concat(marks), true, values
         end
@@ -42,7 +42,7 @@ local function finished(ok, value)
         rawget(err, "ignore_error_stats_update") == true
 end
 
--- The words of a call as keys and arguments. There may be too many to be passed one by one: then as `many`.
+-- Splits the arguments into KEYS and ARGV. If there are too many for the stack, they are in `many`.
 local function split(key_count, many, ...)
     if key_count == 0 then
         return {}, many or { ... }
@@ -58,7 +58,7 @@ local function split(key_count, many, ...)
     return keys, arguments
 end
 
--- What runs a script, to be called with its words.
+-- Wraps a script in a function that the host calls with its arguments.
 local function script_runner(script)
     return function(...)
         begin()
@@ -67,7 +67,7 @@ local function script_runner(script)
     end
 end
 
--- What runs a function of a library.
+-- The same for a library function.
 local function function_runner(callback)
     return function(...)
         begin()

@@ -1,7 +1,7 @@
--- What a script sees, and the way in and out of it.
+-- Assembles the environment of scripts and returns the entry points for the host.
 --
--- The environment is made from an allow-list, never by removing what is known to be dangerous: each file of this
--- folder makes a library of it, or a tool that the others share.
+-- The environment is built from an allow-list, never by removing known dangers. Each other file in this
+-- folder provides one library or a shared utility.
 
 local host, files = ...
 
@@ -16,12 +16,12 @@ local function nonexistent(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
 end
 
--- What all scripts share, and the stand-in by which they see it.
+-- The globals of all scripts, and the read-only proxy through which they see them.
 local shared = {}
 local environment = tables.readonly(shared, nonexistent)
 shared._G = environment
 
--- The functions of a library of Lua's that are named, no others.
+-- Copies only the named functions of a standard library.
 local function pick(library, names)
     local picked = {}
     for name in names:gmatch("%S+") do
@@ -30,7 +30,7 @@ local function pick(library, names)
     return picked
 end
 
--- What the libraries share. A double's sign would be lost on a zero that crosses the border.
+-- Utilities for the libraries. Negative zero is handled here, because it loses its sign on the way to Python.
 local tools = {
     tonumber = tonumber,
     contents = tables.contents,
@@ -100,7 +100,7 @@ end
 local running = files.running(shared, errors, replies, begin, watch.is_killed)
 local load_library = files.functions(host, errors, tables, compiling, shared, redis, begin, nonexistent)
 
--- A script, ready to run; nil and why if it is none.
+-- Returns a runnable script, or nil and an error text.
 local function compile(source, name)
     local script, message = compiling.compile(source, name)
     if script then
@@ -109,7 +109,7 @@ local function compile(source, name)
     return nil, message
 end
 
--- The functions a library registers, ready to run; "!" and what went wrong.
+-- Returns a library's runnable functions, or "!" and an error text.
 local function load_functions(source, name)
     local callbacks, message = load_library(source, name)
     if callbacks == "!" then

@@ -1,4 +1,4 @@
--- The library of that name, without what would take the C stack or the processor for good.
+-- The `string` library, guarded against C stack overflows and calls that cannot be interrupted.
 
 local pick, patterns, is_ours = ...
 
@@ -7,14 +7,14 @@ local byte, getinfo, getmetatable, gsub, huge = string.byte, debug.getinfo, getm
 
 local CARET = byte("^")
 
--- What Lua's own matcher may take at most: seconds. And how many repetitions may be in a pattern, for each
--- takes of the C stack while what follows it is matched.
+-- The limits for Lua's own matcher: a few seconds' worth of steps, and a number of repetitions, because each
+-- one uses C stack space.
 local STEPS_MAX, REPETITIONS_MAX = 1e9, 200
 local SHORT = 16
 
 local functions = pick(string, "byte char format len lower rep reverse sub upper")
 
--- Whether matching could take longer than that: every repetition multiplies the ways to divide the string.
+-- Whether a match could exceed these limits. Each repetition multiplies the ways to split the string.
 local function is_costly(text, pattern)
     if #text <= SHORT and #pattern <= SHORT then
         return false
@@ -24,18 +24,18 @@ local function is_costly(text, pattern)
     return (#text) ^ exponent * 2 ^ options > STEPS_MAX or repetitions + options > REPETITIONS_MAX
 end
 
--- A function of the library that is done by `patterns` where that is wiser and its arguments are sound; the
--- third of them and the fourth are made what the other expects.
-local function guarded(name, arranged)
-    local f, careful = string[name], patterns[name]
+-- Wraps a library function so that costly calls with valid arguments use `patterns`. `normalize` validates
+-- and converts the third and fourth arguments.
+local function guarded(name, normalize)
+    local f, interruptible = string[name], patterns[name]
     return function(...)
         local text, pattern, third, fourth = ...
         if (type(text) == "string" or type(text) == "number") and type(pattern) == "string" then
             text = tostring(text)
             if is_costly(text, pattern) then
-                local is_sound, a, b = arranged(third, fourth)
-                if is_sound then
-                    return careful(text, pattern, a, b)
+                local is_valid, a, b = normalize(third, fourth)
+                if is_valid then
+                    return interruptible(text, pattern, a, b)
                 end
             end
         end
@@ -43,13 +43,13 @@ local function guarded(name, arranged)
     end
 end
 
-local function from_place(init, plain)
+local function start_position(init, plain)
     local place = init == nil and 1 or tonumber(init)
     return place and not plain, place and floor(place)
 end
 
-functions.find = guarded("find", from_place)
-functions.match = guarded("match", from_place)
+functions.find = guarded("find", start_position)
+functions.match = guarded("match", start_position)
 functions.gmatch = guarded("gmatch", function()
     return true
 end)
@@ -76,12 +76,12 @@ local rep = string.rep
 function functions.rep(...)
     if (...) == "" then
         local count = tonumber((select(2, ...)))
-        return rep("", count and 0 or (select(2, ...))) -- nothing, however often
+        return rep("", count and 0 or (select(2, ...))) -- avoids a long loop in C
     end
     return rep(...)
 end
 
--- Strings keep the library itself behind their methods: it is not to be seen, and quicker than a stand-in.
+-- String methods use the real table. Scripts cannot reach it, and it is faster than a proxy.
 getmetatable("").__index = functions
 
 return functions

@@ -1,4 +1,4 @@
--- Binary structures: struct.pack, unpack and size, as the C library of that name on a 64-bit machine.
+-- struct.pack, unpack and size, compatible with the C library `struct` on a 64-bit machine.
 
 local host = ...
 
@@ -17,7 +17,7 @@ local function bad_argument(position, name, expected, value)
     )
 end
 
--- The bits two numbers below 256 have in common.
+-- The bitwise AND of two numbers below 256.
 local function common_bits(a, b)
     local common, place = 0, 1
     while a > 0 and b > 0 do
@@ -29,8 +29,8 @@ local function common_bits(a, b)
     return common
 end
 
--- Reads a format item by item: kind, size, and what `pack` and `unpack` have to know besides. What changes
--- the order of bytes or the alignment is, like a space, an item of no size.
+-- Returns an iterator over a format's (kind, size) items, a padding function and the current settings. Byte
+-- order and alignment options, like spaces, are items of size 0.
 local function reader(format, refuse)
     local at = 1
     local state = { little = true, align = 1 }
@@ -96,8 +96,7 @@ local function reader(format, refuse)
     return next_item, padding, state
 end
 
--- The two's complement of a whole number, the least significant byte first. What is wider than 64 bits
--- is filled with zeros, as a C shift leaves it.
+-- Encodes an integer in little-endian two's complement. Bytes beyond 64 bits are zero, as after a C shift.
 local function integer_bytes(number, size)
     number = number < 0 and -floor(-number) or floor(number)
     -- Beyond 64 bits, this is what C's conversion gives on x86-64.
@@ -226,7 +225,7 @@ local function unpack_struct(format, data, start)
         offset = floor(number) - 1
     end
     if offset < -1 then
-        offset = #data + 1 -- unsigned, it is far behind the end
+        offset = #data + 1 -- as an unsigned number, it is far past the end
     elseif offset < 0 then
         error("bad argument #3 to 'unpack' (offset must be 1 or greater)")
     end
@@ -293,7 +292,7 @@ local function size_of(format)
         bad_argument(1, "size", "string", format)
     end
     local next_item, padding = reader(tostring(format), function(kind)
-        if find(kind, "%W") then -- letters are passed over
+        if find(kind, "%W") then -- unknown letters are ignored
             error("bad argument #1 to 'size' (invalid format option '" .. kind .. "')")
         end
     end)

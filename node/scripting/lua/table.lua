@@ -1,4 +1,4 @@
--- The library of that name. One of its functions would move elements without end.
+-- The `table` library. `insert` is guarded, because a very negative position would loop for a long time.
 
 local pick, tables = ...
 

@@ -1,11 +1,11 @@
--- Looking up from a long computation: whether others want the node, or somebody wants the script to end.
+-- Polls the host during a long script, so that the server can do other work or kill the script.
 
 local host, errors = ...
 
 local error, getinfo, sethook = error, debug.getinfo, debug.sethook
 local error_table, is_ours = errors.error_table, errors.is_ours
 
-local INSTRUCTIONS_BETWEEN_LOOKS = 20000
+local INSTRUCTIONS_PER_POLL = 20000
 
 local killed, hook
 
@@ -17,8 +17,8 @@ local function look_up()
     end
 end
 
--- Called after so many instructions. Once a script is killed, which `killed` says with what words, it is
--- called at each line, so that no pcall in the script can go on regardless.
+-- A count hook. Once the script is killed, `killed` holds the error text and the hook runs at each line, so
+-- that pcall cannot keep the script alive.
 function hook()
     if is_ours(getinfo(2, "S")) and killed then
         return
@@ -28,16 +28,16 @@ end
 
 local function watch(thread)
     if thread then
-        sethook(thread, hook, "", INSTRUCTIONS_BETWEEN_LOOKS)
+        sethook(thread, hook, "", INSTRUCTIONS_PER_POLL)
     else
-        sethook(hook, "", INSTRUCTIONS_BETWEEN_LOOKS)
+        sethook(hook, "", INSTRUCTIONS_PER_POLL)
     end
 end
 
--- A run begins: nobody has killed it.
+-- Resets the kill state at the start of a run.
 local function begin()
     if killed then
-        watch() -- first, for the hook of a killed run must not find another one
+        watch() -- first, so that the line hook does not fire for the new run
         killed = nil
     end
 end
