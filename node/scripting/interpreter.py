@@ -6,7 +6,7 @@ Three layers contain a script:
 2. It never receives a Python object, only sandbox functions that wrap one.
 3. If a Python object leaks anyway, all attribute access on it fails.
 
-Memory is limited too. While a script runs, the interpreter calls `Caller.look_up` regularly, so that the
+Memory is limited too. While a script runs, the interpreter calls `Caller.poll` regularly, so that the
 server can do other work or kill the script.
 """
 
@@ -75,7 +75,7 @@ class RegisteredFunction:
 Accept = Callable[[RegisteredFunction], bytes | None]
 
 
-Request = tuple[bytes, bytes | None]
+DebugRequest = tuple[bytes, bytes | None]
 """A debugger request (`variable`, `variables`, `trace`, `eval`, or to abort) and its argument."""
 
 
@@ -85,7 +85,7 @@ class Debugger(Protocol):
     def stops_at(self, line: int) -> bool:
         """Called before each line. Returns whether to stop there."""
 
-    def next_request(self) -> Request | None:
+    def next_request(self) -> DebugRequest | None:
         """Return the next request, or None to resume. May suspend the script while it waits."""
 
     def note(self, text: bytes) -> None:
@@ -115,7 +115,7 @@ class Caller(Protocol):
     def call(self) -> Callable[[tuple[bytes, ...]], Reply]:
         """The function that runs a command. It returns errors instead of raising them."""
 
-    def look_up(self) -> bytes | None:
+    def poll(self) -> bytes | None:
         """Called regularly. May suspend the script, or return an error text to kill it."""
 
     def log(self, level: int, text: bytes) -> None: ...
@@ -153,7 +153,7 @@ class Interpreter:
                 b"call": self._call,
                 b"call_many": self._call_many,
                 b"prepare": self._prepare,
-                b"look_up": caller.look_up,
+                b"poll": caller.poll,
                 b"register": self._register,
                 b"log": lambda level, text: caller.log(int(level), text),
                 b"set_resp": self._set_resp,

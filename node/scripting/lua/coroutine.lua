@@ -29,7 +29,7 @@ local function enter(...)
     resumes_since_poll = resumes_since_poll + 1
     if resumes_since_poll == RESUMES_PER_POLL then
         resumes_since_poll = 0
-        watch.look_up()
+        watch.poll()
     end
     nested = nested + 1
     watch.watch(thread)

@@ -133,7 +133,7 @@ local function hook(_, line)
     lines_left = lines_left - 1
     if lines_left == 0 then
         lines_left = LINES_PER_POLL
-        local killed = host.look_up()
+        local killed = host.poll()
         if killed then
             error(error_table(killed), 0)
         end

@@ -9,8 +9,8 @@ local INSTRUCTIONS_PER_POLL = 20000
 
 local killed, hook
 
-local function look_up()
-    killed = killed or host.look_up()
+local function poll()
+    killed = killed or host.poll()
     if killed then
         sethook(hook, "l")
         error(error_table(killed), 0)
@@ -23,7 +23,7 @@ function hook()
     if is_ours(getinfo(2, "S")) and killed then
         return
     end
-    look_up()
+    poll()
 end
 
 local function watch(thread)
@@ -46,4 +46,4 @@ local function is_killed()
     return killed
 end
 
-return { watch = watch, unwatch = sethook, look_up = look_up, begin = begin, is_killed = is_killed }
+return { watch = watch, unwatch = sethook, poll = poll, begin = begin, is_killed = is_killed }

@@ -14,7 +14,7 @@ from typing import Protocol
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply, Status
-from shoal.node.scripting.interpreter import Request
+from shoal.node.scripting.interpreter import DebugRequest
 from shoal.node.server.scripting.debugger_texts import HELP, human
 from shoal.node.server.scripting.runs import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
@@ -30,9 +30,9 @@ EVERYTHING = 1_000_000
 
 _STEP = (b"s", b"step", b"n", b"next")
 _CONTINUE = (b"c", b"continue")
-_ABORT: Request = (b"abort", b"script aborted for user request")
-_KILLED: Request = (b"abort", b"Script killed by user with SCRIPT KILL...")
-_TOO_MUCH_INPUT: Request = (b"abort", b"max client buffer reached")
+_ABORT: DebugRequest = (b"abort", b"script aborted for user request")
+_KILLED: DebugRequest = (b"abort", b"Script killed by user with SCRIPT KILL...")
+_TOO_MUCH_INPUT: DebugRequest = (b"abort", b"max client buffer reached")
 _UNKNOWN = b"<error> Unknown Redis Lua debugger command or wrong number of arguments."
 
 
@@ -125,7 +125,7 @@ class ScriptDebugger:
         self._show_line(line)
         return True
 
-    def next_request(self) -> Request | None:
+    def next_request(self) -> DebugRequest | None:
         self._flush()
         run = self._calls.running
         while run is not None and not run.killed:
@@ -190,7 +190,7 @@ class ScriptDebugger:
 
     # --- debugger commands -------------------------------------------------------------------------
 
-    def _handle(self, word: bytes, words: Arguments) -> Request | None:
+    def _handle(self, word: bytes, words: Arguments) -> DebugRequest | None:
         """Handle a debugger command, or return a request for the interpreter."""
         match word:
             case b"h" | b"help":

@@ -61,7 +61,7 @@ class ScriptApi:
     def resp(self, version: int) -> None:
         self._calls.session.resp = version
 
-    def look_up(self) -> bytes | None:
+    def poll(self) -> bytes | None:
         run, now_ns = self._calls.running, self._timer.clock_ns()
         if run is None:
             began_ns = self.loading_since_ns

@@ -1,4 +1,4 @@
-"""Commands typed as lines, answered as the Python values our handlers return."""
+"""A test client that takes commands as lines and returns the handlers' Python values."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.differential.executor import LocalServer
 
 
 class Client(LocalServer):
-    """A server of our handlers that takes `client("SET a 1")`; an error reply is raised."""
+    """Runs commands as in `client("SET a 1")`. Error replies are raised."""
 
     def __call__(self, line: str) -> Reply:
         reply = self.execute(line.encode().split())
@@ -17,5 +17,5 @@ class Client(LocalServer):
 
     @property
     def sent(self) -> list[str]:
-        """What the last command sent to replicas, as lines."""
+        """The commands that the last one propagated, as lines."""
         return [b" ".join(words).decode() for words in self.propagated]

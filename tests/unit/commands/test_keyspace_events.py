@@ -1,4 +1,4 @@
-"""Every change passes the door: it counts, it wakes watchers, it makes Redis's keyspace event."""
+"""Every change is counted, notifies watchers and emits the same keyspace event as in Redis."""
 
 from __future__ import annotations
 
@@ -60,7 +60,9 @@ CASES = [
 
 
 @pytest.mark.parametrize(("before", "command", "expected"), CASES)
-def test_events(before: list[str], command: str, expected: list[str]) -> None:
+def test_a_change_is_counted_and_notifies_listeners_and_watchers(
+    before: list[str], command: str, expected: list[str]
+) -> None:
     server = LocalServer()
     for line in before:
         server.run(*line.split())
@@ -77,7 +79,7 @@ def test_events(before: list[str], command: str, expected: list[str]) -> None:
     assert {key for key, watcher in watchers.items() if watcher.changed} == touched
 
 
-def test_expiry_is_an_event_but_no_change_of_a_command() -> None:
+def test_expiry_emits_an_event_but_is_not_counted_as_a_change() -> None:
     server = LocalServer()
     server.frozen_ms = 1000
     server.run("SET", "k", "v", "PX", 5)
@@ -104,7 +106,9 @@ def test_expiry_is_an_event_but_no_change_of_a_command() -> None:
         ("XSETID k 9-9", ["xsetid k"]),
     ],
 )
-def test_what_groups_do_counts_but_is_nothing_to_those_who_watch(command: str, expected: list[str]) -> None:
+def test_consumer_group_changes_are_counted_but_do_not_trigger_watch(
+    command: str, expected: list[str]
+) -> None:
     server = LocalServer()
     for line in ("XADD k 1 a 1", "XGROUP CREATE k g 0", "XREADGROUP GROUP g a STREAMS k >", "XADD k 2 a 1"):
         server.run(*line.split())

@@ -1,4 +1,4 @@
-"""What replicas and the append-only file get leads them to the same data, whenever they execute it."""
+"""Propagated commands produce the same data, no matter when they are replayed."""
 
 from __future__ import annotations
 
@@ -187,11 +187,13 @@ NEWER_CASES = [
     (READ, "XTRIM s MINID 6 DELREF", ["XACK s g 5-1", "XTRIM s MAXLEN 1"]),
     ([*READ, "XACK s g 6-1"], "XTRIM s MAXLEN 0 ACKED", ["XDEL s 6-1", "XSETID s 6-1 MAXDELETEDID 0-1"]),
 ]
-"""Commands and options that older replicas do not know: they get words that they do."""
+"""Commands and options that older replicas lack. They are propagated as older equivalents."""
 
 
 @pytest.mark.parametrize(("before", "command", "expected"), [*CASES, *NEWER_CASES])
-def test_what_is_sent(before: list[str], command: str, expected: list[str]) -> None:
+def test_a_command_is_propagated_in_its_deterministic_form(
+    before: list[str], command: str, expected: list[str]
+) -> None:
     primary, _ = a_primary()
     for line in before:
         primary.run(*line.split())
@@ -199,7 +201,7 @@ def test_what_is_sent(before: list[str], command: str, expected: list[str]) -> N
     assert [b" ".join(line).decode() for line in primary.propagated] == expected
 
 
-def test_restore_sends_the_moment_it_expires() -> None:
+def test_restore_propagates_an_absolute_expiry() -> None:
     primary, replica = a_primary()
     primary.run("SET", "k", "v")
     payload = primary.run("DUMP", "k").value
@@ -240,5 +242,5 @@ def test_redis_7_understands_what_newer_commands_send() -> None:
 
 
 def without_time(line: str) -> str:
-    """A command with every present or near moment replaced, which no two servers share."""
+    """Mask the timestamps, which differ between servers."""
     return re.sub(r"\b1\d{12}\b", "<time>", line)

@@ -1,4 +1,4 @@
-"""Limits so low that small examples cross all of them, and hashes that an example decides itself."""
+"""Limits low enough for small examples to cross them, and a reproducible hash function."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ IN_BUCKET = 8
 
 
 class Hashing:
-    """Stands in for `hash` in large tables.
+    """Replaces `hash` in wide tables.
 
-    Python's own hashes differ from process to process: an example that fails would pass in the next one.
+    Python's hashes differ between processes, so a failing example could not be reproduced.
     """
 
     secret = b""
@@ -34,7 +34,7 @@ HASHING = Hashing()
 
 @contextmanager
 def low_limits() -> Iterator[None]:
-    """Tables are wide from 17 keys on, values large from 13 elements on, and few shapes are known."""
+    """Make tables wide at 17 keys and values large at 13 elements, and shrink the shape caches."""
     limits: dict[Any, dict[str, int]] = {
         database: {"MAX_DICT_SIZE": IN_ONE_DICT},
         table: {
@@ -45,7 +45,7 @@ def low_limits() -> Iterator[None]:
         extendible_hashing: {"MAX_BUCKET_SIZE": IN_BUCKET, "JOIN_THRESHOLD": IN_BUCKET // 4},
         hashes: {"MAX_PACKED_BYTES": 64},
         hash_shapes: {"MAX_FIELDS": 6, "MAX_SHAPES": 20, "MAX_SEEN": 40},
-        snapshot: {"LARGE_VALUE_ELEMENTS": 12, "MOST_KEYS_AHEAD": 3, "MOST_KEYS_AT_ONCE": 4},
+        snapshot: {"LARGE_VALUE_ELEMENTS": 12, "MAX_KEYS_AHEAD": 3, "MAX_KEYS_PER_BATCH": 4},
     }
     with pytest.MonkeyPatch.context() as patch:
         for module, values in limits.items():

@@ -1,6 +1,6 @@
-"""A whole keyspace beside plain Python values, while keys are copied, moved, expired and told to snapshots.
+"""Compares a keyspace with plain Python values while keys are copied, moved, expired and snapshotted.
 
-What a large value shares with its copies and with snapshots under way must never change for them.
+A change to a large value must never affect the copies and snapshots that share its parts.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.unit.dataset.limits import HASHING, low_limits
 from tests.unit.samples import NOW_MS, Plain, load, plain_keyspace
 
 KEYS = st.sampled_from([b"{a}1", b"{a}2", b"{a}3", b"b"])
-"""Three of one slot."""
+"""Three share a slot."""
 INDEXES = st.integers(0, 1)
 ELEMENTS = [b"%d" % number for number in range(60)]
 STARTS = st.integers(0, len(ELEMENTS) - 1)
@@ -51,7 +51,7 @@ TYPES: dict[str, tuple[Callable[[], Any], Callable[..., Any], Callable[..., Any]
     ),
     "list": (list, add_to_list, take_from_list),
 }
-"""How a plain value of each type begins, and how elements are added and taken away."""
+"""For each type, the functions that create a model value, add elements and remove them."""
 
 
 def drop(value: dict[bytes, object], names: list[bytes]) -> None:
@@ -60,7 +60,7 @@ def drop(value: dict[bytes, object], names: list[bytes]) -> None:
 
 
 def command(kind: str, key: bytes, elements: list[bytes], *, adds: bool) -> list[bytes]:
-    """What does the same on a server."""
+    """Return the equivalent command."""
     match kind:
         case "set":
             return [b"SADD" if adds else b"SREM", key, *elements]
@@ -85,7 +85,7 @@ class DatasetChanges(RuleBasedStateMachine):
         self.server.frozen_ms = self.server.keyspace.now_ms = NOW_MS
         self.model: dict[tuple[int, bytes], tuple[str, Any]] = {}
         self.expiries: dict[tuple[int, bytes], int] = {}
-        self.walks: list[tuple[SnapshotIterator, RdbWriter, Plain]] = []
+        self.snapshots: list[tuple[SnapshotIterator, RdbWriter, Plain]] = []
 
     @initialize(secret=st.binary(max_size=2))
     def begin(self, secret: bytes) -> None:
@@ -173,28 +173,28 @@ class DatasetChanges(RuleBasedStateMachine):
             self.model = {(1 - where, key): value for (where, key), value in self.model.items()}
             self.expiries = {(1 - where, key): at_ms for (where, key), at_ms in self.expiries.items()}
 
-    @precondition(lambda self: len(self.walks) < 2)
+    @precondition(lambda self: len(self.snapshots) < 2)
     @rule()
     def begin_a_snapshot(self) -> None:
         writer, before = RdbWriter(), plain_keyspace(self.server.keyspace)
         writer.header({})
-        self.walks.append((SnapshotIterator(self.server.keyspace, writer), writer, before))
+        self.snapshots.append((SnapshotIterator(self.server.keyspace, writer), writer, before))
 
-    @precondition(lambda self: self.walks)
+    @precondition(lambda self: self.snapshots)
     @rule(number=INDEXES, budget=st.integers(1, 300))
-    def tell_a_snapshot(self, number: int, budget: int) -> None:
-        walk, writer, before = self.walks[number % len(self.walks)]
-        if walk.step(budget):
+    def step_a_snapshot(self, number: int, budget: int) -> None:
+        snapshot, writer, before = self.snapshots[number % len(self.snapshots)]
+        if snapshot.step(budget):
             writer.end()
             assert plain_keyspace(load(writer.take())) == before
-            del self.walks[number % len(self.walks)]
+            del self.snapshots[number % len(self.snapshots)]
 
     def teardown(self) -> None:
-        while self.walks:
-            self.tell_a_snapshot(0, 1 << 20)
+        while self.snapshots:
+            self.step_a_snapshot(0, 1 << 20)
 
     @invariant()
-    def holds_what_plain_values_do(self) -> None:
+    def matches_the_model(self) -> None:
         check_dataset(self.server.keyspace)
         assert plain_keyspace(self.server.keyspace) == {
             at: (plain_form(*value), self.expiries.get(at)) for at, value in self.model.items()
@@ -202,7 +202,7 @@ class DatasetChanges(RuleBasedStateMachine):
 
 
 def plain_form(kind: str, value: Any) -> object:
-    """As `samples.plain` has it."""
+    """Convert a model value to the form that `samples.plain` returns."""
     if kind == "hash":
         return ("fields", value)
     if kind == "zset":

@@ -1,4 +1,4 @@
-"""A dataset in order passes its check; whatever is out of order in it is named, with its key."""
+"""A valid dataset passes its check. A corrupt one is reported with the key and the broken rule."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def a_dataset() -> Keyspace:
 
 
 def lose_a_member(value: WideSet) -> None:
-    """As the fault did that joined a bucket with a shared neighbour."""
+    """Simulate a faulty join that loses a bucket."""
     directory = value.directory
     directory.buckets[0] = directory.buckets[0].__class__(0, directory.buckets[0].depth, 0)
 
@@ -104,7 +104,9 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
 
 
 @pytest.mark.parametrize(("name", "broken", "rule"), [(name, *each) for name, each in BROKEN.items()])
-def test_a_broken_value_is_named(name: str, broken: Callable[[Any], object], rule: str) -> None:
+def test_a_corrupt_value_is_reported_with_its_key(
+    name: str, broken: Callable[[Any], object], rule: str
+) -> None:
     keyspace, key = a_dataset(), name.strip().encode()
     check_dataset(keyspace)
     broken(keyspace.databases[1].stored(key))
@@ -132,7 +134,7 @@ TABLES: dict[str, Callable[[Database], object]] = {
 
 
 @pytest.mark.parametrize(("rule", "broken"), TABLES.items(), ids=TABLES)
-def test_what_is_known_of_all_keys_has_to_agree_with_them(
+def test_tables_that_disagree_with_the_keys_are_reported(
     rule: str, broken: Callable[[Database], object]
 ) -> None:
     keyspace = a_dataset()
@@ -141,7 +143,7 @@ def test_what_is_known_of_all_keys_has_to_agree_with_them(
         check_dataset(keyspace)
 
 
-def test_a_running_node_can_be_asked() -> None:
+def test_debug_check_dataset_reports_corruption() -> None:
     world = World(enable_debug_command="yes")
     client = world.client()
     client("SADD", "large", *MANY)
@@ -155,7 +157,7 @@ def test_a_running_node_can_be_asked() -> None:
 
 
 @pytest.mark.parametrize("counts_before", [False, True])
-def test_data_that_were_loaded_while_the_eviction_policy_changed_are_used_as_it_says(
+def test_adopted_data_follows_an_eviction_policy_that_changed_during_loading(
     counts_before: bool,
 ) -> None:
     rules = LfuSettings(Random(1))
@@ -169,7 +171,7 @@ def test_data_that_were_loaded_while_the_eviction_policy_changed_are_used_as_it_
     assert keyspace.databases[0].read(b"key") == b"value"
 
 
-def test_hashes_whose_fields_expire_are_known_after_a_reload_and_forgotten_with_their_key() -> None:
+def test_a_hash_with_field_expiry_is_indexed_after_a_reload_until_it_is_deleted() -> None:
     world = World(enable_debug_command="yes")
     client, database = world.client(), world.server.keyspace.databases[0]
     client("HSET", "hash", "field", "value")

@@ -1,4 +1,4 @@
-"""The digest: equal to Redis's own for the same data, and blind to order."""
+"""Digests match Redis's for the same data and do not depend on order."""
 
 import pytest
 

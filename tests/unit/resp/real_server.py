@@ -1,4 +1,4 @@
-"""A real redis-server that is told exactly these bytes."""
+"""A real redis-server that tests send raw bytes to."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _PREFIX = b"-ERR Protocol error: "
 
 
 class RedisServer:
-    """One server on a unix socket in a folder of the test's."""
+    """A server on a Unix socket in the test's folder."""
 
     def __init__(self, folder: Path, *options: str) -> None:
         self.path = str(folder / "socket")
@@ -33,7 +33,7 @@ class RedisServer:
         return self
 
     def _listens(self) -> bool:
-        """Whether it takes connections: its socket is a file a moment earlier."""
+        """Whether it accepts connections. The socket file appears slightly earlier."""
         with socket.socket(socket.AF_UNIX) as client:
             return client.connect_ex(self.path) == 0
 
@@ -44,10 +44,9 @@ class RedisServer:
         self.process.wait()
 
     def protocol_error(self, stream: bytes) -> str | None:
-        """The text it closes the connection with after these bytes, or None if it waits for more.
+        """Return the error with which the server closes the connection, or None if it waits for more.
 
-        That it waits is known when another client, which asked later, has been answered twice:
-        a turn of the server lies between, in which it has read all there was.
+        Once a later client has had two replies, a full turn has passed and the server has read all input.
         """
         with socket.socket(socket.AF_UNIX) as client, socket.socket(socket.AF_UNIX) as other:
             client.settimeout(10)

@@ -1,4 +1,4 @@
-"""Byte streams a client may send, good and bad, and what a parser makes of them."""
+"""Valid and invalid byte streams from clients, and helpers that parse them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from hypothesis import strategies as st
 
-from shoal.node.resp.parser import Arguments, CarefulParser, CommandParser, ProtocolError
+from shoal.node.resp.parser import Arguments, CommandParser, IncrementalParser, ProtocolError
 from shoal.node.resp.writer import encode_command
 
 Outcome = tuple[list[Arguments], str | None]
@@ -15,7 +15,7 @@ Outcome = tuple[list[Arguments], str | None]
 
 
 def parsed(parts: Iterable[bytes]) -> Outcome:
-    """What a client's parser makes of a stream that arrives in these parts."""
+    """Parse a stream that arrives in these parts."""
     parser = CommandParser()
     commands: list[Arguments] = []
     for part in parts:
@@ -25,9 +25,9 @@ def parsed(parts: Iterable[bytes]) -> Outcome:
     return commands, str(parser.error) if parser.error else None
 
 
-def parsed_carefully(stream: bytes) -> Outcome:
-    """What the reference parser makes of a whole stream."""
-    parser = CarefulParser()
+def parsed_by_reference(stream: bytes) -> Outcome:
+    """Parse a whole stream with the reference parser."""
+    parser = IncrementalParser()
     commands: list[Arguments] = []
     try:
         parser.feed(stream, commands)
@@ -77,7 +77,7 @@ MALFORMED = (
     b"'a'b\r\n",
     b'get "\\x4',
 )
-"""Streams that break the protocol, or wait for an end that does not come."""
+"""Streams that are invalid or incomplete."""
 
 UNUSUAL = (
     b"*0\r\n",
@@ -104,7 +104,7 @@ UNUSUAL = (
     b":1\r\n",
     b"get \x00 a\r\n",
 )
-"""Streams that look odd and yet are commands, or nothing at all."""
+"""Streams that look odd but are valid or ignored."""
 
 arguments = st.binary(max_size=12) | st.sampled_from(
     [b"GET", b"+5", b"=x", b"(1", b"*1\r\n", b"\r\n$", b"\r"]
@@ -136,7 +136,7 @@ streams = st.lists(pieces, max_size=6).map(b"".join)
 
 @st.composite
 def cut_streams(draw: st.DrawFn) -> list[bytes]:
-    """A stream in as many parts as the network pleased. No part is empty."""
+    """A stream split into arbitrary non-empty parts."""
     stream = draw(streams)
     cuts = sorted(draw(st.sets(st.integers(1, max(1, len(stream) - 1)), max_size=8)))
     bounds = [0, *(cut for cut in cuts if cut < len(stream)), len(stream)]

@@ -27,14 +27,14 @@ from shoal.node.resp.inline import UnbalancedQuotes, split_words
         (rb"a\n", [rb"a\n"]),
     ],
 )
-def test_words(line, words):
+def test_a_line_is_split_into_words(line, words):
     assert split_words(line) == words
 
 
 @pytest.mark.parametrize(
     "line", [b'"', b"'", b'"abc', b"'abc", b'"abc"d', b"'a'b", b'"a""b"', rb'"abc\"', rb"'\'", b'a"b"c']
 )
-def test_unbalanced_quotes(line):
+def test_unbalanced_quotes_are_rejected(line):
     with pytest.raises(UnbalancedQuotes):
         split_words(line)
 
@@ -46,7 +46,7 @@ def test_words_in_double_quotes_with_every_byte_escaped_are_read_back(words):
 
 
 @given(st.binary(max_size=60))
-def test_noise_is_words_or_unbalanced_quotes(line):
+def test_arbitrary_bytes_fail_only_with_unbalanced_quotes(line):
     try:
         assert all(len(word) <= len(line) for word in split_words(line))
     except UnbalancedQuotes:

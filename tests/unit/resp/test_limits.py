@@ -34,7 +34,7 @@ def test_an_inline_command(beyond, end):
 
 @EDGE
 @pytest.mark.parametrize(("before", "mark", "name"), [(b"", b"*", "mbulk"), (b"*1\r\n", b"$", "bulk")])
-def test_a_header_line_whose_end_has_not_come(beyond, before, mark, name):
+def test_an_incomplete_header_line(beyond, before, mark, name):
     line = mark + b"1" * (limits.MAX_INLINE_BYTES - 1 + beyond)
     assert error_of(before + line) == (f"too big {name} count string" if beyond > 0 else None)
 
@@ -70,7 +70,7 @@ def test_the_bytes_of_an_unfinished_command(beyond):
 
 
 @EDGE
-def test_the_bytes_of_an_unfinished_command_count_the_arguments_that_are_complete(beyond):
+def test_complete_arguments_count_towards_the_query_buffer_limit(beyond):
     assert exceeds_1000_bytes((b"*1000\r\n" + b"$3\r\nabc\r\n" * 200)[: 1000 + beyond]) == (beyond > 0)
 
 
@@ -101,7 +101,7 @@ def test_proto_max_bulk_len_takes_effect_at_once(beyond, whole):
     assert (reply == "ERR Protocol error: invalid bulk length") == (beyond > 0)
 
 
-def test_client_query_buffer_limit_takes_effect_at_once_and_closes_without_a_word():
+def test_client_query_buffer_limit_applies_at_once_and_closes_without_a_reply():
     world = World()
     client = world.client()
     client("CONFIG", "SET", "client-query-buffer-limit", "1mb")
@@ -112,7 +112,7 @@ def test_client_query_buffer_limit_takes_effect_at_once_and_closes_without_a_wor
     assert stats["client_query_buffer_limit_disconnections"] == "1"
 
 
-def test_the_queue_of_a_transaction_counts_as_unfinished():
+def test_queued_commands_count_towards_the_query_buffer_limit():
     world = World()
     client = world.client()
     client("CONFIG", "SET", "client-query-buffer-limit", "1mb")

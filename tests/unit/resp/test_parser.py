@@ -1,4 +1,4 @@
-"""However a stream is cut, it is the same commands and the same error; and both are Redis's."""
+"""The parser gives the same commands and errors as Redis, however the input is split."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.resp.streams import (
     cut_streams,
     good_commands,
     parsed,
-    parsed_carefully,
+    parsed_by_reference,
     streams,
 )
 
@@ -33,8 +33,8 @@ CORPUS = [
 
 
 @pytest.mark.parametrize("stream", CORPUS)
-def test_every_cut_in_two_and_byte_by_byte_is_one_and_the_same(stream):
-    whole = parsed_carefully(stream)
+def test_the_result_is_the_same_at_every_split(stream):
+    whole = parsed_by_reference(stream)
     assert parsed([stream]) == whole
     assert parsed([bytes([byte]) for byte in stream]) == whole
     for cut in range(1, len(stream)):
@@ -42,21 +42,21 @@ def test_every_cut_in_two_and_byte_by_byte_is_one_and_the_same(stream):
 
 
 @given(parts=cut_streams())
-def test_any_stream_in_any_parts_is_what_the_reference_parser_makes_of_it_whole(parts):
-    assert parsed(parts) == parsed_carefully(b"".join(parts))
+def test_any_split_stream_matches_the_reference_parser(parts):
+    assert parsed(parts) == parsed_by_reference(b"".join(parts))
 
 
 @given(parts=cut_streams())
-def test_however_few_commands_a_feed_makes_at_once_they_are_the_same(parts):
-    whole = parsed_carefully(b"".join(parts))
+def test_the_limit_of_commands_per_feed_does_not_change_the_result(parts):
+    whole = parsed_by_reference(b"".join(parts))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("shoal.node.resp.parser.COMMANDS_AT_ONCE", 2)
         assert parsed(parts) == whole
 
 
 @given(st.lists(cut_streams(), min_size=2, max_size=4), st.randoms(use_true_random=False))
-def test_what_one_client_sends_is_never_anothers(clients, rng):
-    """Whatever it is, and however their reads follow each other: one quick parser serves them all."""
+def test_input_never_leaks_between_clients(clients, rng):
+    """All clients share one `FastParser`, so this interleaves their reads."""
     parsers = [CommandParser() for _ in clients]
     commands = [[] for _ in clients]
     turns = [number for number, parts in enumerate(clients) for _ in parts]
@@ -78,27 +78,27 @@ def test_what_one_client_sends_is_never_anothers(clients, rng):
 @example(stream=b"*2\r\n$3\r\nGETXY+key\r\n" + PING)
 @example(stream=b"*2\r\n$3\r\nGETXY=5\r\ntxt:k\r\n*1")
 @settings(max_examples=300)
-def test_the_quick_way_is_never_more_lenient_than_the_careful_one(stream):
-    assert parsed([stream]) == parsed_carefully(stream)
+def test_the_fast_parser_is_never_more_lenient_than_the_reference(stream):
+    assert parsed([stream]) == parsed_by_reference(stream)
 
 
 @pytest.mark.parametrize("before", [b"", encode_command([b"GET", b"(1"])], ids=["alone", "by lines"])
 @pytest.mark.parametrize("count", range(1, 8))
-def test_a_command_with_any_byte_wrong_is_what_the_reference_parser_makes_of_it(count, before):
+def test_a_command_with_one_wrong_byte_matches_the_reference_parser(count, before):
     whole = encode_command([b"w%d" % number for number in range(count)])
     for at in range(len(whole)):
         for wrong in (b"1", b"3", b"*"):
             stream = before + whole[:at] + wrong + whole[at + 1 :]
-            assert parsed([stream]) == parsed_carefully(stream), stream
+            assert parsed([stream]) == parsed_by_reference(stream), stream
 
 
 @given(commands=st.lists(st.lists(arguments, min_size=1, max_size=6), max_size=5))
-def test_what_is_encoded_is_read_back(commands):
+def test_encoded_commands_round_trip(commands):
     stream = b"".join(encode_command(words) for words in commands)
     assert parsed([stream] if stream else []) == (commands, None)
 
 
-def test_a_value_that_looks_like_commands_stays_a_value_when_a_read_begins_with_it():
+def test_a_value_that_looks_like_a_command_is_not_parsed_as_one():
     """The header of a long argument may be one read, and the argument the next."""
     value = encode_command([b"FLUSHALL"])
     header = encode_command([b"SET", b"k", value]).removesuffix(value + b"\r\n")
@@ -106,12 +106,12 @@ def test_a_value_that_looks_like_commands_stays_a_value_when_a_read_begins_with_
     assert parsed([b"*1\r\n", value])[1] == "expected '$', got '*'"
 
 
-def test_commands_before_a_break_count_and_nothing_after_it_does():
+def test_only_commands_before_a_protocol_error_are_returned():
     assert parsed([PING + b"*x\r\n" + PING, PING]) == ([[b"PING"]], "invalid multibulk length")
 
 
 @pytest.mark.parametrize("line", [b"PING\r\n", b"\r\n", b"*0\r\n"])
-def test_many_short_lines_come_in_parts_so_that_others_have_their_say_in_between(line):
+def test_many_short_lines_are_parsed_in_batches(line):
     parser = CommandParser()
     commands, feeds = parser.feed(line * 10 * COMMANDS_AT_ONCE + PING), 1
     while parser.has_more:
@@ -121,8 +121,8 @@ def test_many_short_lines_come_in_parts_so_that_others_have_their_say_in_between
     assert 5 < feeds <= 11
 
 
-def test_an_absurd_array_costs_nothing_before_its_elements_are_there():
-    """hiredis would make, and later walk, a list of two thousand million places."""
+def test_a_huge_array_header_allocates_nothing():
+    """hiredis would allocate and later traverse a list of two billion elements."""
     for stream in (b"*2147483647\r\n", PING + b"*2147483647\r\n", b"*1\r\n*2000000000\r\n"):
         parser = CommandParser()
         parser.feed(stream)
@@ -130,7 +130,7 @@ def test_an_absurd_array_costs_nothing_before_its_elements_are_there():
 
 
 @given(st.lists(good_commands, min_size=2, max_size=5))
-def test_before_authentication_commands_come_one_at_a_time_so_that_each_may_lift_the_limits(encoded):
+def test_commands_come_one_at_a_time_before_authentication(encoded):
     parser = CommandParser()
     parser.restrict(True)
     commands = parser.feed(b"".join(encoded))
@@ -141,7 +141,7 @@ def test_before_authentication_commands_come_one_at_a_time_so_that_each_may_lift
     assert parser.feed(b"") == []
 
 
-def test_what_follows_the_command_that_lifts_the_limits_is_free_of_them():
+def test_a_command_pipelined_after_auth_is_not_restricted():
     parser = CommandParser()
     parser.restrict(True)
     long_command = [b"MSET", *[b"x" * 20_000] * 20]
@@ -152,7 +152,7 @@ def test_what_follows_the_command_that_lifts_the_limits_is_free_of_them():
     assert parser.feed(b"") == [long_command]
 
 
-def test_bytes_of_an_unfinished_command_are_counted_whether_taken_apart_or_not():
+def test_all_bytes_of_an_incomplete_command_are_counted():
     parser = CommandParser()
     stream = encode_command([b"SET", b"k", b"v" * 100])
     for position in range(1, len(stream)):
@@ -162,10 +162,10 @@ def test_bytes_of_an_unfinished_command_are_counted_whether_taken_apart_or_not()
     assert parser.buffered == 0
 
 
-# --- beside a real server ------------------------------------------------------------------------------
+# --- compared with a real server -----------------------------------------------------------------------
 
-WITHOUT_WORD_OF_A_NUL = [stream for stream in (*MALFORMED, *UNUSUAL) if b"\0" not in stream]
-"""A NUL makes Redis wait, for it looks for the end of a line with strchr; here it is a byte like any."""
+WITHOUT_NUL = [stream for stream in (*MALFORMED, *UNUSUAL) if b"\0" not in stream]
+"""Redis waits after a NUL, because it finds line ends with strchr. Shoal does not."""
 
 LATE_LIMITS = (
     b"*11\r\n",
@@ -198,18 +198,14 @@ def guarded_redis_server(tmp_path_factory):
 
 @pytest.mark.peers
 @needs(REDIS8_SERVER)
-@pytest.mark.parametrize(
-    "stream", [*WITHOUT_WORD_OF_A_NUL, *TOO_LONG_LINES], ids=lambda stream: repr(stream[:40])
-)
+@pytest.mark.parametrize("stream", [*WITHOUT_NUL, *TOO_LONG_LINES], ids=lambda stream: repr(stream[:40]))
 def test_a_real_server_finds_the_same_error(stream, redis_server):
-    assert redis_server.protocol_error(stream) == as_one_line(parsed_carefully(stream)[1])
+    assert redis_server.protocol_error(stream) == as_one_line(parsed_by_reference(stream)[1])
 
 
 @pytest.mark.peers
 @needs(REDIS8_SERVER)
-@pytest.mark.parametrize(
-    "stream", [*WITHOUT_WORD_OF_A_NUL, *LATE_LIMITS], ids=lambda stream: repr(stream[:40])
-)
+@pytest.mark.parametrize("stream", [*WITHOUT_NUL, *LATE_LIMITS], ids=lambda stream: repr(stream[:40]))
 def test_a_real_server_finds_the_same_error_before_authentication(stream, guarded_redis_server):
     parser = CommandParser()
     parser.restrict(True)

@@ -94,7 +94,7 @@ def test_a_line_break_cannot_forge_a_second_reply(resp, kind):
 
 
 @pytest.mark.parametrize("resp", [2, 3])
-def test_no_reply_is_no_byte(resp):
+def test_no_reply_encodes_to_nothing(resp):
     assert encode(NO_REPLY, resp) == b""
 
 
@@ -130,7 +130,7 @@ def test_each_type_in_both_protocols(reply, resp2, resp3):
 @given(st.sampled_from([2, 3]), st.lists(words | st.integers(500, 520).map(bytes), max_size=20))
 @example(2, [b"xx"] * 20)
 @example(2, [b"a", *[b"bb"] * 20, b"c"])
-def test_bulk_strings_are_the_array_that_a_list_of_them_is(resp, texts):
+def test_bulk_strings_encode_like_a_list(resp, texts):
     one_by_one = b"".join([encode(text, resp) for text in texts])
     assert encode(BulkStrings(texts), resp) == encode(texts, resp) == b"*%d\r\n" % len(texts) + one_by_one
 
@@ -147,7 +147,7 @@ scored = st.lists(st.tuples(words | st.just(b"a" * 600), st.floats()), max_size=
 
 
 @given(st.sampled_from([2, 3]), scored)
-def test_members_with_scores_are_the_arrays_that_lists_of_them_are(resp, pairs):
+def test_members_with_scores_encode_like_lists(resp, pairs):
     as_lists = [list(pair) for pair in pairs] if resp == 3 else [item for pair in pairs for item in pair]
     assert encode(pair_list(pairs), resp) == encode(as_lists, resp)
     assert [encode(pair, resp) for pair in pairs] == [encode(list(pair), resp) for pair in pairs]
@@ -155,7 +155,7 @@ def test_members_with_scores_are_the_arrays_that_lists_of_them_are(resp, pairs):
 
 @pytest.mark.parametrize("resp", [2, 3])
 @pytest.mark.parametrize("count", [PART - 1, PART, PART + 1, 3 * PART])
-def test_a_long_array_is_made_in_parts_and_whole(resp, count):
+def test_a_long_array_is_encoded_correctly_across_batches(resp, count):
     strings = [b"%d" % number for number in range(count)]
     one_by_one = b"*%d\r\n" % count + b"".join([encode(text, resp) for text in strings])
     assert encode(strings, resp) == encode(BulkStrings(strings), resp) == one_by_one

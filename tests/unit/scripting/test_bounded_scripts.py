@@ -1,4 +1,4 @@
-"""Which scripts end by themselves, and so need no stack on which they can be suspended."""
+"""Which scripts are bounded, and so can run without a separate stack."""
 
 # ruff: noqa: E501 (a script is a line)
 
@@ -10,7 +10,7 @@ from shoal.node.scripting.bounded_scripts import INSTRUCTIONS_MAX
 from tests.unit.server.client import World
 from tests.unit.server.scripting.test_sandbox import BOMBS
 
-BRIEF = (
+BOUNDED = (
     "return 1",
     "return {KEYS[1], ARGV[1], 2.5, true, nil}",
     "local old = redis.call('GET', KEYS[1])\nredis.call('SET', KEYS[1], ARGV[1])\nreturn old",
@@ -21,7 +21,7 @@ BRIEF = (
     "error('no')",
 )
 
-LONG = (
+UNBOUNDED = (
     *BOMBS,
     "while false do end",
     "repeat until redis.call('get', 'x')",
@@ -50,21 +50,21 @@ def world() -> World:
     return World()
 
 
-@pytest.mark.parametrize("script", BRIEF)
-def test_a_script_of_single_steps_ends_by_itself(script: str, world: World) -> None:
+@pytest.mark.parametrize("script", BOUNDED)
+def test_a_short_script_without_loops_is_bounded(script: str, world: World) -> None:
     assert world.server.scripts.load(script.encode()).is_bounded
 
 
-@pytest.mark.parametrize("script", LONG)
-def test_what_may_take_long_is_not_taken_for_brief(script: str, world: World) -> None:
+@pytest.mark.parametrize("script", UNBOUNDED)
+def test_a_script_that_may_run_long_is_not_bounded(script: str, world: World) -> None:
     assert not world.server.scripts.load(script.encode()).is_bounded
 
 
-def test_a_brief_script_does_what_it_does_on_any_stack(world: World) -> None:
+def test_bounded_scripts_return_results_and_errors_as_usual(world: World) -> None:
     client = world.client()
-    assert client("EVAL", BRIEF[2], 1, "k", "v") is None
-    assert client("EVAL", BRIEF[3], 1, "k", "v") == 1
-    assert client("EVAL", BRIEF[5], 1, "k") is None
+    assert client("EVAL", BOUNDED[2], 1, "k", "v") is None
+    assert client("EVAL", BOUNDED[3], 1, "k", "v") == 1
+    assert client("EVAL", BOUNDED[5], 1, "k") is None
     assert client("EVAL", "return redis.call('nosuch')", 0).startswith("ERR Unknown Redis command")
     assert client("EVAL", "return {1, 'a'}", 0) == [1, "a"]
     assert world.server.scripts.running is None

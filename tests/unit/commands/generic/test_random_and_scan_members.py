@@ -1,4 +1,4 @@
-"""Members drawn at random and scanned by a cursor, from small tables and from those with an index."""
+"""Sampling and scanning the members of small and wide tables."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def as_list(reply: Reply) -> list[Reply]:
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
 @pytest.mark.parametrize(("kind", "draw"), [("S", "SRANDMEMBER"), ("H", "HRANDFIELD"), ("Z", "ZRANDMEMBER")])
-def test_a_positive_count_draws_different_members_and_a_negative_one_just_draws(
+def test_a_positive_count_samples_distinct_members_and_a_negative_one_may_repeat(
     client: Client, kind: str, draw: str, size: int
 ) -> None:
     members = fill(client, kind, size)
@@ -51,7 +51,7 @@ def test_a_positive_count_draws_different_members_and_a_negative_one_just_draws(
     assert client.sent == []
 
 
-def test_draws_come_with_their_values_if_asked(client: Client) -> None:
+def test_samples_can_include_values_and_scores(client: Client) -> None:
     fill(client, "H", SMALL)
     reply = client("HRANDFIELD k 5 WITHVALUES")
     assert isinstance(reply, PairList)
@@ -80,7 +80,7 @@ def test_spop_takes_each_member_once(client: Client, size: int) -> None:
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
 @pytest.mark.parametrize(("kind", "step"), [("S", 1), ("H", 2), ("Z", 2)])
-def test_a_scan_meets_every_member_that_stays(client: Client, kind: str, step: int, size: int) -> None:
+def test_a_scan_returns_every_member_that_stays(client: Client, kind: str, step: int, size: int) -> None:
     members = fill(client, kind, size)
     seen, cursor, calls = set[str](), b"0", 0
     while calls == 0 or cursor != b"0":
@@ -92,7 +92,7 @@ def test_a_scan_meets_every_member_that_stays(client: Client, kind: str, step: i
     assert seen.issuperset(map(str, members))
 
 
-def test_a_scan_returns_pairs_laid_flat_and_leaves_out_what_does_not_match(client: Client) -> None:
+def test_a_scan_returns_flat_pairs_and_applies_match(client: Client) -> None:
     client("HSET h apple 1 pear 2")
     assert client("HSCAN h 0 MATCH a*") == [b"0", [b"apple", b"1"]]
     client("ZADD z 1.5 apple 2 pear")
@@ -105,7 +105,7 @@ def test_a_scan_returns_pairs_laid_flat_and_leaves_out_what_does_not_match(clien
 
 
 @given(st.lists(st.tuples(st.sampled_from(["SADD a", "SADD b", "SREM a"]), st.integers(0, 9)), max_size=20))
-def test_a_replica_ends_with_the_members_chance_left(changes: list[tuple[str, int]]) -> None:
+def test_a_replica_has_the_same_members_after_spop(changes: list[tuple[str, int]]) -> None:
     replica = LocalServer().follow()
     primary = LocalServer(replica)
     for change, member in changes:

@@ -1,4 +1,4 @@
-"""SCAN's promise, RANDOMKEY's fairness, and what neither ever shows."""
+"""SCAN and RANDOMKEY: completeness, filters and expired keys."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.differential.executor import LocalServer
 
 
 def scan_all(server: LocalServer, *options: str | int) -> list[bytes]:
-    """Walk from cursor 0 to cursor 0."""
+    """Run a full scan."""
     found: list[bytes] = []
     cursor: object = b"0"
     while True:
@@ -20,7 +20,7 @@ def scan_all(server: LocalServer, *options: str | int) -> list[bytes]:
             return found
 
 
-def test_a_walk_returns_every_key_that_stays_while_others_come_and_go() -> None:
+def test_a_scan_returns_every_key_that_stays_while_others_change() -> None:
     server = LocalServer()
     for number in range(2000):
         server.run("SET", f"{{one slot}}{number}" if number % 2 else f"spread{number}", "x")
@@ -41,7 +41,7 @@ def test_a_walk_returns_every_key_that_stays_while_others_come_and_go() -> None:
     assert staying <= found
 
 
-def test_filters_leave_keys_out_but_not_the_cursor() -> None:
+def test_a_scan_filters_by_pattern_and_type() -> None:
     server = LocalServer()
     for number in range(300):
         server.run("SET", f"string{number}", "x")
@@ -65,7 +65,7 @@ def test_expired_keys_are_never_shown() -> None:
         assert server.run("DBSIZE").value == (1 if mode is ExpiryMode.DELETE else 2)
 
 
-def test_randomkey_draws_every_key_and_ends_where_all_have_expired() -> None:
+def test_randomkey_reaches_every_key_and_terminates_if_all_are_expired() -> None:
     server = LocalServer()
     assert server.run("RANDOMKEY").value is None
     server.frozen_ms = 1000

@@ -1,4 +1,4 @@
-"""Hash commands: what clients get, and what replicas are told."""
+"""The replies and propagation of hash commands."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def test_hgetall_is_a_copy_that_later_commands_do_not_alter(client: Client) -> N
     assert before == BulkPairs([b"a", b"1"])
 
 
-def test_hsetnx_leaves_what_is_there(client: Client) -> None:
+def test_hsetnx_keeps_an_existing_field(client: Client) -> None:
     assert client("HSETNX h a 1") == 1
     assert client("HSETNX h a 2") == 0
     assert client.sent == []
     assert client("HGET h a") == b"1"
 
 
-def test_the_last_field_takes_the_key_along(client: Client) -> None:
+def test_deleting_the_last_field_deletes_the_key(client: Client) -> None:
     client("HSET h a 1 b 2")
     assert client("HDEL h a b c") == 2
     assert client.call.db.peek(b"h") is None
@@ -69,7 +69,7 @@ def test_a_refused_increment_creates_no_key(client: Client) -> None:
     assert client.call.db.peek(b"h") is None
 
 
-def test_what_is_missing_reads_as_null_empty_or_zero(client: Client) -> None:
+def test_missing_keys_and_fields_read_as_null_empty_or_zero(client: Client) -> None:
     client("HSET h a 1")
     assert client("HMGET h a b") == [b"1", None]
     assert client("HMGET none a b") == [None, None]

@@ -1,4 +1,4 @@
-"""List commands: what clients get, and what replicas are told."""
+"""The replies and propagation of list commands."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_pop_with_a_count_returns_an_array_and_without_one_an_element(client: Cl
     assert client("LPOP l 1") is NULL_ARRAY
 
 
-def test_lmpop_takes_the_first_list_there_is_and_tells_replicas_which(client: Client) -> None:
+def test_lmpop_pops_the_first_existing_list_and_propagates_a_plain_pop(client: Client) -> None:
     client("RPUSH second a b c")
     assert client("LMPOP 2 first second RIGHT COUNT 2") == [b"second", [b"c", b"b"]]
     assert client.sent == ["RPOP second 2"]
@@ -98,7 +98,7 @@ def test_lpos_counts_matches_from_either_end(client: Client, options: str, place
     ("count", "left"),
     [(0, "b c"), (1, "b a c a"), (-1, "a b a c"), (2, "b c a"), (-2, "a b c"), (9, "b c"), (-9, "b c")],
 )
-def test_lrem_removes_from_the_end_its_sign_names(client: Client, count: int, left: str) -> None:
+def test_the_sign_of_the_count_decides_where_lrem_starts(client: Client, count: int, left: str) -> None:
     client("RPUSH l a b a c a")
     assert client(f"LREM l {count} a") == 5 - len(left.split())
     assert client("LRANGE l 0 -1") == left.encode().split()

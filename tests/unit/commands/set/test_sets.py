@@ -1,4 +1,4 @@
-"""Set commands: what clients get, and what replicas are told."""
+"""The replies and propagation of set commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MANY_MEMBERS = st.builds(
     st.integers(0, 300),
     st.integers(1, 4),
 )
-"""With low limits, sets of all sizes, in buckets of all depths, that have some members in common."""
+"""Overlapping sets that reach all sizes and bucket depths under low limits."""
 
 
 @pytest.fixture
@@ -36,13 +36,13 @@ def members(client: Client, line: str) -> set[object]:
     return set(reply.members)
 
 
-def test_adding_what_is_there_is_no_change(client: Client) -> None:
+def test_adding_existing_members_changes_nothing(client: Client) -> None:
     assert client("SADD s a b a") == 2
     assert client("SADD s a b") == 0
     assert client.sent == []
 
 
-def test_the_last_member_takes_the_key_along(client: Client) -> None:
+def test_removing_the_last_member_deletes_the_key(client: Client) -> None:
     client("SADD s a b")
     assert client("SREM s a b c") == 2
     assert client.call.db.peek(b"s") is None
@@ -64,7 +64,7 @@ def test_a_member_moves_into_a_set_that_has_it(client: Client) -> None:
     assert members(client, "SMEMBERS two") == {b"a", b"b"}
 
 
-def test_what_chance_popped_is_told_to_replicas_by_name(client: Client) -> None:
+def test_spop_propagates_the_members_it_removed(client: Client) -> None:
     client("SADD s a b c")
     popped = client("SPOP s")
     assert isinstance(popped, bytes)
@@ -80,12 +80,12 @@ def test_what_chance_popped_is_told_to_replicas_by_name(client: Client) -> None:
     assert client.sent == []
 
 
-def test_many_popped_members_are_told_in_several_commands(client: Client) -> None:
+def test_a_large_spop_is_propagated_in_batches(client: Client) -> None:
     client("SADD s " + " ".join(map(str, range(3000))))
     popped = members(client, "SPOP s 2500")
-    told = [line.split() for line in client.sent]
-    assert [len(words) - 2 for words in told] == [1024, 1024, 452]
-    assert {word.encode() for words in told for word in words[2:]} == popped
+    sent = [line.split() for line in client.sent]
+    assert [len(words) - 2 for words in sent] == [1024, 1024, 452]
+    assert {word.encode() for words in sent for word in words[2:]} == popped
 
 
 def test_a_store_may_overwrite_its_own_source(client: Client) -> None:
@@ -114,12 +114,12 @@ def test_every_source_is_checked_even_when_the_result_is_empty_anyway(client: Cl
 
 
 @given(st.lists(MEMBERS, min_size=1, max_size=4))
-def test_algebra_is_that_of_python_sets(sets: list[set[bytes]]) -> None:
+def test_algebra_matches_python_sets(sets: list[set[bytes]]) -> None:
     check_algebra(sets)
 
 
 @given(st.lists(MANY_MEMBERS, min_size=1, max_size=4))
-def test_algebra_of_large_sets_is_that_of_python_sets(sets: list[set[bytes]]) -> None:
+def test_algebra_of_large_sets_matches_python_sets(sets: list[set[bytes]]) -> None:
     with low_limits():
         check_algebra(sets)
 

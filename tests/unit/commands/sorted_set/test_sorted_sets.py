@@ -1,4 +1,4 @@
-"""Sorted set commands: what clients get, and what replicas are told."""
+"""The replies and propagation of sorted set commands."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_member_named_twice_ends_with_the_last_score(client: Client) -> None:
     assert client("ZADD z CH 2 a 3 a 3 a") == 1
 
 
-def test_what_conditions_refuse_is_no_change(client: Client) -> None:
+def test_a_failed_condition_changes_nothing(client: Client) -> None:
     assert client("ZADD z XX 1 a") == 0
     assert client.call.db.peek(b"z") is None
     client("ZADD z 5 a")
@@ -60,14 +60,14 @@ def test_zincrby_is_zadd_with_incr(scores: dict[bytes, float], increments: list[
     for client in (plain, by_option):
         client.call.db.set(b"z", SortedSet.of(scores or {b"": 0.0}))
     for increment, member in increments:
-        told = plain.execute([b"ZINCRBY", b"z", increment.encode(), member])
+        reply = plain.execute([b"ZINCRBY", b"z", increment.encode(), member])
         same = by_option.execute([b"ZADD", b"z", b"INCR", increment.encode(), member])
-        assert str(told) == str(same)
+        assert str(reply) == str(same)
         assert bool(plain.propagated) == bool(by_option.propagated)
         assert plain("ZRANGE z 0 -1 WITHSCORES") == by_option("ZRANGE z 0 -1 WITHSCORES")
 
 
-def test_a_bad_score_leaves_the_good_ones_before_it_out(client: Client) -> None:
+def test_zadd_adds_nothing_if_one_score_is_invalid(client: Client) -> None:
     with pytest.raises(CommandError, match="ERR value is not a valid float"):
         client("ZADD z 1 a nan b")
     assert client.call.db.peek(b"z") is None
@@ -81,14 +81,14 @@ def test_pop_gives_a_flat_pair_without_a_count_and_pairs_with_one(client: Client
     assert client("ZPOPMIN z") == []
 
 
-def test_zmpop_tells_replicas_which_key_it_popped(client: Client) -> None:
+def test_zmpop_is_propagated_as_a_pop_of_one_key(client: Client) -> None:
     client("ZADD z 1 a 2 b")
     assert client("ZMPOP 2 none z MAX COUNT 9") == [b"z", [[b"b", 2.0], [b"a", 1.0]]]
     assert client.sent == ["ZPOPMAX z 2"]
     assert client("ZMPOP 1 none MIN") is NULL_ARRAY
 
 
-def test_limit_takes_a_part_in_the_order_asked_for(client: Client) -> None:
+def test_limit_applies_in_the_requested_order(client: Client) -> None:
     client("ZADD z 1 a 2 b 3 c 4 d")
     assert client("ZRANGE z 4 (1 BYSCORE REV LIMIT 1 2") == [b"c", b"b"]
     assert client("ZRANGEBYSCORE z -inf +inf LIMIT 2 -1") == [b"c", b"d"]
@@ -96,7 +96,7 @@ def test_limit_takes_a_part_in_the_order_asked_for(client: Client) -> None:
     assert client("ZREVRANGE z 1 2") == [b"c", b"b"]
 
 
-def test_a_range_of_members_works_wherever_scores_rise_with_the_members(client: Client) -> None:
+def test_bylex_works_if_score_order_matches_member_order(client: Client) -> None:
     client("ZADD z 1 a 2 b 3 c 4 d")
     assert client("ZRANGE z [b (d BYLEX") == [b"b", b"c"]
     assert client("ZRANGESTORE y z + (b BYLEX REV LIMIT 1 1") == 1
@@ -111,7 +111,7 @@ def test_a_range_stored_onto_its_source_replaces_it(client: Client) -> None:
     assert client.call.db.peek(b"z") is None
 
 
-def test_combining_weighs_aggregates_and_takes_sets_as_ones(client: Client) -> None:
+def test_algebra_applies_weights_and_aggregates_and_scores_set_members_as_one(client: Client) -> None:
     client("ZADD z 1 a 2 b")
     client("SADD s b c")
     assert client("ZUNION 2 z s WEIGHTS 10 3 WITHSCORES") == PairList([b"c", b"a", b"b"], [3.0, 10.0, 23.0])
@@ -132,7 +132,7 @@ def test_an_infinity_with_weight_zero_counts_as_zero(client: Client) -> None:
 
 
 @given(SCORES, FEW_SCORES, FEW_SCORES, st.booleans(), st.booleans())
-def test_a_range_of_scores_holds_what_lies_between_its_ends(
+def test_a_score_range_respects_its_bounds(
     scores: dict[bytes, float], low: float, high: float, low_open: bool, high_open: bool
 ) -> None:
     value = SortedSet.of(scores)
@@ -156,7 +156,7 @@ PLAIN_RANGES = st.one_of(
 
 
 @given(st.dictionaries(st.sampled_from("abcdefghijkl"), FEW_SCORES), PLAIN_RANGES)
-def test_a_range_is_the_same_with_an_option_that_changes_nothing(
+def test_the_fast_paths_for_ranges_match_the_general_path(
     scores: dict[str, float], plain: tuple[str, str, str]
 ) -> None:
     client = Client()
@@ -169,7 +169,7 @@ def test_a_range_is_the_same_with_an_option_that_changes_nothing(
 @given(
     st.sets(st.binary(max_size=2)), st.binary(max_size=2), st.binary(max_size=2), st.booleans(), st.booleans()
 )
-def test_a_range_of_members_holds_what_lies_between_its_ends(
+def test_a_lexicographic_range_respects_its_bounds(
     members: set[bytes], low: bytes, high: bytes, low_open: bool, high_open: bool
 ) -> None:
     value = SortedSet.of(dict.fromkeys(members, 1.0))

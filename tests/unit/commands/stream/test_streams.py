@@ -1,4 +1,4 @@
-"""Stream commands where the comparison with Redis does not reach: time, replicas, snapshots, sizes."""
+"""Stream behaviour that the differential tests do not cover: time, replicas, snapshots and sizes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def client() -> Client:
     return client
 
 
-def test_an_id_is_the_time_and_rises_though_the_clock_does_not(client: Client) -> None:
+def test_ids_increase_even_if_the_clock_goes_back(client: Client) -> None:
     assert client("XADD s * f 1") == b"%d-0" % NOW
     assert client("XADD s * f 2") == b"%d-1" % NOW
     client.frozen_ms = NOW - 5000
@@ -36,7 +36,7 @@ def test_an_id_is_the_time_and_rises_though_the_clock_does_not(client: Client) -
     assert client.sent == [f"XADD s {NOW + 1}-0 f 4"]
 
 
-def test_an_approximate_trim_goes_on_for_a_hundred_nodes(client: Client) -> None:
+def test_an_approximate_trim_stops_after_a_hundred_nodes(client: Client) -> None:
     client.call.encoding_limits.stream_nodes = NodeLimits(max_entries=2)
     for number in range(1, 301):
         client(f"XADD s {number} f 1")
@@ -46,14 +46,14 @@ def test_an_approximate_trim_goes_on_for_a_hundred_nodes(client: Client) -> None
     assert client("XTRIM s MAXLEN ~ 0 LIMIT 1") == 0
 
 
-def test_an_approximate_trim_ends_as_well_where_nodes_may_have_any_number_of_entries(client: Client) -> None:
+def test_an_approximate_trim_is_bounded_without_a_node_entry_limit(client: Client) -> None:
     client.call.encoding_limits.stream_nodes = NodeLimits(max_bytes=1, max_entries=0)
     for number in range(1, 10_102):
         client(f"XADD s {number} f 1")
     assert client("XTRIM s MAXLEN ~ 1") == 10_000
 
 
-def test_a_replica_trims_as_its_primary_did_though_clients_may_not_say_so(client: Client) -> None:
+def test_only_a_replayed_exact_trim_may_have_a_limit(client: Client) -> None:
     for number in range(1, 5):
         client(f"XADD s {number} f 1")
     with pytest.raises(CommandError, match="LIMIT cannot be used without the special ~ option"):
@@ -78,7 +78,7 @@ def test_only_idle_entries_are_claimed_and_listed(client: Client) -> None:
     assert client("XAUTOCLAIM s g c 150 0 COUNT 1 JUSTID") == [b"2-0", [b"1-0"], []]
 
 
-def test_a_search_for_idle_entries_ends_and_says_where(client: Client) -> None:
+def test_xautoclaim_bounds_its_scan_and_returns_a_cursor(client: Client) -> None:
     for number in range(1, 31):
         client(f"XADD s {number} f 1")
     client("XGROUP CREATE s g 0")
@@ -92,8 +92,8 @@ def value_of(client: Client) -> Value:
     return value
 
 
-class Told:
-    """What a snapshot was told."""
+class RecordingSink:
+    """A snapshot sink that records the values it receives."""
 
     def __init__(self) -> None:
         self.values: dict[bytes, object] = {}
@@ -137,16 +137,16 @@ def test_a_snapshot_keeps_the_stream_as_it_was(client: Client, command: str) -> 
         client(line)
     client("XREADGROUP GROUP g a COUNT 2 STREAMS s >")
     client.frozen_ms = NOW + 1
-    before, told = plain(value_of(client)), Told()
-    walk = SnapshotIterator(client.keyspace, told)
+    before, sink = plain(value_of(client)), RecordingSink()
+    snapshot = SnapshotIterator(client.keyspace, sink)
     client(command)
-    while not walk.step(1000):
+    while not snapshot.step(1000):
         pass
-    assert told.values == {b"s": before}
+    assert sink.values == {b"s": before}
     assert plain(value_of(client)) != before
 
 
-def test_memory_usage_grows_with_entries_and_with_what_is_pending(client: Client) -> None:
+def test_memory_usage_grows_with_entries_and_pending_entries(client: Client) -> None:
     sizes = []
     for step in range(3):
         if step == 2:
@@ -161,7 +161,7 @@ def test_memory_usage_grows_with_entries_and_with_what_is_pending(client: Client
     assert sizes[2] > sizes[1] + 2000 * 100
 
 
-def test_a_copy_knows_when_its_consumers_were_seen_and_active(client: Client) -> None:
+def test_a_copy_keeps_the_seen_and_active_times_of_consumers(client: Client) -> None:
     client("XADD s 1 f 1")
     client("XGROUP CREATE s g 0")
     client("XREADGROUP GROUP g a STREAMS s >")

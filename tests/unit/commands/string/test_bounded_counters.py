@@ -1,4 +1,4 @@
-"""INCREX, which no installed server has: as documented by Redis 8.8 and Valkey 9.2."""
+"""INCREX as documented by Redis 8.8 and Valkey 9.2. No reference server in these tests has it."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ FLOATING = [
 
 
 @pytest.mark.parametrize(("old", "options", "reply", "new"), [*WHOLE, *FLOATING])
-def test_it_answers_the_new_value_and_what_was_added(
+def test_increx_returns_the_new_value_and_the_applied_increment(
     client: Client, old: float | None, options: str, reply: list[object], new: str | None
 ) -> None:
     if old is not None:
@@ -74,7 +74,7 @@ def test_floating_point_overflows_at_the_greatest_long_double(client: Client) ->
     assert client("INCREX k BYFLOAT 0") == [greatest, b"0"]
 
 
-def test_doubles_are_told_in_the_words_of_each_protocol(client: Client) -> None:
+def test_floats_are_doubles_in_resp3_and_strings_in_resp2(client: Client) -> None:
     reply = client("INCREX k BYFLOAT 2.5")
     assert encode(reply, 3) == b"*2\r\n,2.5\r\n,2.5\r\n"
     assert encode(reply, 2) == b"*2\r\n$3\r\n2.5\r\n$3\r\n2.5\r\n"
@@ -96,7 +96,7 @@ TIMES = [
 
 
 @pytest.mark.parametrize(("before", "options", "expiry", "sent"), TIMES)
-def test_the_time_to_live_goes_with_an_applied_increment(
+def test_the_expiry_changes_only_if_the_increment_is_applied(
     client: Client, before: str, options: str, expiry: int, sent: str | None
 ) -> None:
     client(before)
@@ -134,7 +134,7 @@ def test_the_time_to_live_goes_with_an_applied_increment(
         "INCREX list EXAT 1": "WRONGTYPE",
     }.items(),
 )
-def test_what_is_refused_changes_nothing(client: Client, line: str, refusal: str) -> None:
+def test_a_rejected_command_changes_nothing(client: Client, line: str, refusal: str) -> None:
     client("MSET k 10 text abc infinite inf")
     client("RPUSH list a")
     with pytest.raises(CommandError, match=refusal):

@@ -1,4 +1,4 @@
-"""SET and DELEX under conditions that no installed server knows, from Redis's documentation."""
+"""The conditions of SET and DELEX as Redis documents them. No reference server in these tests has them."""
 
 from __future__ import annotations
 
@@ -83,14 +83,14 @@ def test_a_key_that_does_not_exist_differs_from_everything(client: Client) -> No
         "DELEX k IFEQ hello x": "wrong number of arguments",
     }.items(),
 )
-def test_what_is_refused_changes_nothing(client: Client, line: str, refusal: str) -> None:
+def test_a_rejected_command_changes_nothing(client: Client, line: str, refusal: str) -> None:
     with pytest.raises(CommandError, match=refusal):
         client(line)
     assert client.sent == []
     assert client("GET k") == b"hello"
 
 
-def test_comparing_takes_the_right_to_read() -> None:
+def test_comparing_requires_read_permission() -> None:
     admin = World().client()
     admin("SET", "k", "secret")
     admin("ACL", "SETUSER", "writer", "on", "nopass", "+@all", "%W~*")

@@ -1,4 +1,4 @@
-"""How a HyperLogLog estimates, what its writes cost and say, and that its own test passes."""
+"""HyperLogLog: accuracy, registers and propagation."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_the_estimate_is_within_five_standard_errors(size: int) -> None:
     assert abs(hyperloglog.estimate(hyperloglog.ranks_of(sketch)) - size) <= 5 * 0.0081 * size
 
 
-def test_dense_registers_are_told_apart() -> None:
+def test_dense_registers_do_not_overlap() -> None:
     sketch = hyperloglog.empty()
     hyperloglog.make_dense(sketch)
     ranks = bytes((7 * register + register // 64) % 52 for register in range(16384))
@@ -31,7 +31,7 @@ def test_dense_registers_are_told_apart() -> None:
     assert hyperloglog.ranks_of(sketch) == ranks
 
 
-def test_a_count_that_is_kept_is_propagated_but_is_no_event(client: Client) -> None:
+def test_caching_the_cardinality_is_propagated_without_an_event(client: Client) -> None:
     events: list[str] = []
     client("PFADD k a b c")
     client.keyspace.set_event_listener(lambda database, event, key: events.append(event))
@@ -54,7 +54,7 @@ def test_the_self_test_passes(client: Client) -> None:
     assert client("PFSELFTEST") == OK
 
 
-def test_the_greatest_ranks_are_those_of_each_register() -> None:
+def test_merging_takes_the_maximum_of_each_register() -> None:
     rng = Random(4)
     ranks = [bytes(rng.randrange(64) for _ in range(hyperloglog.REGISTERS)) for _ in range(2)]
     assert hyperloglog.greatest(*ranks) == bytes(map(max, *ranks))

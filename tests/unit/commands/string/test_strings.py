@@ -1,4 +1,4 @@
-"""What comparing with Redis cannot show: limits, changes in place, the longest common subsequence."""
+"""String behaviour that the differential tests do not cover: limits, in-place changes and LCS."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ BAD_OFFSET = ("error", "ERR bit offset is not an integer or out of range")
         (("BITFIELD", "k", "SET", "u8", f"#{MAX_BULK_BYTES}", 1), BAD_OFFSET),
     ],
 )
-def test_no_string_outgrows_what_a_client_could_receive(command: Command, refusal: object) -> None:
+def test_a_string_cannot_exceed_the_bulk_limit(command: Command, refusal: object) -> None:
     server = LocalServer()
     assert server.run(*command).value == refusal
     assert server.run("EXISTS", "k").value == 0
 
 
-def test_nothing_written_far_away_costs_nothing() -> None:
+def test_an_empty_setrange_at_a_huge_offset_does_nothing() -> None:
     server = LocalServer()
     assert server.run("SETRANGE", "k", (1 << 63) - 1, "").value == 0
     assert server.run("EXISTS", "k").value == 0
@@ -48,7 +48,7 @@ def test_a_reply_does_not_change_with_the_string_it_came_from() -> None:
     assert replies == [b"abcdef", [b"abcdef"]]
 
 
-def test_a_copy_lives_apart_from_the_original() -> None:
+def test_a_copy_is_independent_of_the_original() -> None:
     server = LocalServer()
     server.run("APPEND", "k", "abc")
     server.run("APPEND", "k", "def")

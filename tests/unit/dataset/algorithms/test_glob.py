@@ -1,4 +1,4 @@
-"""Glob patterns match what a plain recursive reading of the rules matches, and never take for ever."""
+"""Glob patterns agree with a simple recursive matcher and with Redis, at a bounded cost."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TEXTS = st.text("ab-]\\^\n*", max_size=6).map(str.encode)
 
 
 def reference_match(pattern: bytes, text: bytes) -> bool:
-    """The rules one after the other, with backtracking, as one would explain them."""
+    """A direct implementation of the rules, with backtracking."""
     if not pattern or not text:
         return not text and not pattern.strip(b"*")
     head, rest = pattern[:1], pattern[1:]
@@ -58,9 +58,9 @@ def test_it_agrees_with_the_reference(pattern: bytes, text: bytes) -> None:
         assert not glob_match(pattern, text)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="class")  # ends with the test; Hypothesis rejects function scope
 def no_regexes() -> Iterator[None]:
-    """Every pattern is taken for a long one."""
+    """Use the matcher for long patterns on every pattern."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(glob, "MAX_REGEX_SIZE", -1)
         glob.compile_glob.cache_clear()
@@ -114,8 +114,8 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("pattern", HOSTILE.values(), ids=list(HOSTILE))
-def test_no_pattern_costs_more_than_its_length_times_the_text_s(pattern: bytes) -> None:
-    """A matcher that backtracks would never end, one with a regular expression for each needs a minute."""
+def test_hostile_patterns_do_not_cause_backtracking(pattern: bytes) -> None:
+    """A backtracking matcher would never finish, and compiling these as regexes would take a minute."""
     assert not glob_match(pattern, b"a" * 50_000)
     assert glob_match(pattern.replace(b"bcd", b"abc"), b"a" * 50_000) == (b"bcd" in pattern)
 

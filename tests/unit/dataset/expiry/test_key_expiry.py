@@ -1,4 +1,4 @@
-"""Times of keys, kept for each of many groups of slots: nothing grows with the dataset as one piece."""
+"""Expiries and access times are stored per group of slots, so no single table grows with the dataset."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ KEYS = 20_000
 NOW_MS = 1_700_000_000_000
 
 
-@pytest.mark.parametrize("is_counting", [False, True])
-def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_counting: bool) -> None:
+@pytest.mark.parametrize("is_lfu", [False, True])
+def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_lfu: bool) -> None:
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
     database = keyspace.databases[0]
@@ -34,7 +34,7 @@ def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_cou
         for key in keys:
             database.set(key, b"value")
             database.set_expiry(key, NOW_MS + seconds * 1000)
-    keyspace.set_lfu(LfuSettings(Random(1)) if is_counting else None)
+    keyspace.set_lfu(LfuSettings(Random(1)) if is_lfu else None)
     database.set_strings(keys[:100], keys[:100])
     assert len(database) == KEYS
     assert database.expires.count == KEYS - 100
@@ -43,8 +43,8 @@ def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_cou
 
 
 def containers(root: object) -> Iterator[dict[object, object] | list[object]]:
-    """Every dict and list that can be reached from an object, but for what classes hold."""
-    met, waiting = {id(root)}, [root]
+    """Yield every dict and list that is reachable from an object, except through classes."""
+    seen, waiting = {id(root)}, [root]
     while waiting:
         found = waiting.pop()
         if isinstance(found, dict | list):
@@ -52,21 +52,21 @@ def containers(root: object) -> Iterator[dict[object, object] | list[object]]:
         if isinstance(found, type):
             continue
         for referent in gc.get_referents(found):
-            if id(referent) not in met and not isinstance(referent, bytes | int | str):
-                met.add(id(referent))
+            if id(referent) not in seen and not isinstance(referent, bytes | int | str):
+                seen.add(id(referent))
                 waiting.append(referent)
 
 
 KEY = st.integers(0, 30).map(lambda number: b"key:%d" % number)
 SLOTS = (0, 1, 32, 5000)
 """The first two share their tables."""
-MOMENTS = st.integers(0, 30)
+TIMES = st.integers(0, 30)
 
 
 class ExpiriesChanges(RuleBasedStateMachine):
-    """Moments are set, changed and taken away; which is the next is always known.
+    """Sets, changes and removes expiries, and checks that the index always finds the earliest.
 
-    The limits of what may be out of date are low, so that much is thrown away in few steps.
+    The limits for stale entries are low, so that heaps are rebuilt within a few steps.
     """
 
     def __init__(self) -> None:
@@ -80,15 +80,15 @@ class ExpiriesChanges(RuleBasedStateMachine):
     def teardown(self) -> None:
         self.patch.undo()
 
-    @rule(slot=st.sampled_from(SLOTS), key=KEY, at_ms=MOMENTS)
+    @rule(slot=st.sampled_from(SLOTS), key=KEY, at_ms=TIMES)
     def set(self, slot: int, key: bytes, at_ms: int) -> None:
         key = b"%d %b" % (slot, key)
         self.expiries.set(slot, key, at_ms)
         self.model[slot, key] = at_ms
 
-    @rule(slot=st.sampled_from(SLOTS), moments=st.lists(MOMENTS, max_size=30))
-    def set_again_and_again(self, slot: int, moments: list[int]) -> None:
-        for at_ms in moments:
+    @rule(slot=st.sampled_from(SLOTS), expiry_times=st.lists(TIMES, max_size=30))
+    def set_again_and_again(self, slot: int, expiry_times: list[int]) -> None:
+        for at_ms in expiry_times:
             self.set(slot, b"the same", at_ms)
 
     @rule(slot=st.sampled_from(SLOTS), key=KEY)
@@ -99,14 +99,14 @@ class ExpiriesChanges(RuleBasedStateMachine):
 
     @rule(slot=st.sampled_from(SLOTS))
     def release_group(self, slot: int) -> None:
-        """As when the last key of a group of slots goes."""
+        """As when the last key of a group of slots is deleted."""
         for other, key in [at for at in self.model if at[0] >> TIMES_SHIFT == slot >> TIMES_SHIFT]:
             self.expiries.discard(other, key)
             del self.model[other, key]
         self.expiries.release_group(slot)
         assert not self.expiries.group_table(slot)
 
-    @rule(now_ms=MOMENTS, count=st.integers(1, 9))
+    @rule(now_ms=TIMES, count=st.integers(1, 9))
     def pop_due(self, now_ms: int, count: int) -> None:
         for _ in range(count):
             soonest = min(self.model.values(), default=now_ms + 1)
@@ -115,29 +115,29 @@ class ExpiriesChanges(RuleBasedStateMachine):
             if key is not None:
                 assert self.model.pop((int(key.split()[0]), key)) == soonest
 
-    @rule(until_ms=MOMENTS)
+    @rule(until_ms=TIMES)
     def next(self, until_ms: int) -> None:
         found = self.expiries.next(until_ms)
         soonest = min(self.model.values(), default=until_ms + 1)
         assert (None if found is None else found[0]) == (soonest if soonest <= until_ms else None)
 
     @invariant()
-    def all_moments_are_known(self) -> None:
-        expiries, moments = self.expiries, {key: at_ms for (_, key), at_ms in self.model.items()}
+    def matches_the_model(self) -> None:
+        expiries, expiry_times = self.expiries, {key: at_ms for (_, key), at_ms in self.model.items()}
         expiries.check()
-        assert expiries.count == len(moments)
-        assert sorted(expiries) == sorted(moments)
-        assert sorted(expiries.values()) == sorted(moments.values())
+        assert expiries.count == len(expiry_times)
+        assert sorted(expiries) == sorted(expiry_times)
+        assert sorted(expiries.values()) == sorted(expiry_times.values())
         assert all(expiries.group_table(slot)[key] == at_ms for (slot, key), at_ms in self.model.items())
-        assert {*expiries.random_keys(Random(1), 3)} <= moments.keys()
-        assert {*expiries.random_keys(Random(1), len(moments))} == moments.keys()
+        assert {*expiries.random_keys(Random(1), 3)} <= expiry_times.keys()
+        assert {*expiries.random_keys(Random(1), len(expiry_times))} == expiry_times.keys()
 
 
 TestExpiriesChanges = ExpiriesChanges.TestCase
 TestExpiriesChanges.settings = settings(stateful_step_count=30)
 
 
-def test_times_that_come_ever_sooner_leave_no_more_behind_than_there_are_groups_for() -> None:
+def test_ever_earlier_expiries_do_not_grow_the_heaps_without_bound() -> None:
     expiries = ExpiryIndex()
     for at_ms in range(20 * ORDER_LIMIT, 0, -1):
         key = b"key:%d" % (at_ms % 100)
@@ -149,7 +149,7 @@ def test_times_that_come_ever_sooner_leave_no_more_behind_than_there_are_groups_
     ]
 
 
-def test_a_key_drawn_at_random_is_one_that_expires_though_most_no_longer_do() -> None:
+def test_sampling_skips_stale_entries() -> None:
     expiries = ExpiryIndex()
     for number in range(2000):
         expiries.set(0, b"key:%d" % number, NOW_MS + number)
@@ -159,7 +159,7 @@ def test_a_key_drawn_at_random_is_one_that_expires_though_most_no_longer_do() ->
     assert ExpiryIndex().random_keys(Random(1), 5) == []
 
 
-def test_a_slot_that_was_emptied_and_filled_again_knows_its_keys_times() -> None:
+def test_a_refilled_slot_tracks_expiry_and_last_access_again() -> None:
     keyspace = Keyspace(1)
     keyspace.now_ms = keyspace.steady_ms = NOW_MS
     database = keyspace.databases[0]
@@ -173,28 +173,28 @@ def test_a_slot_that_was_emptied_and_filled_again_knows_its_keys_times() -> None
     assert database.expire_due(10) == 0
 
 
-def test_a_time_to_live_is_known_to_every_slot_beside_and_goes_with_their_last_key() -> None:
+def test_a_group_of_slots_shares_its_tables_and_frees_them_with_its_last_key() -> None:
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
     database = keyspace.databases[0]
-    group_table = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> TIMES_SHIFT == 7]
-    assert len({key_slot(key) for key in group_table}) > 5
-    for key in group_table:
+    keys = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> TIMES_SHIFT == 7]
+    assert len({key_slot(key) for key in keys}) > 5
+    for key in keys:
         database.set(key, b"v")
-    database.set_expiry(group_table[0], NOW_MS + 1)
-    for key in group_table[1:]:
+    database.set_expiry(keys[0], NOW_MS + 1)
+    for key in keys[1:]:
         assert database.expiry(key) is None
         database.set_expiry(key, NOW_MS + 1)
-    assert [database.expiry(key) for key in group_table] == [NOW_MS + 1] * len(group_table)
+    assert [database.expiry(key) for key in keys] == [NOW_MS + 1] * len(keys)
     keyspace.now_ms += 1
-    assert database.expire_due(len(group_table) + 1) == len(group_table)
+    assert database.expire_due(len(keys) + 1) == len(keys)
     assert database.tables == [EMPTY_TABLE] * SLOT_COUNT
     assert not any(database.last_access) and not any(map(database.expires.group_table, range(SLOT_COUNT)))
-    database.set(group_table[1], b"w")
-    assert (database.expiry(group_table[1]), database.expires.next()) == (None, None)
+    database.set(keys[1], b"w")
+    assert (database.expiry(keys[1]), database.expires.next()) == (None, None)
 
 
-def test_a_string_that_keeps_a_time_to_live_that_is_over_is_new() -> None:
+def test_keepttl_on_an_expired_key_creates_a_key_without_expiry() -> None:
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
     database = keyspace.databases[0]

@@ -1,4 +1,4 @@
-"""The order of a sorted set, in chunks so short that few pairs make many, against a plain sorted list."""
+"""Compares `ScoreIndex` with a sorted list, using very short chunks."""
 
 from __future__ import annotations
 
@@ -25,27 +25,24 @@ def short_chunks() -> Iterator[None]:
         yield
 
 
-class RankingChanges(RuleBasedStateMachine):
-    """Pairs come and go; the ranking tells the same as the list, whatever it was asked before.
-
-    Copies that were made on the way stay as they are.
-    """
+class ScoreIndexChanges(RuleBasedStateMachine):
+    """Adds and removes pairs. The index must match the list, and earlier copies must not change."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.ranking = ScoreIndex()
+        self.index = ScoreIndex()
         self.model: list[tuple[float, bytes]] = []
         self.copies: list[tuple[ScoreIndex, list[tuple[float, bytes]]]] = []
 
     @initialize(pairs=PAIRS)
     def begin(self, pairs: list[tuple[float, bytes]]) -> None:
-        self.ranking, self.model = ScoreIndex(pairs), sorted(pairs)
+        self.index, self.model = ScoreIndex(pairs), sorted(pairs)
 
-    @rule(goes_on_with_the_copy=st.booleans())
-    def copy(self, goes_on_with_the_copy: bool) -> None:
-        copied = self.ranking.copied()
-        if goes_on_with_the_copy:
-            self.ranking, copied = copied, self.ranking
+    @rule(switch_to_copy=st.booleans())
+    def copy(self, switch_to_copy: bool) -> None:
+        copied = self.index.copied()
+        if switch_to_copy:
+            self.index, copied = copied, self.index
         self.copies = [*self.copies[-1:], (copied, self.model.copy())]
 
     @rule(pairs=PAIRS)
@@ -53,60 +50,60 @@ class RankingChanges(RuleBasedStateMachine):
         held = {member for _, member in self.model}
         for score, member in pairs:
             if member not in held:
-                self.ranking.add(score, member)
+                self.index.add(score, member)
                 insort(self.model, (score, member))
 
     @precondition(lambda self: self.model)
     @rule(data=st.data())
     def remove(self, data: st.DataObject) -> None:
         pair = data.draw(st.sampled_from(self.model))
-        self.ranking.remove(*pair)
+        self.index.remove(*pair)
         self.model.remove(pair)
 
     @precondition(lambda self: self.model)
     @rule(end=st.sampled_from([0, -1]), count=st.integers(1, 20))
     def take(self, end: int, count: int) -> None:
         for _ in range(min(count, len(self.model))):
-            assert self.ranking.take(end, end) == self.model.pop(end)
+            assert self.index.take(end, end) == self.model.pop(end)
 
     @precondition(lambda self: self.model)
     @rule(data=st.data())
     def remove_between(self, data: st.DataObject) -> None:
         first = data.draw(st.integers(0, len(self.model) - 1))
         stop = data.draw(st.integers(first + 1, len(self.model)))
-        self.ranking.remove_between(first, stop)
+        self.index.remove_between(first, stop)
         del self.model[first:stop]
 
     @rule(score=SCORES, member=MEMBERS)
     def rank(self, score: float, member: bytes) -> None:
-        assert self.ranking.rank(score, member) == bisect_left(self.model, (score, member))
+        assert self.index.rank(score, member) == bisect_left(self.model, (score, member))
 
     @rule(low=SCORES, high=SCORES, low_open=st.booleans(), high_open=st.booleans())
     def range_of_scores(self, low: float, high: float, low_open: bool, high_open: bool) -> None:
         scores = [score for score, _ in self.model]
         first = (bisect_right if low_open else bisect_left)(scores, low)
         stop = (bisect_left if high_open else bisect_right)(scores, high)
-        assert self.ranking.ranks_of_scores(low, high, low_open, high_open) == (first, stop)
+        assert self.index.ranks_of_scores(low, high, low_open, high_open) == (first, stop)
         members = [member for _, member in self.model[first:stop]]
-        assert self.ranking.members_of_scores(low, high, low_open, high_open) == members
+        assert self.index.members_of_scores(low, high, low_open, high_open) == members
 
     @rule(first=st.integers(0, 60), count=st.integers(0, 60))
     def read(self, first: int, count: int) -> None:
         first = min(first, len(self.model))
         stop = min(first + count, len(self.model))
-        assert self.ranking.members(first, stop) == [member for _, member in self.model[first:stop]]
-        assert self.ranking.scores(first, stop) == [score for score, _ in self.model[first:stop]]
+        assert self.index.members(first, stop) == [member for _, member in self.model[first:stop]]
+        assert self.index.scores(first, stop) == [score for score, _ in self.model[first:stop]]
 
     @invariant()
     def in_order(self) -> None:
-        for made, model in [(self.ranking, self.model), *self.copies]:
+        for made, model in [(self.index, self.model), *self.copies]:
             made.check()
             assert list(made) == model
             assert list(reversed(made)) == model[::-1]
 
 
-TestRankingChanges = RankingChanges.TestCase
-TestRankingChanges.settings = settings(stateful_step_count=25)
+TestScoreIndexChanges = ScoreIndexChanges.TestCase
+TestScoreIndexChanges.settings = settings(stateful_step_count=25)
 
 
 @given(st.sets(MEMBERS, max_size=60), MEMBERS)
@@ -118,7 +115,7 @@ def test_members_of_one_score_are_found_by_their_bytes(members: set[bytes], memb
     assert made.rank_of_bytes(member, after=True) == bisect_right(ordered, member)
 
 
-def test_chunks_go_with_their_pairs_and_are_no_more_than_a_chunk_may_hold() -> None:
+def test_chunks_split_and_merge_within_their_limit() -> None:
     made = ScoreIndex()
     for number in range(3000):
         made.add(float(number * 7 % 3000), b"%d" % number)

@@ -1,4 +1,4 @@
-"""Tables, of few keys and of many: what a dict would say, cursors that survive changes, fair draws."""
+"""Small and wide tables: dict behaviour, cursors that survive changes, and uniform sampling."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def table_of(size: int, kind: type[Table[int]] = Table) -> Table[int]:
 
 
 class LargeTable(RuleBasedStateMachine):
-    """A table that grows and shrinks by hundreds, beside a dict; and copies of it.
+    """Compares a table and its copies with dicts while it grows and shrinks by hundreds of keys.
 
-    The limits are the real ones. With low ones, `test_table_changes.py` gets further in as many steps.
+    This uses the real limits. `test_table_changes.py` uses low ones and covers more states.
     """
 
     def __init__(self) -> None:
@@ -80,11 +80,11 @@ class LargeTable(RuleBasedStateMachine):
         for _ in range(min(count, len(self.model))):
             del self.model[self.table.pop_random(rng)]
 
-    @rule(goes_on_with_the_copy=st.booleans())
-    def copy(self, goes_on_with_the_copy: bool) -> None:
-        """From now on the one is changed, and the other must stay as it is."""
+    @rule(switch_to_copy=st.booleans())
+    def copy(self, switch_to_copy: bool) -> None:
+        """One of the two is changed from now on, and the other must not be affected."""
         copied = self.table.copied()
-        if goes_on_with_the_copy:
+        if switch_to_copy:
             self.table, copied = copied, self.table
         self.copies = [*self.copies[-1:], (copied, dict(self.model))]
 
@@ -95,7 +95,7 @@ class LargeTable(RuleBasedStateMachine):
             copied.check()
 
     @invariant()
-    def holds_what_a_dict_would(self) -> None:
+    def matches_the_model(self) -> None:
         if not hasattr(self, "table"):
             return
         table, model = self.table, self.model
@@ -118,7 +118,7 @@ TestLargeTable.settings = settings(max_examples=60, stateful_step_count=15)
 
 
 def test_a_bucket_is_joined_with_the_last_one_while_a_copy_shares_both() -> None:
-    """The last bucket goes; what takes its place must not be a copy of it."""
+    """The last bucket is removed, and must not be replaced by a copy of itself."""
     directory: Directory[int] = Directory(2)
     *_, bucket, neighbour = directory.buckets
     keys = [b"%d" % number for number in range(1000)]
@@ -141,7 +141,7 @@ def test_a_bucket_is_joined_with_the_last_one_while_a_copy_shares_both() -> None
 
 
 @given(st.sampled_from(KINDS), st.integers(0, 1 << 30), st.integers(1, 300), st.sampled_from([0, 20, 200]))
-def test_a_scan_returns_all_that_stays_once_whatever_comes_and_goes(
+def test_a_scan_returns_each_remaining_key_once_despite_changes(
     kind: type[Table[int]], seed: int, count: int, changes: int
 ) -> None:
     rng = Random(seed)
@@ -167,7 +167,7 @@ def test_a_scan_returns_all_that_stays_once_whatever_comes_and_goes(
         assert rounds >= len(table) // count
 
 
-def test_a_scan_returns_as_many_as_it_is_asked_for() -> None:
+def test_a_scan_returns_the_requested_count() -> None:
     table = table_of(5 * MAX_DICT_SIZE)
     for count in (1, 10, 1000):
         cursor, keys = table.scan(0, count)
@@ -176,13 +176,13 @@ def test_a_scan_returns_as_many_as_it_is_asked_for() -> None:
 
 
 @pytest.mark.parametrize("cursor", [(1 << 48) - 1, 1 << 48, (1 << 64) - 1])
-def test_a_cursor_that_nobody_gave_ends_the_scan(cursor: int) -> None:
+def test_an_invalid_cursor_ends_the_scan(cursor: int) -> None:
     table = table_of(5 * MAX_DICT_SIZE)
     assert table.scan(cursor, 10) == (0, [])
 
 
 @pytest.mark.parametrize("left", [1, 3, 2 * JOIN_THRESHOLD, MAX_BUCKET_SIZE, 2 * MAX_DICT_SIZE])
-def test_draws_are_fair_however_much_was_taken_away(left: int) -> None:
+def test_sampling_stays_uniform_after_removals(left: int) -> None:
     table = table_of(4 * MAX_DICT_SIZE)
     while len(table) > left:
         _, keys = table.scan(0, len(table) - left)
@@ -197,7 +197,7 @@ def test_draws_are_fair_however_much_was_taken_away(left: int) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("size", [10, 3 * MAX_DICT_SIZE])
-def test_what_is_popped_at_random_is_each_key_once(kind: type[Table[int]], size: int) -> None:
+def test_random_pops_return_each_key_once(kind: type[Table[int]], size: int) -> None:
     table = table_of(size, kind)
     rng = Random(4)
     table.discard(b"7")
@@ -209,7 +209,7 @@ def test_what_is_popped_at_random_is_each_key_once(kind: type[Table[int]], size:
         table.pop_random(rng)
 
 
-def test_a_wide_table_takes_no_more_memory_than_a_dict_of_as_many() -> None:
+def test_a_wide_table_takes_less_memory_than_a_dict() -> None:
     size = 100_000
     wide = table_of(size)
     plain = {b"%d" % number: 0 for number in range(size)}
@@ -219,7 +219,7 @@ def test_a_wide_table_takes_no_more_memory_than_a_dict_of_as_many() -> None:
     assert getsizeof(wide) < 10_000
 
 
-def test_a_hash_of_many_fields_stays_itself_and_its_fields_may_expire() -> None:
+def test_a_wide_hash_gains_field_expiry_in_place() -> None:
     value = new_hash()
     fields = [b"%d" % number for number in range(2 * MAX_DICT_SIZE)]
     value.put_pairs([word for field in fields for word in (field, b"v" + field)])
@@ -256,7 +256,7 @@ def test_a_hash_that_expires_becomes_wide_as_well() -> None:
     assert not value.expiries.at
 
 
-def test_sets_of_many_are_made_at_once_copied_and_combined() -> None:
+def test_a_wide_set_is_built_at_once_and_copied_independently() -> None:
     value = SetValue.of(b"%d" % (number % 2000) for number in range(5000))
     assert type(value) is WideSet
     assert len(value) == 2000

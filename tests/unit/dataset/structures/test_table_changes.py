@@ -1,4 +1,4 @@
-"""A table of any size beside a dict, whatever is done to it and to its copies."""
+"""Compares a table and its copies with dicts under random operations."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def limits() -> Iterator[None]:
 
 
 def some(start: int, count: int) -> list[bytes]:
-    """So many keys from one on, the first behind the last."""
+    """Return `count` consecutive keys, wrapping around."""
     return [*KEYS, *KEYS][start : start + count]
 
 
@@ -68,7 +68,7 @@ class TableChanges(RuleBasedStateMachine):
 
     @rule(count=COUNTS)
     def discard_in_the_order_of_a_scan(self, count: int) -> None:
-        """Which empties one bucket after the other."""
+        """This empties one bucket after another."""
         for key in self.table.scan(0, count)[1]:
             assert self.table.discard(key)
             del self.model[key]
@@ -79,15 +79,15 @@ class TableChanges(RuleBasedStateMachine):
         for _ in range(min(count, len(self.model))):
             del self.model[self.table.pop_random(rng)]
 
-    @rule(goes_on_with_the_copy=st.booleans())
-    def copy(self, goes_on_with_the_copy: bool) -> None:
+    @rule(switch_to_copy=st.booleans())
+    def copy(self, switch_to_copy: bool) -> None:
         copied = self.table.copied()
-        if goes_on_with_the_copy:
+        if switch_to_copy:
             self.table, copied = copied, self.table
         self.copies = [*self.copies[-2:], (copied, dict(self.model))]
 
     @invariant()
-    def all_hold_what_dicts_would(self) -> None:
+    def all_match_their_models(self) -> None:
         for table, model in [(self.table, self.model), *self.copies]:
             table.check()
             assert (len(table), bool(table)) == (len(model), bool(model))

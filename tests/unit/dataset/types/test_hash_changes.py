@@ -1,4 +1,4 @@
-"""A hash of any size and class beside a dict: packed, a table, wide, with fields that expire."""
+"""Compares hashes of every form with a dict: packed, table, wide, and with field expiry."""
 
 from __future__ import annotations
 
@@ -32,18 +32,18 @@ def limits() -> Iterator[None]:
 class Model:
     """Fields with their contents, and when they expire."""
 
-    def __init__(self, contents: dict[bytes, bytes], moments: dict[bytes, int]) -> None:
+    def __init__(self, contents: dict[bytes, bytes], expiry_times: dict[bytes, int]) -> None:
         self.contents = contents
-        self.moments = moments
+        self.expiry_times = expiry_times
 
     def copy(self) -> Model:
-        return Model(dict(self.contents), dict(self.moments))
+        return Model(dict(self.contents), dict(self.expiry_times))
 
 
 class HashChanges(RuleBasedStateMachine):
-    """A hash that changes its class as it goes, and copies that must stay as they are.
+    """A hash that moves between its forms, and copies that must not change.
 
-    Others of the same few fields come and go, so that shapes are known, forgotten and learned again.
+    Other hashes with the same fields are created too, so that shapes are cached, dropped and cached again.
     """
 
     def __init__(self) -> None:
@@ -71,25 +71,25 @@ class HashChanges(RuleBasedStateMachine):
         before = len(self.model.contents)
         self.model.contents.update(pairs)
         for field, _ in pairs:
-            self.model.moments.pop(field, None)
+            self.model.expiry_times.pop(field, None)
         assert self.value.put_pairs([*chain(*pairs)]) == len(self.model.contents) - before
 
-    @rule(pairs=PAIRS, keeps_moments=st.booleans())
-    def put_each(self, pairs: list[tuple[bytes, bytes]], keeps_moments: bool) -> None:
+    @rule(pairs=PAIRS, keeps_expiry=st.booleans())
+    def put_each(self, pairs: list[tuple[bytes, bytes]], keeps_expiry: bool) -> None:
         for field, content in pairs:
             is_new = field not in self.model.contents
-            if keeps_moments:
+            if keeps_expiry:
                 assert self.value.replace(field, content) == is_new
             else:
                 assert self.value.put(field, content) == is_new
-                self.model.moments.pop(field, None)
+                self.model.expiry_times.pop(field, None)
             self.model.contents[field] = content
 
     @rule(first=st.integers(0, len(FIELDS)), count=st.integers(1, 30))
     def discard(self, first: int, count: int) -> None:
         for field in FIELDS[first : first + count]:
             assert self.value.discard(field) == (self.model.contents.pop(field, None) is not None)
-            self.model.moments.pop(field, None)
+            self.model.expiry_times.pop(field, None)
 
     @rule(fields=st.sets(st.sampled_from(FIELDS), max_size=5), at_ms=st.integers(0, 9))
     def expire(self, fields: set[bytes], at_ms: int) -> None:
@@ -97,28 +97,30 @@ class HashChanges(RuleBasedStateMachine):
         assert expiring is self.value  # type: ignore[comparison-overlap]
         for field in sorted(fields & self.model.contents.keys()):
             expiring.expiries.set(field, at_ms)
-            self.model.moments[field] = at_ms
+            self.model.expiry_times[field] = at_ms
 
     @rule(now_ms=st.integers(0, 9))
     def pass_time(self, now_ms: int) -> None:
         if isinstance(self.value, ExpiringHash):
-            due = {field for field, at_ms in self.model.moments.items() if at_ms <= now_ms}
+            due = {field for field, at_ms in self.model.expiry_times.items() if at_ms <= now_ms}
             left = {field: text for field, text in self.model.contents.items() if field not in due}
             assert self.value.at_time(now_ms) == left
             self.value.at_time(now_ms).check()
             assert set(self.value.take_due(now_ms)) == due
-            self.model = Model(left, {name: at for name, at in self.model.moments.items() if name not in due})
+            self.model = Model(
+                left, {name: at for name, at in self.model.expiry_times.items() if name not in due}
+            )
 
-    @rule(goes_on_with_the_copy=st.booleans())
-    def copy(self, goes_on_with_the_copy: bool) -> None:
+    @rule(switch_to_copy=st.booleans())
+    def copy(self, switch_to_copy: bool) -> None:
         copied = copy_value(self.value)
         assert isinstance(copied, HashValue)
-        if goes_on_with_the_copy:
+        if switch_to_copy:
             self.value, copied = copied, self.value
         self.copies = [*self.copies[-2:], (copied, self.model.copy())]
 
     @invariant()
-    def all_hold_what_dicts_would(self) -> None:
+    def all_match_their_models(self) -> None:
         for value, model in [(self.value, self.model), *self.copies]:
             value.check()
             assert len(value) == len(model.contents)
@@ -127,8 +129,8 @@ class HashChanges(RuleBasedStateMachine):
             assert sorted(value.pairs()) == sorted(model.contents.items())
             assert dict(zip(value, value.contents(), strict=True)) == model.contents
             assert [value.get(field) for field in FIELDS] == [model.contents.get(field) for field in FIELDS]
-            moments = value.expiries.at if isinstance(value, ExpiringHash) else {}
-            assert moments == model.moments
+            expiry_times = value.expiries.at if isinstance(value, ExpiringHash) else {}
+            assert expiry_times == model.expiry_times
 
 
 TestHashChanges = HashChanges.TestCase

@@ -1,4 +1,4 @@
-"""Hashes: whatever is done to one, packed or not, it holds what a dict would."""
+"""Hashes behave like dicts whether they are packed or not."""
 
 from __future__ import annotations
 
@@ -43,14 +43,14 @@ _steps = st.lists(
         st.tuples(st.just("put"), _fields, _contents),
         st.tuples(st.just("replace"), _fields, _contents),
         st.tuples(st.just("discard"), _fields),
-        st.tuples(st.just("put_words"), _words),
+        st.tuples(st.just("put_pairs"), _words),
     ),
     max_size=12,
 )
 
 
 def _do(value: HashValue, model: dict[bytes, bytes], step: tuple[Any, ...]) -> None:
-    """The same step to both, with the same answer."""
+    """Apply a step to the hash and the model, and compare the results."""
     match step:
         case ("put" | "replace" as name, field, content):
             getattr(value, name)(field, content)
@@ -64,7 +64,7 @@ def _do(value: HashValue, model: dict[bytes, bytes], step: tuple[Any, ...]) -> N
 
 
 def _assert_same(value: HashValue, model: dict[bytes, bytes]) -> None:
-    """Every way of looking at a hash shows the same, in the same order."""
+    """Check that every view of the hash matches the model, including order."""
     assert list(value) == list(value.keys()) == list(model)
     assert list(value.pairs()) == list(value.items()) == list(model.items())
     assert value.contents() == list(value.values()) == list(model.values())
@@ -87,7 +87,7 @@ def _assert_same(value: HashValue, model: dict[bytes, bytes]) -> None:
 
 
 @given(_steps)
-def test_a_hash_holds_what_a_dict_would_after_every_step(steps: list[tuple[Any, ...]]) -> None:
+def test_a_hash_matches_a_dict_after_every_step(steps: list[tuple[Any, ...]]) -> None:
     value, model = new_hash(), dict[bytes, bytes]()
     for step in steps:
         _do(value, model, step)
@@ -95,7 +95,7 @@ def test_a_hash_holds_what_a_dict_would_after_every_step(steps: list[tuple[Any, 
 
 
 @given(_steps, _steps)
-def test_a_copy_and_its_original_go_their_own_ways(
+def test_a_copy_is_independent_of_the_original(
     before: list[tuple[Any, ...]], after: list[tuple[Any, ...]]
 ) -> None:
     value, model = new_hash(), dict[bytes, bytes]()
@@ -110,7 +110,7 @@ def test_a_copy_and_its_original_go_their_own_ways(
 
 
 @given(_steps)
-def test_a_hash_whose_fields_come_to_expire_is_the_same_object_with_the_same_fields(
+def test_enabling_field_expiry_keeps_the_object_and_its_fields(
     steps: list[tuple[Any, ...]],
 ) -> None:
     value, model = new_hash(), dict[bytes, bytes]()
@@ -124,7 +124,7 @@ def test_a_hash_whose_fields_come_to_expire_is_the_same_object_with_the_same_fie
 
 
 def packed_hash(words: Sequence[bytes]) -> HashValue:
-    """A hash whose shape is no longer new."""
+    """Create a hash twice, so that the second is packed."""
     hash_of(words)
     value = hash_of(words)
     assert type(value) is PackedHash
@@ -132,7 +132,7 @@ def packed_hash(words: Sequence[bytes]) -> HashValue:
     return value
 
 
-def test_fields_met_twice_are_packed_however_they_came() -> None:
+def test_fields_seen_twice_are_packed_however_they_were_added() -> None:
     packed = packed_hash(RECORD)
     one_by_one = [new_hash() for _ in range(len(RECORD))]
     for value in one_by_one:
@@ -143,7 +143,7 @@ def test_fields_met_twice_are_packed_however_they_came() -> None:
     assert one_by_one[-1].shape is packed.shape
 
 
-def test_a_byte_of_any_value_may_be_in_what_is_packed() -> None:
+def test_packed_values_may_contain_any_byte() -> None:
     value = packed_hash(RECORD)
     for byte in range(255):
         value.put(b"name", bytes([byte]))
@@ -156,7 +156,7 @@ def test_a_byte_of_any_value_may_be_in_what_is_packed() -> None:
 
 
 @pytest.mark.parametrize("size", [MAX_PACKED_BYTES - 14, MAX_PACKED_BYTES])
-def test_what_is_too_large_becomes_a_table_and_shares_its_names(size: int) -> None:
+def test_an_oversized_hash_becomes_a_table_that_shares_field_names(size: int) -> None:
     value = packed_hash(RECORD)
     names = value.shape.fields
     value.put(b"name", b"x" * size)
@@ -175,25 +175,25 @@ def test_fields_that_are_many_long_or_repeated_have_no_shape() -> None:
     assert shape_of(many[1:]) is not None
 
 
-def test_fields_of_single_hashes_are_no_shapes_and_do_not_fill_the_memory() -> None:
+def test_unique_fields_get_no_shape_and_the_caches_stay_bounded() -> None:
     packed_hash(RECORD)
     for number in range(3 * MAX_SEEN):
         assert type(hash_of([b"id:%d" % number, b"1"])) is HashValue
-    assert len(hash_shapes._met) <= MAX_SEEN
+    assert len(hash_shapes._seen) <= MAX_SEEN
     for number in range(2 * MAX_SHAPES):
         packed_hash([b"twice:%d" % number, b"1"])
     assert len(hash_shapes._shapes) <= MAX_SHAPES
     assert packed_hash(RECORD) == dict(zip(RECORD[::2], RECORD[1::2], strict=True))
 
 
-def test_a_packed_hash_keeps_one_string_of_its_own() -> None:
+def test_a_packed_hash_stores_its_values_in_one_string() -> None:
     value = packed_hash(RECORD)
     assert value.packed == b"Ada\xc11815\xc11852\xc1"
     value.put(b"born", b"10 December 1815")
     assert value.packed == b"Ada\xc110 December 1815\xc11852\xc1"
 
 
-def test_hashes_that_are_loaded_are_packed_and_what_was_packed_is_saved_like_a_table() -> None:
+def test_packed_hashes_survive_saving_and_load_as_packed() -> None:
     keyspace = Keyspace(16)
     for number in range(3):
         keyspace.databases[0].set(b"shaped %d" % number, packed_hash([*RECORD, b"number", b"%d" % number]))

@@ -1,4 +1,4 @@
-"""Lists against Python's: whatever is done at their ends and inside, where nodes begin and end included."""
+"""Compares lists with Python's under operations at the ends, inside, and at node boundaries."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from shoal.node.resp.replies import BulkStrings
 from shoal.node.resp.writer import encode
 
 NASTY = [b"", b"\r", b"\n", b"\r\n", b"a\r", b"\nb", b"$1", b"$1\r\n", b"x$2", b"*1\r\n", b"$-1"]
-"""What might be taken for a line end, or for what stands between two bulk strings."""
+"""Elements that resemble line endings or bulk string headers."""
 KINDS: list[Callable[[int], bytes]] = [
     lambda number: b"%d" % number,
     lambda number: b"same size",
@@ -30,7 +30,7 @@ KINDS: list[Callable[[int], bytes]] = [
 ]
 SIZES = st.one_of(st.integers(0, 4), st.integers(0, 5 * NODE_SIZE))
 PLACES = st.one_of(st.floats(0, 1), st.sampled_from([0.0, 1.0]))
-"""How far inside a list, as a part of it."""
+"""A position as a fraction of the length."""
 CHANGES = st.one_of(
     st.tuples(st.just("push"), st.booleans(), SIZES, st.sampled_from(KINDS)),
     st.tuples(st.just("pop"), st.booleans(), SIZES),
@@ -44,7 +44,7 @@ CHANGES = st.one_of(
 
 
 class ListChanges(RuleBasedStateMachine):
-    """A list beside a plain one, whatever is done to it; and copies, which stay as they are."""
+    """Compares a list with a Python list. Earlier copies must not change."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -62,16 +62,16 @@ class ListChanges(RuleBasedStateMachine):
     def change(self, change: tuple) -> None:
         act(change, self.value, self.model)
 
-    @rule(goes_on_with_the_copy=st.booleans())
-    def copy(self, goes_on_with_the_copy: bool) -> None:
+    @rule(switch_to_copy=st.booleans())
+    def copy(self, switch_to_copy: bool) -> None:
         copied = copy_value(self.value)
         assert isinstance(copied, ListValue)
-        if goes_on_with_the_copy:
+        if switch_to_copy:
             self.value, copied = copied, self.value
         self.copies = [*self.copies[-1:], (copied, self.model.copy())]
 
     @invariant()
-    def all_are_what_plain_ones_are(self) -> None:
+    def all_match_their_models(self) -> None:
         for value, model in [(self.value, self.model), *self.copies]:
             value.check()
             check(value, model, self.rng)
@@ -82,7 +82,7 @@ TestListChanges.settings = settings(stateful_step_count=15)
 
 
 def act(step: tuple, value: ListValue, model: list[bytes]) -> None:
-    """The same thing to both."""
+    """Apply a step to the list and the model."""
     name, *rest = step
     size = len(model)
     match name, rest:
@@ -122,7 +122,7 @@ def act(step: tuple, value: ListValue, model: list[bytes]) -> None:
 
 
 def remove(model: list[bytes], element: bytes, count: int) -> int:
-    """LREM, one after the other."""
+    """A simple model of LREM."""
     places = [place for place, one in enumerate(model) if one == element]
     chosen = places if not count else places[:count] if count > 0 else places[count:]
     for place in reversed(chosen):
@@ -131,7 +131,7 @@ def remove(model: list[bytes], element: bytes, count: int) -> int:
 
 
 def check(value: ListValue, model: list[bytes], rng: Random) -> None:
-    """All that can be seen of it."""
+    """Compare every view of the list with the model."""
     size = len(model)
     assert [*value] == model
     assert (len(value), value.size, bool(value)) == (size, size, size > 0)
@@ -188,7 +188,7 @@ def framed_nodes(value: ListValue) -> int:
 
 
 @pytest.mark.parametrize("odd", [b"a line\r\nanother", b"z" * 512])
-def test_what_holds_a_line_end_or_is_large_is_not_framed_but_its_neighbours_are(odd: bytes) -> None:
+def test_only_nodes_with_crlf_or_a_large_element_are_tuples(odd: bytes) -> None:
     elements = [b"%d" % number for number in range(10 * NODE_SIZE)]
     elements[NODE_SIZE + 3] = odd
     value = ListValue(elements)
@@ -198,7 +198,7 @@ def test_what_holds_a_line_end_or_is_large_is_not_framed_but_its_neighbours_are(
     assert framed_nodes(value) == len(value.nodes)
 
 
-def test_a_short_list_has_no_nodes_and_an_end_keeps_what_was_last_pushed() -> None:
+def test_a_list_gets_its_first_node_when_an_end_overflows() -> None:
     value = ListValue([b"e"] * MAX_END_SIZE)
     assert not value.nodes
     value.push_right((b"one more",))
@@ -206,7 +206,7 @@ def test_a_short_list_has_no_nodes_and_an_end_keeps_what_was_last_pushed() -> No
 
 
 @pytest.mark.parametrize("left", [True, False])
-def test_to_and_fro_at_an_end_neither_seals_nor_opens_nodes(left: bool) -> None:
+def test_alternating_pushes_and_pops_do_not_repack_nodes(left: bool) -> None:
     value = ListValue([b"e"] * 10 * NODE_SIZE)
     push, pop = (value.push_left, value.pop_left) if left else (value.push_right, value.pop_right)
     changes = 0
@@ -219,7 +219,7 @@ def test_to_and_fro_at_an_end_neither_seals_nor_opens_nodes(left: bool) -> None:
     assert changes <= 1
 
 
-def test_trimming_lets_go_of_nodes_unopened() -> None:
+def test_trimming_does_not_unpack_nodes() -> None:
     value = ListValue([b"%d" % number for number in range(100 * NODE_SIZE)])
     kept = list(value.nodes)[40:60]
     value.trim(40 * NODE_SIZE, 60 * NODE_SIZE - 1)
@@ -237,7 +237,7 @@ def objects_of(value: ListValue) -> Iterator[object]:
     yield from (element for node in value.nodes if isinstance(node, tuple) for element in node)
 
 
-def test_a_list_takes_what_its_objects_take_and_samples_come_near() -> None:
+def test_memory_usage_is_exact_and_sampling_comes_close() -> None:
     elements = [b"%05d" % number for number in range(1000)]
     elements[100] = b"\r\n"
     value = ListValue(elements)

@@ -1,4 +1,4 @@
-"""A stream beside a plain list of entries, whatever is added, deleted, trimmed, copied and read."""
+"""Compares a stream with a list of entries while it is changed, copied and read."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ LIMITS = [NodeLimits(), NodeLimits(0, 4), NodeLimits(90, 0), NodeLimits(200, 7)]
 NAMES = st.sampled_from([(b"a",), (b"a",), (b"a",), (b"b",), (b"a", b"b"), (b"a", b"a", b"c")])
 CONTENTS = st.sampled_from([b"x", b"x", b"", b"7", b"-12", b"007", b"long" * 20, b"\xff"])
 STARTS = st.sampled_from([1, (1 << 64) - 2, 5 << 64, (7 << 64) - 2, (7 << 64) + 1020])
-"""Where ids begin: some soon come to a new millisecond, or to sequence numbers of another length."""
+"""Initial ids. Some are close to a new millisecond or to a longer sequence number."""
 STEPS = st.sampled_from([1, 1, 1, 2, 600, 1 << 64, (1 << 64) - 3])
 PARTS = st.floats(0, 1)
-"""How far inside a stream, as a part of it."""
+"""A position as a fraction of the length."""
 
 
 class StreamChanges(RuleBasedStateMachine):
-    """Copies that were made on the way stay as they are."""
+    """Compares a stream with its model. Earlier copies must not change."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -76,11 +76,11 @@ class StreamChanges(RuleBasedStateMachine):
             assert not self.stream.delete(entry_id)
         del self.entries[first : first + count]
 
-    @rule(part=PARTS, by_id=st.booleans(), beside=st.integers(-1, 1))
-    def trim(self, part: float, by_id: bool, beside: int) -> None:
+    @rule(part=PARTS, by_id=st.booleans(), offset=st.integers(-1, 1))
+    def trim(self, part: float, by_id: bool, offset: int) -> None:
         kept = int(part * len(self.entries))
         if by_id:
-            min_id = self.entries[-kept][0] + beside if kept else self.stream.last_id + 1
+            min_id = self.entries[-kept][0] + offset if kept else self.stream.last_id + 1
             gone = bisect_left(self.entries, min_id, key=lambda entry: entry[0])
             assert self.stream.trim(Trim(min_id=min_id)) == gone
         else:
@@ -89,8 +89,8 @@ class StreamChanges(RuleBasedStateMachine):
         del self.entries[:gone]
 
     @rule(part=PARTS, by_id=st.booleans(), limit=st.sampled_from([0, 0, 5, 20]))
-    def trim_about(self, part: float, by_id: bool, limit: int) -> None:
-        """No more goes than would otherwise, and whole nodes only."""
+    def trim_approximately(self, part: float, by_id: bool, limit: int) -> None:
+        """An approximate trim removes no more than an exact one."""
         kept = int(part * len(self.entries))
         min_id = self.entries[-kept][0] if kept else self.stream.last_id + 1
         wanted = Trim(min_id=min_id) if by_id else Trim(max_length=kept)
@@ -106,7 +106,7 @@ class StreamChanges(RuleBasedStateMachine):
     @precondition(lambda self: self.entries)
     @rule(part=PARTS, count=st.integers(1, 9), name=st.sampled_from([b"one", b"another"]))
     def read(self, part: float, count: int, name: bytes) -> None:
-        """Some entries are given to a consumer, whosever they were."""
+        """Assign some entries to a consumer, taking them from any other."""
         group = self.stream.groups[b"group"]
         consumer = group.consumers.get(name) or group.add_consumer(name, 0)
         first = int(part * len(self.entries))
@@ -125,33 +125,33 @@ class StreamChanges(RuleBasedStateMachine):
     def delete_consumer(self, name: bytes) -> None:
         group = self.stream.groups[b"group"]
         if name in group.consumers:
-            theirs = [entry_id for entry_id, whose in self.pending.items() if whose == name]
+            theirs = [entry_id for entry_id, owner in self.pending.items() if owner == name]
             assert group.delete_consumer(group.consumers[name]) == len(theirs)
             for entry_id in theirs:
                 del self.pending[entry_id]
 
-    @rule(goes_on_with_the_copy=st.booleans())
-    def copy(self, goes_on_with_the_copy: bool) -> None:
+    @rule(switch_to_copy=st.booleans())
+    def copy(self, switch_to_copy: bool) -> None:
         copied = copy_value(self.stream)
         assert isinstance(copied, Stream)
         assert (copied.last_id, copied.entries_added) == (self.stream.last_id, self.stream.entries_added)
-        if goes_on_with_the_copy:
+        if switch_to_copy:
             self.stream, copied = copied, self.stream
         self.copies = [*self.copies[-1:], (copied, self.entries.copy(), self.pending.copy())]
 
-    @rule(start=PARTS, end=PARTS, beside=st.integers(-1, 1))
-    def read_a_range(self, start: float, end: float, beside: int) -> None:
+    @rule(start=PARTS, end=PARTS, offset=st.integers(-1, 1))
+    def read_a_range(self, start: float, end: float, offset: int) -> None:
         last_id = self.stream.last_id
-        first, last = (max(int(part * last_id) + beside, 0) for part in (start, end))
+        first, last = (max(int(part * last_id) + offset, 0) for part in (start, end))
         if self.entries:
-            first = max(self.entries[int(start * (len(self.entries) - 1))][0] + beside, 0)
+            first = max(self.entries[int(start * (len(self.entries) - 1))][0] + offset, 0)
         found = [entry for entry in self.entries if first <= entry[0] <= last]
         assert list(self.stream.entries(first, last)) == found
         assert list(self.stream.entries_backwards(first, last)) == found[::-1]
         assert self.stream.has(first) == any(entry_id == first for entry_id, _ in self.entries)
 
     @invariant()
-    def all_hold_what_lists_would(self) -> None:
+    def all_match_their_models(self) -> None:
         for stream, entries, pending in [(self.stream, self.entries, self.pending), *self.copies]:
             stream.check()
             assert len(stream) == len(entries)
@@ -165,7 +165,7 @@ class StreamChanges(RuleBasedStateMachine):
 
 
 def radix_nodes(stream: Stream) -> int:
-    """Counted anew, a key at a time."""
+    """Count the nodes from scratch."""
     keys, count = stream.nodes.copy(), EMPTY_TREE_NODES
     while keys:
         count += nodes_of_key(keys, keys.peekitem()[0])

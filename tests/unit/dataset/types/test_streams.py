@@ -1,4 +1,4 @@
-"""Streams as a structure: nodes fill, entries are found, and what is said of the radix tree is so."""
+"""The stream structure: filling nodes, finding entries, ids and the radix tree count."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ IDS = st.one_of(st.integers(0, 40), st.integers(0, MAX_ID), st.integers(0, 255).
 
 
 def radix_nodes(keys: list[bytes]) -> int:
-    """The nodes of the tree below a node, built to be counted: the definition, in a few lines."""
+    """Count the nodes of a radix tree directly from its definition."""
     if not keys[0]:
         return 1
     first_bytes = {key[:1] for key in keys}
@@ -53,14 +53,14 @@ def test_the_nodes_of_the_radix_tree_are_counted_key_by_key(ids, data):
 
 
 @pytest.mark.parametrize("size", [0, 1, 63, 64, 127, 128, 4095, 4096, 16380, 16384, 70000])
-def test_texts_of_every_size_class_come_back(size):
+def test_strings_of_every_size_class_round_trip(size):
     text = b"x" * size
     packed = bytearray(encode_text(text))
     assert text_at(packed, 0) == (text, len(packed))
 
 
 @given(st.integers(-(1 << 63), (1 << 63) - 1))
-def test_numbers_come_back(number):
+def test_numbers_round_trip(number):
     packed = bytearray(encode_text(b"%d" % number))
     assert text_at(packed, 0) == (b"%d" % number, len(packed))
 
@@ -97,7 +97,7 @@ def bytes_of(stream: Stream) -> list[tuple[int, bytes]]:
 
 
 def packed_plainly(entries: list[tuple[int, Pairs, NodeLimits]]) -> list[StreamNode]:
-    """Nodes of these entries, each of which is added as if it were the first to be."""
+    """Pack the entries without the fast paths, using a new filler for each."""
     nodes: list[StreamNode] = []
     for entry_id, pairs, limits in entries:
         node = nodes[-1] if nodes else None
@@ -115,9 +115,7 @@ def packed_plainly(entries: list[tuple[int, Pairs, NodeLimits]]) -> list[StreamN
 @settings(deadline=None)
 @example((7 << 64) - 3, [(1, [b"a"], [b"x"])] * 5, NodeLimits(), NodeLimits(), 0)
 @given(STARTS, ENTRIES, LIMITS, LIMITS, st.integers(0, 70))
-def test_entries_like_the_one_before_are_packed_as_any_others(
-    entry_id, entries, limits, later_limits, change
-):
+def test_the_append_fast_path_packs_the_same_bytes(entry_id, entries, limits, later_limits, change):
     stream, plain, expected = Stream(), [], []
     for number, (step, names, texts) in enumerate(entries):
         pairs = tuple(word for pair in zip(names, texts, strict=False) for word in pair)
@@ -151,9 +149,9 @@ STEPS = st.one_of(
 @example(0, 1_000, [("next", 1, b"x", ord("a")), ("next", 0, b"x", ord("a"))], NodeLimits())
 @example(0, 9_000, [("next", 1, b"x", ord("a")), ("next", 0, b"x", ord("a"))], NodeLimits())
 @given(st.integers(0, 3), st.sampled_from([0, 5, 1_000]), st.lists(STEPS, max_size=40), LIMITS)
-def test_the_next_id_is_found_along_the_way_as_it_is_by_itself(moment, sequence, steps, limits):
-    """Entries with `*` among all that else happens to a stream are those with the ids of `next_id`."""
-    now_ms, streams = moment + 10, [Stream(), Stream()]
+def test_append_next_matches_append_with_next_id(start_ms, sequence, steps, limits):
+    """This holds between any other operations on the stream."""
+    now_ms, streams = start_ms + 10, [Stream(), Stream()]
     for stream in streams:
         stream.append(make_id(now_ms, sequence), (b"a", b"x"), limits)
     quick, plain = streams
@@ -203,7 +201,7 @@ def test_a_node_is_full_at_the_same_entry_whatever_was_added_before(max_bytes, t
     assert bytes_of(stream) == [(node.first_id, node.listpack()) for node in plain]
 
 
-def test_a_copy_and_a_stream_that_lost_its_last_node_are_added_to_where_they_end():
+def test_appending_works_after_a_copy_and_after_the_last_node_is_dropped():
     stream = filled(11)
     copy = stream.copied()
     assert stream.delete(make_id(11, 0))
@@ -223,7 +221,7 @@ def test_deleted_entries_count_for_how_full_a_node_is():
     assert [len(node) for node in stream.nodes.values()] == [8, 1]
 
 
-def test_ids_may_go_back_behind_entries_that_were_deleted():
+def test_new_ids_may_be_smaller_than_those_of_deleted_entries():
     stream = filled(3, NodeLimits())
     for entry_id in (make_id(900, 5), make_id(900, 6)):
         stream.append(entry_id, (b"f", b"x"), NodeLimits())
@@ -265,7 +263,7 @@ def test_an_approximate_trim_drops_whole_nodes_up_to_its_limit():
     assert stream.first_id == make_id(55, 0)
 
 
-def test_only_what_is_asked_for_is_unpacked(monkeypatch):
+def test_only_requested_entries_are_decoded(monkeypatch):
     stream, unpacked = filled(100_000, NodeLimits()), []
     real = StreamNode.entry
     monkeypatch.setattr(StreamNode, "entry", lambda node, place: unpacked.append(place) or real(node, place))
@@ -292,12 +290,12 @@ def test_ids_are_read_as_redis_reads_them(text, shown):
 
 
 @pytest.mark.parametrize("text", [b"", b"x", b"1-", b"-1", b"1-2-3", b"1-*", b"%d-0" % (1 << 64), b"1" * 128])
-def test_what_is_no_id_is_refused(text):
+def test_invalid_ids_are_rejected(text):
     with pytest.raises(CommandError, match="Invalid stream ID"):
         parse_id(text)
 
 
-def test_a_range_may_leave_out_its_ends():
+def test_range_bounds_may_be_exclusive():
     assert format_id(parse_range_start(b"(5-7")) == b"5-8"
     assert format_id(parse_range_end(b"(5")) == b"5-18446744073709551614"
     for parse, text in ((parse_range_start, b"(%b" % format_id(MAX_ID)), (parse_range_end, b"(0-0")):
