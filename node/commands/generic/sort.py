@@ -23,8 +23,9 @@ from shoal.node.commands.spec import (
 )
 from shoal.node.dataset.algorithms.numbers import parse_float, require_integer
 from shoal.node.dataset.database import WRONG_TYPE
+from shoal.node.dataset.expiry.field_expiry import for_reading
 from shoal.node.dataset.structures import long_calls
-from shoal.node.dataset.types.hashes import HashValue
+from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
@@ -248,7 +249,10 @@ def _look_up(call: Call, pattern: bytes, element: bytes) -> bytes | None:
     if not name:
         value = call.db.read(before + element + after)
         return bytes(value) if isinstance(value, bytes | bytearray) else None
-    fields = call.db.read(before + element + key_suffix)
+    key = before + element + key_suffix
+    fields = call.db.read(key)
+    if isinstance(fields, ExpiringHash):
+        fields = for_reading(call.db, key, fields)
     return fields.get(name) if isinstance(fields, HashValue) else None
 
 
