@@ -161,7 +161,7 @@ def main() -> int:
         "linear": list(cases(LINEAR)),
         "quadratic": list(cases(QUADRATIC)),
     }
-    _require_a_case_for_every_command([case for table in tables.values() for case in table])
+    require_a_case_for_every_command([case for table in tables.values() for case in table])
     datasets = [Dataset(size) for size in SIZES]
     gc.collect()
     gc.freeze()
@@ -180,7 +180,7 @@ def main() -> int:
     return int(missed > 0)
 
 
-def _require_a_case_for_every_command(measured: list[str]) -> None:
+def require_a_case_for_every_command(measured: list[str]) -> None:
     names = {case.split(" => ")[-1].split()[0].lower() for case in measured}
     known = {name.decode() for name, spec in COMMANDS.items() if spec.group in GROUPS}
     missing = known - names - NOT_MEASURED.keys()

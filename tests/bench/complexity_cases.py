@@ -83,6 +83,8 @@ XACK stream group {half}-1; XPENDING stream group; XPENDING stream group - + 5
 XREAD COUNT 5 STREAMS stream {half}; XREADGROUP GROUP reader c COUNT 1 STREAMS stream >; XADD stream * f v
 XLEN stream; XDEL stream {half}-1; XADD stream * f v => XTRIM stream MAXLEN ~ 1000000
 XSETID stream 9000000000000-0; XINFO STREAM stream; XINFO GROUPS stream; XINFO CONSUMERS stream group
+SET tmp x => DELEX tmp IFEQ x; SET tmp x => DELIFEQ tmp x; INCREX bounded; MSETEX 1 key:{half} x EX 1000
+XDELEX stream ACKED IDS 1 {last}-1; XACKDEL stream group ACKED IDS 1 {last}-1
 """
 """O(1) or O(log N)."""
 
@@ -119,6 +121,8 @@ DEL tmp => GEOADD tmp {places}; DEL tmp => PFADD tmp {all}; XRANGE stream - +; X
 XREAD STREAMS stream 0; COPY stream tmp REPLACE => XTRIM tmp MAXLEN 1; XPENDING stream group - + {half}
 XREADGROUP GROUP group consumer STREAMS stream 0; XINFO STREAM stream FULL COUNT {half}
 XAUTOCLAIM stream group other 1000000 0 COUNT {half}; COPY stream tmp REPLACE => XDEL tmp {ids}
+DIGEST string; COPY stream tmp REPLACE => XDELEX tmp DELREF IDS {count} {ids}
+COPY stream tmp REPLACE => XACKDEL tmp group IDS {count} {ids}
 """
 """O(N) or O(N log N)."""
 
