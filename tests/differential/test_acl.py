@@ -42,7 +42,7 @@ CHANNEL_RULES = "allchannels resetchannels &* &a* &b & &[ab]c"
 ALL_COMMANDS = "allcommands nocommands +@all -@all +@ALL"
 
 COMMAND_RULE = st.one_of(
-    st.sampled_from((ALL_COMMANDS + PART_RULES).split()),
+    st.sampled_from((ALL_COMMANDS + " " + PART_RULES).split()),
     st.tuples(st.sampled_from("+-"), st.sampled_from(COMMAND_NAMES.split())).map("".join),
     st.tuples(st.sampled_from(["+@", "-@"]), st.sampled_from(CATEGORIES.split())).map("".join),
 )

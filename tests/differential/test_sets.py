@@ -36,12 +36,7 @@ SET_COMMANDS: list[Part] = [
     words(any_case("SUNION", "SINTER", "SDIFF"), several(KEYS, 4, 1)),
     words(any_case("SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE"), KEYS, several(KEYS, 4, 1)),
     words("SINTERCARD", COUNTED_KEYS, several(LIMIT, 2)),
-    words(
-        any_case("SPOP", "SRANDMEMBER"),
-        KEYS,
-        ODD_COUNTS,
-        pick(0, 0, 100, *ODD_COUNTS),
-    ),
+    words(any_case("SPOP", "SRANDMEMBER"), KEYS, pick(0, 0, 100, *ODD_COUNTS)),
     words(any_case("SPOP", "SRANDMEMBER"), KEYS, "1", "2"),
     words("SET", KEYS, "text"),
     words("DEL", KEYS),

@@ -62,13 +62,7 @@ SIMPLE: list[Part] = [
     words(any_case("ZPOPMIN", "ZPOPMAX"), KEYS),
     words(any_case("ZPOPMIN", "ZPOPMAX"), KEYS, several(INTEGERS, 2, 1)),
     words("ZMPOP", COUNTED_KEYS, any_case("MIN", "MAX", "MID"), several(words("COUNT", INTEGERS), 1)),
-    words(
-        "ZRANDMEMBER",
-        KEYS,
-        ODD_COUNTS,
-        pick(0, 100, *ODD_COUNTS),
-        several(any_case("WITHSCORES"), 2),
-    ),
+    words("ZRANDMEMBER", KEYS, pick(0, 100, *ODD_COUNTS), several(any_case("WITHSCORES"), 2)),
 ]
 RANGES: list[Part] = [
     words("ZRANGE", KEYS, RANKS, RANKS, several(any_case("WITHSCORES", "REV"), 2)),
