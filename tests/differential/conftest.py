@@ -74,7 +74,7 @@ def any_tables(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
     """Run a test with the normal table limits, and again with tables that split at their third element."""
     if request.param == "wide":
         for module in (table, database):
-            monkeypatch.setattr(module, "MOST_IN_ONE_DICT", 2)
+            monkeypatch.setattr(module, "MAX_DICT_SIZE", 2)
         for module in (table, extendible_hashing):
-            monkeypatch.setattr(module, "MOST_IN_BUCKET", 2)
-            monkeypatch.setattr(module, "FEW_IN_BUCKET", 1)
+            monkeypatch.setattr(module, "MAX_BUCKET_SIZE", 2)
+            monkeypatch.setattr(module, "JOIN_THRESHOLD", 1)

@@ -15,6 +15,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.database import CONTENTS
 from shoal.node.dataset.expiry import key_expiry as expiries
 from shoal.node.dataset.expiry.key_expiry import ORDER_LIMIT, ExpiryIndex
+from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.slot_tables import EMPTY_TABLE, TIMES_SHIFT
 from shoal.node.dataset.structures import expiry_heap
@@ -203,3 +204,21 @@ def test_keepttl_on_an_expired_key_creates_a_key_without_expiry() -> None:
     database.set(b"k", b"w", keep_expiry=True)
     assert (database.peek(b"k"), database.expiry(b"k"), keyspace.expired) == (b"w", None, 1)
     assert len(database) == 1
+
+
+def test_a_writable_replica_deletes_only_its_own_expired_keys() -> None:
+    keyspace = Keyspace(1)
+    keyspace.now_ms, keyspace.expiry_mode = NOW_MS, ExpiryMode.IGNORE
+    database = keyspace.databases[0]
+    database.set_until(b"replicated", b"v", NOW_MS + 1)
+    keyspace.expiry_mode = ExpiryMode.HIDE
+    database.set_until(b"later", b"v", NOW_MS + 2)
+    for key in (b"expired", b"persisted", b"deleted"):
+        database.set_until(key, b"v", NOW_MS + 1)
+    database.set_expiry(b"persisted", None)
+    database.delete(b"deleted")
+
+    keyspace.now_ms += 1
+    keyspace.expire_local_keys(10)
+    assert sorted(database.keys()) == [b"later", b"persisted", b"replicated"]
+    assert list(keyspace.local_expiries) == [(0, b"later")]
