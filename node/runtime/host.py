@@ -79,7 +79,7 @@ class RealHost:
         return secrets.token_bytes(size)
 
     def rewrite_file(self, path: str, change: Callable[[str], str]) -> str:
-        """Write beside the file, fsync, rename over it, fsync the folder: a crash leaves old or new."""
+        """Replace the file atomically and durably, keeping its permissions."""
         target = Path(path)
         text = change(read_text(target) if target.exists() else "")
         temporary = target.with_name(f"{target.name}.{os.getpid()}.tmp")

@@ -1,4 +1,4 @@
-"""Users: what they are denied, where, in which words, and what a change of their rules leads to."""
+"""ACL: permission checks, authentication, the log of denials and ACL files."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ NO_KEY = "NOPERM No permissions to access a key"
 NO_CHANNEL = "NOPERM No permissions to access a channel"
 
 
-def no_command(name: str, who: str = "ann") -> str:
-    return f"NOPERM User {who} has no permissions to run the '{name}' command"
+def no_command(name: str, username: str = "ann") -> str:
+    return f"NOPERM User {username} has no permissions to run the '{name}' command"
 
 
 class Files(NoHost):
-    """A disk, and a source of randomness that anybody can guess."""
+    """A host with files in memory and predictable random bytes."""
 
     def __init__(self, **files: str) -> None:
         self.files = files
@@ -38,17 +38,17 @@ class Files(NoHost):
 
 
 def user(world: World, *rules: str, name: str = "ann") -> Client:
-    """A client that is a user of these rules."""
+    """Create a user with these rules and return a client that is logged in as it."""
     assert world.client()("ACL", "SETUSER", name, "on", "nopass", *rules) == "OK"
     client = world.client()
     assert client("AUTH", name, "x") == "OK"
     return client
 
 
-# --- what is denied --------------------------------------------------------------------------------------
+# --- permissions ---------------------------------------------------------------------------------------
 
 
-def test_commands_keys_and_channels_are_denied_in_redis_words() -> None:
+def test_commands_keys_and_channels_are_denied_with_redis_error_texts() -> None:
     ann = user(World(), "+get", "+publish", "~a*", "&c")
     assert ann("GET", "a1") is None
     assert ann("GET", "b") == NO_KEY
@@ -57,7 +57,7 @@ def test_commands_keys_and_channels_are_denied_in_redis_words() -> None:
     assert ann("CONFIG", "GET", "port") == no_command("config|get")
 
 
-def test_the_short_way_is_closed_to_a_user_with_limits_and_open_to_all_others() -> None:
+def test_only_unrestricted_users_take_the_fast_path() -> None:
     world = World()
     ann, free = user(world, "+@all", "~*", "&*", "-flushall"), world.client()
     assert free.session.plain and not ann.session.plain
@@ -68,7 +68,7 @@ def test_the_short_way_is_closed_to_a_user_with_limits_and_open_to_all_others() 
     assert free("FLUSHALL") == no_command("flushall", "default")
 
 
-def test_every_key_of_a_command_must_be_allowed_for_what_is_done_to_it() -> None:
+def test_each_key_needs_the_permission_for_its_use() -> None:
     ann = user(World(), "+@all", "%R~r*", "%W~w*")
     assert ann("COPY", "r", "w") == 0
     assert ann("COPY", "w", "r") == NO_KEY
@@ -77,21 +77,21 @@ def test_every_key_of_a_command_must_be_allowed_for_what_is_done_to_it() -> None
     assert ann("EXISTS", "x") == NO_KEY
 
 
-def test_keys_are_found_where_migrate_finds_them() -> None:
+def test_the_keys_of_migrate_are_checked() -> None:
     ann = user(World(), "+@all", "~mine", "~KEYS")
     line = ("MIGRATE", "127.0.0.1", 1, "", 0, 10)
     assert ann(*line, "KEYS", "theirs", "KEYS", "mine") == NO_KEY
     assert ann(*line, "AUTH", "KEYS", "KEYS", "mine") == "NOKEY"
 
 
-def test_a_selector_allows_by_itself_or_not_at_all() -> None:
+def test_selectors_do_not_combine_their_permissions() -> None:
     ann = user(World(), "(+get ~a)", "(+set ~b)")
     assert ann("GET", "a") is None
     assert ann("SET", "b", 1) == "OK"
     assert ann("GET", "b") == NO_KEY
 
 
-def test_sort_follows_elements_only_for_who_may_read_every_key() -> None:
+def test_sort_by_and_get_need_permission_to_read_all_keys() -> None:
     world = World()
     ann = user(world, "+sort", "~list")
     denied = "ERR {} option of SORT denied due to insufficient ACL permissions."
@@ -110,7 +110,7 @@ def test_commands_before_authentication_need_no_permission() -> None:
     assert ann("ACL", "WHOAMI") == "default"
 
 
-def test_a_transaction_is_denied_what_was_taken_away_since_it_was_queued() -> None:
+def test_exec_denies_a_command_that_was_revoked_after_it_was_queued() -> None:
     world = World()
     ann = user(world, "+@all", "~*")
     ann("MULTI")
@@ -126,7 +126,7 @@ def test_a_transaction_is_denied_what_was_taken_away_since_it_was_queued() -> No
     assert value is None
 
 
-def test_what_is_denied_while_it_is_queued_spoils_the_transaction() -> None:
+def test_a_denial_while_queueing_aborts_the_transaction() -> None:
     ann = user(World(), "+multi", "+exec")
     ann("MULTI")
     assert ann("SET", "a", 1) == no_command("set")
@@ -146,7 +146,7 @@ def test_a_script_has_the_rights_of_its_user() -> None:
     assert ann("EVAL", check, 0) == [1, None]
 
 
-def test_who_waits_for_a_key_gets_it_only_if_it_still_may() -> None:
+def test_a_blocked_client_is_checked_again_before_it_is_served() -> None:
     world = World()
     ann, bob, admin = user(world, "+blpop", "~a"), user(world, "+blpop", "~a", name="bob"), world.client()
     for client in (ann, bob):
@@ -157,17 +157,17 @@ def test_who_waits_for_a_key_gets_it_only_if_it_still_may() -> None:
     assert bob.received() == [["a", "element"]]
 
 
-def test_the_key_that_is_written_is_the_one_that_is_looked_at() -> None:
+def test_the_last_store_key_of_georadius_is_checked() -> None:
     ann = user(World(), "+@all", "~mine")
     line = ("GEORADIUS", "mine", 0, 0, 1, "m", "STORE", "mine", "STORE")
     assert ann(*line, "theirs") == NO_KEY
     assert ann(*line, "mine") == 0
 
 
-# --- who is let in ---------------------------------------------------------------------------------------
+# --- authentication ------------------------------------------------------------------------------------
 
 
-def test_only_an_enabled_user_with_the_right_password_is_let_in() -> None:
+def test_auth_needs_an_enabled_user_and_a_valid_password() -> None:
     world = World()
     admin, client = world.client(), world.client()
     admin("ACL", "SETUSER", "ann", ">one", ">two")
@@ -181,7 +181,7 @@ def test_only_an_enabled_user_with_the_right_password_is_let_in() -> None:
     assert client("AUTH", "ann", "two") == wrong
 
 
-def test_whether_clients_must_authenticate_follows_the_default_user() -> None:
+def test_the_default_user_decides_whether_clients_must_authenticate() -> None:
     world = World(requirepass="secret")
     admin, client = world.client(), world.client()
     assert client("PING") == "NOAUTH Authentication required."
@@ -192,12 +192,12 @@ def test_whether_clients_must_authenticate_follows_the_default_user() -> None:
     assert client("PING") == "NOAUTH Authentication required."
     assert admin("PING") == "PONG"
     admin("CONFIG", "SET", "requirepass", "other")
-    assert client("AUTH", "default", "other").startswith("WRONGPASS")  # off is off
+    assert client("AUTH", "default", "other").startswith("WRONGPASS")  # the user is still disabled
     admin("ACL", "SETUSER", "default", "on")
     assert client("AUTH", "other") == "OK"
 
 
-def test_a_deleted_users_clients_are_hung_up_on_and_its_own_gets_its_answer() -> None:
+def test_deluser_disconnects_clients_and_replies_to_its_caller_first() -> None:
     world = World()
     ann, other = user(world, "+@all"), world.client()
     other("AUTH", "ann", "")
@@ -206,7 +206,7 @@ def test_a_deleted_users_clients_are_hung_up_on_and_its_own_gets_its_answer() ->
     assert ann.session in world.server.closing
 
 
-def test_listeners_are_hung_up_on_only_if_they_lose_a_channel() -> None:
+def test_subscribers_are_disconnected_only_if_they_lose_a_channel() -> None:
     world = World()
     ann, rest = user(world, "+@all", "&a*", "&b"), user(world, "+@all", "&a*", "&b", name="rest")
     ann("SUBSCRIBE", "a1")
@@ -217,7 +217,7 @@ def test_listeners_are_hung_up_on_only_if_they_lose_a_channel() -> None:
     admin("ACL", "SETUSER", "ann", "resetchannels", "&b")
     assert ann.is_dropped
     admin("ACL", "SETUSER", "rest", "resetchannels", "&a?")
-    assert rest.is_dropped  # a pattern is matched letter by letter
+    assert rest.is_dropped  # patterns are compared literally
     assert "sub=1" not in admin("CLIENT", "LIST")
 
 
@@ -233,7 +233,7 @@ def test_clients_are_listed_and_killed_by_user() -> None:
 # --- the log and the counters ----------------------------------------------------------------------------
 
 
-def test_the_log_tells_what_was_denied_once_for_each_kind() -> None:
+def test_the_log_merges_equal_denials() -> None:
     world = World()
     ann, admin = user(world, "+get", "+eval", "+multi", "~a"), world.client()
     ann("GET", "b")
@@ -271,7 +271,7 @@ def test_the_log_is_as_long_as_configured() -> None:
     assert len(world.client()("ACL", "LOG")) == 3
 
 
-def test_passwords_are_shown_to_nobody() -> None:
+def test_the_slow_log_redacts_passwords() -> None:
     world = World(slowlog_log_slower_than=0)
     admin = world.client()
     admin("ACL", "SETUSER", "ann", ">secret")
@@ -317,7 +317,7 @@ def test_only_the_last_login_of_hello_counts() -> None:
     assert [client("ACL", "WHOAMI"), client("ACL", "LOG")] == ["ann", []]
 
 
-def test_a_bad_file_changes_nothing_and_everything_wrong_is_told() -> None:
+def test_a_bad_file_changes_nothing_and_all_errors_are_reported() -> None:
     world = World(aclfile="users.acl")
     text = "user a +nothing\nnonsense\n\nuser a on\nuser b (~x\nuser c perhaps maybe\n"
     world.server.host = Files(**{"users.acl": text})
@@ -340,7 +340,7 @@ def test_a_character_that_looks_like_a_space_is_named(space: str, name: str) -> 
     assert f"Column 5 holds {name}" in world.client()("ACL", "LOAD")
 
 
-def test_users_of_the_configuration_are_there_from_the_start() -> None:
+def test_configured_users_exist_at_startup() -> None:
     world = World()
     world.server.config.users = [
         UserLine(b"ann", (b"on", b"nopass", b"+get")),
@@ -349,7 +349,7 @@ def test_users_of_the_configuration_are_there_from_the_start() -> None:
     world.server.acl.load_at_startup()
     client = world.client()
     assert client("FLUSHALL") == no_command("flushall", "default")
-    assert client("PUBLISH", "c", 1) == NO_CHANNEL  # such a line begins anew
+    assert client("PUBLISH", "c", 1) == NO_CHANNEL  # the line resets the default user first
     assert client("ACL", "LIST")[0] == "user ann on nopass sanitize-payload resetchannels -@all +get"
 
 
@@ -362,16 +362,14 @@ def test_users_of_the_configuration_are_there_from_the_start() -> None:
         ([], "users.acl", "Aborting Redis startup because of ACL errors: Error loading ACLs, opening file"),
     ],
 )
-def test_a_node_does_not_start_with_users_that_make_no_sense(
-    lines: list[UserLine], aclfile: str, reason: str
-) -> None:
+def test_invalid_users_prevent_startup(lines: list[UserLine], aclfile: str, reason: str) -> None:
     world = World(aclfile=aclfile)
     world.server.config.users = lines
     with pytest.raises(AclError, match=reason):
         world.server.acl.load_at_startup()
 
 
-def test_rewriting_the_configuration_writes_users_where_they_stood() -> None:
+def test_config_rewrite_replaces_user_lines_in_place() -> None:
     world = World()
     world.server.config.file = "redis.conf"
     world.server.host = files = Files(**{"redis.conf": "user ann on\n# end\nuser gone on\n"})
@@ -384,7 +382,7 @@ def test_rewriting_the_configuration_writes_users_where_they_stood() -> None:
     )
 
 
-def test_a_password_is_made_of_as_many_bits_as_asked_for() -> None:
+def test_genpass_returns_the_requested_number_of_bits() -> None:
     world = World()
     world.server.host = Files()
     admin = world.client()

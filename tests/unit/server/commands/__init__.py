@@ -1,0 +1,1 @@
+"""Tests of the commands that need a client or the server."""

@@ -39,7 +39,7 @@ def test_set_changes_several_directives_or_none() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "error"),
+    ("args", "error"),
     [
         (("x", "1"), "ERR Unknown option or number of arguments for CONFIG SET - 'x'"),
         (("port", "1", "port"), "ERR syntax error"),
@@ -57,8 +57,8 @@ def test_set_changes_several_directives_or_none() -> None:
         ),
     ],
 )
-def test_set_refuses(words: tuple[str, ...], error: str) -> None:
-    assert World().client()("CONFIG", "SET", *words) == error
+def test_set_rejects_invalid_requests(args: tuple[str, ...], error: str) -> None:
+    assert World().client()("CONFIG", "SET", *args) == error
 
 
 def test_a_protected_directive_may_be_opened_to_local_clients() -> None:
@@ -75,7 +75,7 @@ def test_while_loading_the_data_directory_may_not_move() -> None:
     assert client("CONFIG", "SET", "loglevel", "debug") == "OK"
 
 
-def test_a_password_set_now_is_asked_of_those_who_connect_later() -> None:
+def test_requirepass_applies_to_new_connections_only() -> None:
     world = World()
     client = world.client()
     client("CONFIG", "SET", "requirepass", "secret")
@@ -142,7 +142,7 @@ def test_every_directive_is_read_as_it_is_written() -> None:
     }
 
 
-def test_rewrite_says_why_it_cannot() -> None:
+def test_rewrite_reports_why_it_failed() -> None:
     world = World()
     client = world.client()
     assert client("CONFIG", "REWRITE") == "ERR The server is running without a config file"

@@ -1,4 +1,4 @@
-"""What a connection says about itself on its way in."""
+"""SELECT validates the database index."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every field of Redis's INFO is there, and those that never change are known, each with its reason."""
+"""INFO has every field that Redis has, and each constant field has a reason."""
 
 from __future__ import annotations
 
@@ -54,18 +54,19 @@ ADDED_UP_TO_8_0 = """
     mem_overhead_db_hashtable_rehashing mem_replica_full_sync_buffer pubsub_clients total_blocking_keys
     total_blocking_keys_on_nokey total_watched_keys watching_clients
 """
-"""Of a primary without replicas that has just been started: `INFO everything` of redis-server 7.0.15 and 8.0,
-without the lines of single commands, errors, databases, I/O threads and sizes of keys."""
+"""The fields of `INFO everything` on a new redis-server 7.0.15 or 8.0 without replicas, except the lines for
+individual commands, errors, databases, I/O threads and key sizes.
+"""
 
 REDIS_FIELDS = frozenset((REDIS_7_0 + ADDED_UP_TO_8_0).split())
 
 
-def test_every_field_of_redis_is_there() -> None:
+def test_every_redis_field_is_present() -> None:
     found = fields(info_text(World().server, ["everything"]))
     assert not REDIS_FIELDS - set(found)
 
 
-def test_a_field_is_either_constant_or_a_fact_and_comes_once() -> None:
+def test_no_field_appears_twice() -> None:
     server = World().server
     for section, facts in SECTIONS.items():
         names = [name for name, _ in [*facts(server), *constant_fields(section)]]
@@ -79,7 +80,7 @@ def test_every_constant_has_a_section_a_reason_and_is_a_field_of_redis() -> None
         assert set(group.fields) <= REDIS_FIELDS, group
 
 
-def test_what_the_snapshot_at_the_start_held_is_told() -> None:
+def test_info_reports_the_keys_loaded_at_startup() -> None:
     world = World()
     world.server.rdb.keys_loaded = 17
     assert fields(info_text(world.server, ["persistence"]))["rdb_last_load_keys_loaded"] == "17"

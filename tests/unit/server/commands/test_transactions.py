@@ -1,4 +1,4 @@
-"""MULTI queues, EXEC runs all of it or nothing, WATCH says which."""
+"""MULTI, EXEC, DISCARD and WATCH."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_an_error_while_running_is_one_element_and_stops_nothing(client):
 
 
 @pytest.mark.parametrize("resp", ["2", "3"])
-def test_long_ranges_of_a_list_are_what_they_are_alone(client, resp):
+def test_a_long_lrange_reply_is_not_changed_by_later_commands(client, resp):
     client("HELLO", resp)
     elements = [str(number) for number in range(300)]
     client("RPUSH", "list", *elements)
@@ -78,7 +78,7 @@ def test_an_exec_that_is_refused_ends_the_transaction_and_says_why(world, client
     assert not world.server.keyspace.databases[0].watchers
 
 
-def test_transactions_do_not_nest_and_the_attempt_spoils_nothing(client):
+def test_nested_multi_is_rejected_without_aborting_the_transaction(client):
     client("MULTI")
     assert client("MULTI") == "ERR MULTI calls can not be nested"
     assert client("WATCH", "k") == "ERR WATCH inside MULTI is not allowed"
@@ -86,7 +86,7 @@ def test_transactions_do_not_nest_and_the_attempt_spoils_nothing(client):
     assert client("EXEC") == ["OK"]
 
 
-def test_what_ends_a_transaction_without_running_it(client):
+def test_discard_and_reset_drop_the_queued_commands(client):
     for ending, answer in (("DISCARD", "OK"), ("RESET", "RESET")):
         client("MULTI")
         client("SET", "k", 1)
@@ -101,8 +101,8 @@ def test_an_empty_transaction_answers_an_empty_list(client):
     assert client("EXEC") == []
 
 
-def change(world, *words):
-    world.client()(*words)
+def change(world, *args):
+    world.client()(*args)
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_exec_runs_while_no_watched_key_has_changed(world, client, harmless):
     assert client("EXEC") == [2]
 
 
-def test_a_watched_key_that_expires_fails_the_transaction_though_nobody_looked(world, client):
+def test_a_watched_key_that_expires_untouched_aborts_the_transaction(world, client):
     client("SET", "k", 1, "PX", 50)
     client("WATCH", "k")
     world.pass_time(60)
@@ -165,7 +165,7 @@ def test_a_watched_key_that_expires_fails_the_transaction_though_nobody_looked(w
     assert client("EXEC") is None
 
 
-def test_a_key_that_had_expired_before_it_was_watched_and_is_gone_now_did_not_change(world, client):
+def test_a_key_that_expired_before_watch_does_not_abort_the_transaction(world, client):
     world.server.active_expiry.is_on = False
     client("SET", "k", 1, "PX", 50)
     world.pass_time(60)
@@ -176,7 +176,7 @@ def test_a_key_that_had_expired_before_it_was_watched_and_is_gone_now_did_not_ch
 
 
 @pytest.mark.parametrize("ending", ["UNWATCH", "DISCARD", "EXEC", "RESET"])
-def test_what_ends_watching(world, client, ending):
+def test_unwatch_discard_exec_and_reset_end_watching(world, client, ending):
     client("WATCH", "k")
     if ending in ("DISCARD", "EXEC"):
         client("MULTI")
@@ -188,13 +188,13 @@ def test_what_ends_watching(world, client, ending):
     assert client("EXEC") == []
 
 
-def test_a_client_that_leaves_is_watched_for_no_more(world, client):
+def test_a_disconnect_removes_the_watches_of_a_client(world, client):
     client("WATCH", "k", "k", "other")
     world.server.disconnect(client.session)
     assert not world.server.keyspace.databases[0].watchers
 
 
-def test_ones_own_change_between_watch_and_multi_counts_too(client):
+def test_a_write_by_the_watching_client_aborts_its_transaction(client):
     client("WATCH", "k")
     client("SET", "k", 1)
     client("MULTI")
@@ -209,8 +209,8 @@ def test_queued_commands_of_a_client_that_leaves_never_run(world, client):
 
 
 @pytest.mark.parametrize("stale_in", [(0,), (1,), (0, 1)])
-def test_swapping_keys_whose_time_has_come_changes_nothing_that_is_watched(world, client, stale_in):
-    client("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+def test_swapping_expired_keys_does_not_abort_the_transaction(world, client, stale_in):
+    world.server.active_expiry.is_on = False
     for database in stale_in:
         client("SELECT", database)
         client("SET", "k", "v", "PX", 1)
@@ -246,9 +246,9 @@ def test_exec_is_refused_where_a_queued_command_would_be(world, client):
     assert client("EXEC").startswith("EXECABORT")
 
 
-def test_a_member_of_a_cluster_queues_what_it_serves_and_sends_away_the_rest():
+def test_a_cluster_node_queues_local_commands_and_redirects_the_others():
     member = Member(A)
-    member.set_cluster_ok(True)  # a primary that starts serves nobody at first
+    member.set_cluster_ok(True)  # a primary starts with the cluster down
     client = member.client()
     client("MULTI")
     assert client("SET", KEY, 1) == "QUEUED"

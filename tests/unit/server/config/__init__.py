@@ -1,0 +1,1 @@
+"""Tests of directives and configuration files."""

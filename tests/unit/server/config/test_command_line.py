@@ -1,4 +1,4 @@
-"""From a command line to a configuration, or to a message that names the line at fault."""
+"""Loading the configuration from the command line and files, and the errors for bad lines."""
 
 from fnmatch import fnmatch
 
@@ -9,8 +9,6 @@ from shoal.node.server.config.config import Config
 
 
 class MemoryFiles:
-    """Files that are a dict."""
-
     def __init__(self, files: dict[str, str] | None = None, standard_input: str = "") -> None:
         self.files = files or {}
         self.input = standard_input
@@ -46,7 +44,7 @@ def test_without_arguments_everything_is_at_its_default() -> None:
     assert (config.port, config.file, config.save) == (6379, None, ((3600, 1), (300, 100), (60, 10000)))
 
 
-def test_options_win_over_standard_input_and_that_over_the_file() -> None:
+def test_the_command_line_overrides_standard_input_which_overrides_the_file() -> None:
     config = start(
         "redis.conf", "--port", "3", "-",
         files={"/home/redis.conf": "port 1\ndatabases 1\nmaxclients 1\n"},
@@ -56,7 +54,7 @@ def test_options_win_over_standard_input_and_that_over_the_file() -> None:
     assert config.file == "/home/redis.conf"
 
 
-def test_a_directive_may_have_several_words_and_an_empty_one() -> None:
+def test_a_directive_may_have_several_arguments_or_an_empty_one() -> None:
     config = start(
         "--save", "", "--client-output-buffer-limit", "pubsub", "1mb", "2mb", "3", "--port", "7000"
     )
@@ -74,7 +72,7 @@ def test_a_directive_may_have_several_words_and_an_empty_one() -> None:
         ("loglevel", "verbose", "--save ''"),
     ],
 )
-def test_forms_of_option_that_redis_understands(arguments: tuple[str, ...]) -> None:
+def test_the_command_line_forms_of_redis_are_accepted(arguments: tuple[str, ...]) -> None:
     config = load_config(
         parse_command_line(["redis.conf", *arguments]), MemoryFiles({"/home/redis.conf": ""})
     )
@@ -85,13 +83,13 @@ def test_a_value_may_begin_with_hyphens() -> None:
     assert start("--proc-title-template", "--my--title", "--port", "1").proc_title_template == "--my--title"
 
 
-def test_lines_add_up_where_a_directive_lists_and_replace_each_other_elsewhere() -> None:
+def test_save_lines_accumulate_and_other_lines_override() -> None:
     config = start("f", files={"/home/f": "save 900 1\nsave 300 10\nport 1\nPORT 2\n"})
     assert config.save == ((900, 1), (300, 10))
     assert config.port == 2
 
 
-def test_includes_are_read_where_they_stand() -> None:
+def test_includes_are_read_in_place() -> None:
     files = {
         "/home/f": "port 1\ninclude /etc/*.conf\nmaxclients 9\n",
         "/etc/a.conf": "port 2\nmaxclients 2\n",
@@ -101,7 +99,7 @@ def test_includes_are_read_where_they_stand() -> None:
     assert (config.port, config.maxclients) == (3, 9)
 
 
-def test_a_relative_path_starts_from_the_folder_that_was_named_last() -> None:
+def test_a_relative_path_starts_from_the_latest_dir() -> None:
     files = {
         "/home/f": "include here\ndir /data\ninclude more\ndir sub\ninclude more\n",
         "here": "maxclients 1\n",
@@ -152,7 +150,7 @@ def test_a_bad_line_is_named_with_its_file_number_and_reason(line: str, reason: 
     )
 
 
-def test_a_bad_option_is_shown_as_the_line_it_stands_for() -> None:
+def test_a_bad_command_line_directive_is_shown_as_a_file_line() -> None:
     assert '>>> \'port "6379" "6380"\'\nwrong number of arguments' in failure("--port", "6379", "6380")
     assert ">>> 'port \"--bla\"'\n" in failure("--port", "--bla", "--loglevel", "verbose")
 
@@ -161,19 +159,19 @@ def test_directives_of_old_versions_are_skipped() -> None:
     assert start("--lua-replicate-commands", "yes").port == 6379
 
 
-def test_a_missing_file_and_a_contradiction_stop_the_start() -> None:
+def test_a_missing_file_or_conflicting_directives_prevent_startup() -> None:
     assert failure("f") == "Fatal error, can't open config file '/home/f': No such file or directory"
     message = failure("--cluster-enabled", "yes", "--replicaof", "127.0.0.1", "1")
     assert "replicaof directive not allowed in cluster mode" in message
 
 
-@pytest.mark.parametrize(("word", "status"), [("-v", 0), ("--version", 0), ("--help", 0), ("-h", 0)])
-def test_questions_are_answered_instead_of_starting(word: str, status: int) -> None:
+@pytest.mark.parametrize(("arg", "status"), [("-v", 0), ("--version", 0), ("--help", 0), ("-h", 0)])
+def test_help_and_version_exit_successfully(arg: str, status: int) -> None:
     with pytest.raises(StartupStopped) as stopped:
-        parse_command_line([word])
+        parse_command_line([arg])
     assert stopped.value.status == status
 
 
-def test_jobs_of_other_programs_are_refused() -> None:
-    for word in ("--test-memory", "--sentinel", "--check-system"):
-        assert word.strip("-") in failure(word).lower()
+def test_unsupported_modes_of_redis_server_are_refused() -> None:
+    for arg in ("--test-memory", "--sentinel", "--check-system"):
+        assert arg.strip("-") in failure(arg).lower()
