@@ -107,6 +107,8 @@ def migrate(
     target_host, target_port = host.decode("latin-1"), require_integer(port)
     target_database = require_integer(destination)
     timeout_ms = require_integer(timeout)
+    if not keys:
+        return Status(b"NOKEY")
     slot = key_slot(keys[0])
     database = session.db
     existing = (
