@@ -119,7 +119,8 @@ def command_list(session: ServerSession, *options: bytes) -> Reply:
         plug_in = options[2].decode("utf-8", "replace")
         return [s.full_name.encode() for s in _with_subcommands() if s.plug_in == plug_in]
     if kind == b"aclcat":
-        return [s.full_name.encode() for s in _with_subcommands() if wanted.decode() in s.acl_categories]
+        category = wanted.decode("latin-1")
+        return [s.full_name.encode() for s in _with_subcommands() if category in s.acl_categories]
     if kind == b"pattern":
         matches = compile_glob(wanted)
         return [s.full_name.encode() for s in _with_subcommands() if matches(s.full_name.encode())]

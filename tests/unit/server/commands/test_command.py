@@ -50,3 +50,7 @@ def test_getkeys_returns_the_keys_and_their_uses() -> None:
 )
 def test_getkeys_rejects_an_invalid_command(args: tuple[str, ...], error: str) -> None:
     assert World().client()("COMMAND", "GETKEYS", *args) == error
+
+
+def test_a_category_that_is_not_utf_8_matches_no_command() -> None:
+    assert World().client()("COMMAND", "LIST", "FILTERBY", "ACLCAT", b"\xff") == []
