@@ -23,5 +23,5 @@ def test_small_writes_to_a_full_socket_leave_no_spare_capacity() -> None:
             snapshot = tracemalloc.take_snapshot()
         finally:
             tracemalloc.stop()
-    traces = snapshot.filter_traces([tracemalloc.Filter(True, "*/runtime/connection.py")]).traces
+    traces = snapshot.filter_traces([tracemalloc.Filter(True, "*/network/connection.py")]).traces
     assert 0.99 < sum(trace.size for trace in traces) / session.out_bytes < 1.01
