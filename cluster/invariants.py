@@ -20,7 +20,7 @@ def _members(view: ClusterView) -> Iterator[str]:
     if [node for node in view.nodes.values() if node.is_myself] != [view.myself]:
         yield "not exactly one node is myself"
     if view.myself.is_failing:
-        yield "I hold myself to be failing"
+        yield "myself is marked as failing"
     for node_id, node in view.nodes.items():
         if node.id != node_id:
             yield f"node {node.id} is filed under {node_id}"
@@ -36,7 +36,7 @@ def _members(view: ClusterView) -> Iterator[str]:
 def _roles(view: ClusterView) -> Iterator[str]:
     for node in view.nodes.values():
         if node.is_primary and (node.is_replica or node.primary is not None):
-            yield f"primary {node.id} follows somebody"
+            yield f"primary {node.id} is also a replica"
         if node.primary is not None and node not in node.primary.replicas:
             yield f"the primary of {node.id} does not count it as a replica"
         for replica in node.replicas:

@@ -100,8 +100,8 @@ def route(
 ) -> Decision:
     """Route a command. `exists` must look up a key without expiring it or updating its last access.
 
-    Clients can observe the order of the checks: CROSSSLOT comes before CLUSTERDOWN, and both come before a
-    redirection. Keys that are split between source and target get TRYAGAIN.
+    Clients can observe the order of the checks: CROSSSLOT comes before "cluster is down", and both come
+    before a redirection. Keys that are split between source and target get TRYAGAIN.
     """
     keys = request.keys
     if not keys:
