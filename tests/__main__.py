@@ -1,11 +1,15 @@
-"""`python -m tests`: everything that must be green before a change lands, in one command.
+"""Runs the checks that must pass before a change lands.
 
-Style first, since it takes seconds; then types, import contracts and the simulator's seeds beside the tests.
-Arguments go to pytest, which then runs without the simulator: `python -m tests -k routing`.
+    python -m tests              style, types, import contracts, all tests and the simulator
+    python -m tests quick        style, types, import contracts and the tests that start no server
+    python -m tests -k routing   style, types, import contracts, and pytest with these arguments
 
-Every test runs once, and a failure counts: a test that fails now and then has found a fault, in the product
-or in itself. To run it again under the same conditions, set `SHOAL_TEST_SEED` to the seed that is printed
-first. It decides what hypothesis generates and, as PYTHONHASHSEED, the order of sets and of large tables.
+`quick` also leaves out the tests that hypothesis generates. With your own arguments, pytest uses one process
+unless you add `-n`.
+
+No test is retried: a test that fails occasionally has found a bug, in the product or in itself. To repeat a
+run, set `SHOAL_TEST_SEED` to the seed on its first line. The seed determines hypothesis's examples and, as
+PYTHONHASHSEED, the order of sets and large tables.
 """
 
 from __future__ import annotations
@@ -24,37 +28,41 @@ STYLE: tuple[tuple[str, ...], ...] = (("ruff", "check", "."), ("ruff", "format",
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
 TYPES_AND_CONTRACTS = {"mypy": ("-m", "mypy"), "import contracts": ("-c", LINT_IMPORTS)}
 SIMULATOR = {"simulator": ("-m", "tests.sim", "--seeds", "200")}
-SIDE_BY_SIDE = ("-n", "4", "--dist", "loadfile", "--no-loadscope-reorder")
-"""Many tests wait for timeouts of real nodes; four files at a time keep two cores busy meanwhile.
+BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
+"""Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
+ALL_TESTS = ("-n", "6", *BY_FILE)
+"""Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
+QUICK_TESTS = (
+    *("-n", "2", *BY_FILE, "-m", "not (processes or peers or hypothesis)"),
+    *("tests/architecture", "tests/cli", "tests/cluster", "tests/unit"),
+)
 
-In the order of tests/conftest.py. (By itself the plug-in ends with the files of fewest tests, of which some
-are the longest.)
-"""
 
-
-def main(pytest_arguments: list[str]) -> int:
-    """Run every check, even after one failed; returns the exit status."""
-    if {"-h", "--help"} & set(pytest_arguments):
+def main(arguments: list[str]) -> int:
+    """Run every check, even after a failure. Returns the exit status."""
+    if {"-h", "--help"} & set(arguments):
         print(__doc__)
         return 0
     seed = os.environ.get("SHOAL_TEST_SEED") or str(random.randrange(1, 1 << 32))
     print(f"== SHOAL_TEST_SEED={seed}", flush=True)
     os.environ["PYTHONHASHSEED"] = seed
-    tests = ("-m", "pytest", f"--hypothesis-seed={seed}", *(pytest_arguments or SIDE_BY_SIDE))
+    if arguments[:1] == ["quick"]:
+        arguments = [*QUICK_TESTS, *arguments[1:]]
     failed = []
-    for words in STYLE:
-        failed += _run(("-m", *words), " ".join(words))
-    beside = TYPES_AND_CONTRACTS if pytest_arguments else TYPES_AND_CONTRACTS | SIMULATOR
-    with ThreadPoolExecutor(1) as one_after_the_other:
-        others = [one_after_the_other.submit(_run_quietly, *check) for check in beside.items()]
-        failed += _run(tests, "pytest")
-        for other in others:
-            failed += other.result()
+    for command in STYLE:
+        failed += _run(" ".join(command), ("-m", *command))
+    checks = TYPES_AND_CONTRACTS if arguments else TYPES_AND_CONTRACTS | SIMULATOR
+    with ThreadPoolExecutor(1) as background:
+        results = [background.submit(_run_buffered, *check) for check in checks.items()]
+        failed += _run("pytest", ("-m", "pytest", f"--hypothesis-seed={seed}", *(arguments or ALL_TESTS)))
+        for result in results:
+            failed += result.result()
     print(f"FAILED: {', '.join(failed)}" if failed else "all checks passed", flush=True)
     return 1 if failed else 0
 
 
-def _run(arguments: Sequence[str], name: str) -> list[str]:
+def _run(name: str, arguments: Sequence[str]) -> list[str]:
+    """Run Python with these arguments. Returns `[name]` if it fails."""
     print(f"== {name}", flush=True)
     started = time.monotonic()
     status = subprocess.run([sys.executable, *arguments], cwd=ROOT, check=False).returncode
@@ -62,8 +70,8 @@ def _run(arguments: Sequence[str], name: str) -> list[str]:
     return [] if status == 0 else [name]
 
 
-def _run_quietly(name: str, arguments: Sequence[str]) -> list[str]:
-    """The same beside something else: what it says comes in one piece, at its end."""
+def _run_buffered(name: str, arguments: Sequence[str]) -> list[str]:
+    """Like `_run`, but print all output at the end, so that it does not mix with that of pytest."""
     started = time.monotonic()
     done = subprocess.run(
         [sys.executable, *arguments],
