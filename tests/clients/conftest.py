@@ -1,4 +1,7 @@
-"""One node and one cluster for all client tests, emptied before each."""
+"""One node and one cluster per test module, emptied before each test.
+
+Session scope would cost more: seven idle nodes use a tenth of a core, in every worker, until the run ends.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +14,15 @@ from tests.processes.nodes import Node, running_cluster, running_node
 PRIMARIES = 3
 
 
-@pytest.fixture(scope="session")
-def session_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+@pytest.fixture(scope="module")
+def module_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     with running_node(tmp_path_factory.mktemp("node")) as node:
         yield node
         assert "Traceback" not in node.log, node.log_tail
 
 
-@pytest.fixture(scope="session")
-def session_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
+@pytest.fixture(scope="module")
+def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     """Three primaries, then a replica of each."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), PRIMARIES, replicas=1) as nodes:
         yield nodes
@@ -28,16 +31,16 @@ def session_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[N
 
 
 @pytest.fixture
-def node(session_node: Node) -> Node:
-    session_node.ask("FLUSHALL")
-    return session_node
+def node(module_node: Node) -> Node:
+    module_node.ask("FLUSHALL")
+    return module_node
 
 
 @pytest.fixture
-def cluster(session_cluster: list[Node]) -> list[Node]:
-    for primary in session_cluster[:PRIMARIES]:
+def cluster(module_cluster: list[Node]) -> list[Node]:
+    for primary in module_cluster[:PRIMARIES]:
         primary.ask("FLUSHALL")
-    return session_cluster
+    return module_cluster
 
 
 @pytest.fixture
