@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import cache
 from importlib import import_module
 from pkgutil import walk_packages
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 
 
+@cache
 def load() -> None:
     """Register every built-in command. A second call changes nothing."""
     for package in PACKAGES:

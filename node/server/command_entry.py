@@ -76,8 +76,8 @@ class CommandEntry:
         """Whether consecutive calls are timed together. See `command_timing.py`."""
         self.is_light = False
         """Whether the command is quick and affects only its keys, so that the next one can follow at once."""
-        self.is_write = bool(spec.flags & (Flag.WRITE | Flag.MAY_REPLICATE))
-        self.gate = WRITES if self.is_write or spec.flags & Flag.NO_ASYNC_LOADING else READS
+        self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags
+        self.gate = WRITES if self.is_write or Flag.NO_ASYNC_LOADING in spec.flags else READS
         """The gate that must be open for the fast path. On a replica, WRITES is closed."""
         self.key_position = _single_key_position(spec)
         """The position of the only key or shard channel, 0 if there is none, or NO_SINGLE_KEY."""
@@ -86,15 +86,15 @@ class CommandEntry:
         self.key_slice = _key_slice(spec)
         """The positions of the keys, if they depend only on the number of arguments."""
         self.names_keys = bool(spec.keys)
-        self.needs_slot = SERVED_IF_ASKED if spec.flags & Flag.ASKING else SERVED
+        self.needs_slot = SERVED_IF_ASKED if Flag.ASKING in spec.flags else SERVED
         """The lowest level in `Gates.served` at which the command takes the fast path."""
         self.flag_bits = int(spec.flags)
         """The flags as an int, which is faster to test than an enum."""
-        self.changes_data = bool(spec.flags & Flag.WRITE)
-        self.runs_in_scripts = not spec.flags & Flag.NOSCRIPT
+        self.changes_data = Flag.WRITE in spec.flags
+        self.runs_in_scripts = Flag.NOSCRIPT not in spec.flags
         self.script_at = 1 if spec.group == "scripting" and spec.keys else 0
         """The position of the script or function that the command runs, or 0."""
-        is_queued = spec.name not in RUN_INSIDE_MULTI and not spec.flags & Flag.NO_MULTI
+        is_queued = spec.name not in RUN_INSIDE_MULTI and Flag.NO_MULTI not in spec.flags
         self.may_be_queued = is_queued and not self.script_at
         """Whether MULTI can queue it on the fast path. A script's flags must be looked up first."""
         self.reads_server_state = not spec.keys or bool(self.script_at)
@@ -167,7 +167,7 @@ def _single_key_position(spec: CommandSpec) -> int:
         and first.last == 0
         and first.keyword is None
         and first.count_at is None
-        and not first.use & KeyUse.INCOMPLETE
+        and KeyUse.INCOMPLETE not in first.use
     )
     return first.begin if is_single else NO_SINGLE_KEY
 

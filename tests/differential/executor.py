@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from random import Random
@@ -35,6 +36,7 @@ Word = bytes | str | int
 DATABASES = 16
 
 
+@cache
 def load_all_commands() -> None:
     """Register the data commands by importing their modules."""
     for module in pkgutil.walk_packages(commands.__path__, f"{commands.__name__}."):

@@ -141,7 +141,8 @@ def compare(twin: Twin, spec: CommandSpec) -> int:
     for server in (twin.ours, twin.theirs):
         server.ask(encoded(DATA))
     batch = [part for line in lines for part in with_digest(spec, line)]
-    mine, real = (parse_all(server.ask(encoded(batch))) for server in (twin.ours, twin.theirs))
+    request = encoded(batch)
+    mine, real = (parse_all(server.ask(request)) for server in (twin.ours, twin.theirs))
     before: Reply | None = None
     step = len(batch) // len(lines)
     for index, line in enumerate(lines, 1):
@@ -194,11 +195,11 @@ LONG_LINES: list[Command] = [
 @pytest.mark.parametrize("line", LONG_LINES, ids=[line[0].decode() for line in LONG_LINES])
 def test_a_million_bad_arguments_are_refused_and_change_nothing(redis8: RealServer, line: Command) -> None:
     twin = Twin(redis8)
-    reply = []
+    request, reply = encoded([line]), []
     for server in (twin.ours, twin.theirs):
         server.ask(encoded(DATA))
         before = server.ask(encoded([(b"DEBUG", b"DIGEST")]))
-        reply.append(server.ask(encoded([line])))
+        reply.append(server.ask(request))
         assert server.ask(encoded([(b"DEBUG", b"DIGEST")])) == before
     assert reply[0] == reply[1]
     assert reply[0].startswith(b"-")

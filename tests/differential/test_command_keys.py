@@ -216,7 +216,8 @@ def questions(lines: Iterable[Command]) -> list[Command]:
 
 def compare(twin: Twin, asked: list[Command]) -> tuple[int, int]:
     """Return how many lines were compared, and how many of them have keys."""
-    mine, real = (parse_all(server.ask(encoded(asked))) for server in (twin.ours, twin.theirs))
+    request = encoded(asked)
+    mine, real = (parse_all(server.ask(request)) for server in (twin.ours, twin.theirs))
     for question, reply, real_reply in zip(asked, mine, real, strict=True):
         assert reply == real_reply, f"{question} gave {reply}\nRedis gives {real_reply}"
     return len(asked), sum(kind == b"*" for kind, _ in mine)

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from shoal.node import builtin_commands
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.resp.writer import encode_command
+from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.differential.executor import RealServer
@@ -129,17 +129,22 @@ class Twin:
         """Check Shoal's invariants, then compare digests before and after exchanging DUMP payloads."""
         check_dataset(self.ours.server.keyspace)
         seen = self.ours.ask(self.question)
-        compare_replies(index, self._questions, parse_all(seen), parse_all(self.theirs.ask(self.question)))
+        self._compare_state(index, seen, self.theirs)
         payloads, real_payloads = payloads_of(self.ours), payloads_of(self.theirs)
         for name, server, loaded in (("ours", self.theirs, payloads), ("Redis's", self.ours, real_payloads)):
             answers = server.ask(encoded([(b"FLUSHALL",), *loaded]))
             if answers != b"+OK\r\n" * (len(loaded) + 1):
                 raise MismatchError(index, f"{name} payloads are answered {answers!r}: {loaded}")
-            compare_replies(index, self._questions, parse_all(seen), parse_all(server.ask(self.question)))
+            self._compare_state(index, seen, server)
+
+    def _compare_state(self, index: int, expected: bytes, server: Ours | Theirs) -> None:
+        found = server.ask(self.question)
+        if found != expected:
+            compare_replies(index, self._questions, parse_all(expected), parse_all(found))
 
 
 def encoded(commands: Sequence[Command]) -> bytes:
-    return b"".join(map(encode_command, map(list, commands)))
+    return encode_commands(commands)
 
 
 def compare_replies(

@@ -36,7 +36,8 @@ class CountingHost(NoHost):
         return unfinished + sum(
             key_bytes(key, value, expires=database.expiry(key) is not None, samples=0)
             for database in self.server.keyspace.databases
-            for table in database.tables
+            if len(database)
+            for table in filter(None, database.tables)
             for key, value in table.items()
         )
 
