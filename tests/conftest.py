@@ -1,7 +1,7 @@
-"""Settings of all tests: nothing is timed, so that a busy machine fails none.
+"""Settings for all tests. Nothing is timed, so that a busy machine causes no failure.
 
-`--hypothesis-profile=million` has the comparisons with real servers generate a million commands for each type
-of data, instead of twenty thousand.
+With `--hypothesis-profile=million`, the differential tests generate a million commands per data type instead
+of twenty thousand.
 """
 
 from __future__ import annotations
@@ -10,13 +10,16 @@ import gc
 import os
 import signal
 import sys
+from collections.abc import Iterator
 from itertools import chain, zip_longest
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-# Where CI is set, hypothesis would take its examples from the tests' names instead of from the seed.
+from tests.processes.launcher import forking
+
+# Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.
 settings.register_profile(
     "shoal",
     deadline=None,
@@ -27,36 +30,37 @@ settings.register_profile(
 settings.register_profile("million", settings.get_profile("shoal"), max_examples=5000)
 settings.load_profile("shoal")
 
-# Tests start hundreds of nodes and as many `shoal` commands. One that may not keep its bytecode compiles all
-# its modules again, which is nearly half of what a start costs.
+# Without cached bytecode, every process that a test starts would take almost twice as long to start.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
-# A shell starts what runs in the background with SIGINT ignored, and so would be every process that a test
-# starts and interrupts.
+# A shell starts background jobs with SIGINT ignored. The processes that tests interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Thousands of tests and what is imported for them stay: looking for garbage among them costs a tenth of the
-# time. Nodes look as rarely.
+# At the default threshold, garbage collection takes a tenth of the time. Nodes use the same high threshold.
 gc.set_threshold(50_000, 10, 100)
 
 
-def pytest_collection_finish() -> None:
-    """Leave out all there is so far. From here on, servers are started.
+@pytest.fixture(scope="session", autouse=True)
+def _fork_nodes() -> Iterator[None]:
+    with forking():
+        yield
 
-    Each of them gets a hash seed of its own, as in production: what only agrees between nodes of the same
-    seed is a fault.
+
+def pytest_collection_finish() -> None:
+    """Exempt the collected tests from garbage collection, and let each server choose its own hash seed.
+
+    Nodes have different seeds in production, so anything that needs equal seeds is a bug.
     """
     gc.freeze()
     os.environ.pop("PYTHONHASHSEED", None)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Side by side, files whose nodes wait for one another alternate with files that compute.
+    """Under xdist, alternate files that wait for nodes with files that compute, to keep the load even.
 
-    So neither do all wait at a time, nor do all want a core. Of the latter there are more; the short ones of
-    `unit` come last, and the work ends evenly.
+    The short files of `unit` come last, so that all workers finish at about the same time.
     """
     if "PYTEST_XDIST_WORKER" not in os.environ:
         return

@@ -9,7 +9,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -21,9 +20,10 @@ import pytest
 import redis
 
 from shoal.cli.main import main
-from tests.patience import DEADLINE_SECONDS
+from tests.patience import DEADLINE_SECONDS, attempts
 from tests.peers import REDIS7_SERVER
 from tests.ports import HOST, free_ports
+from tests.processes.launcher import SHOAL, Process, launch
 from tests.processes.nodes import check_dataset
 
 SHOAL_SERVER = Path(sys.executable).with_name("shoal-server")
@@ -81,11 +81,7 @@ def shoal_command(*arguments: object) -> list[str]:
 
 def eventually(condition: Callable[[], bool], what: str) -> None:
     """Poll until true; fail after a bounded time."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            pytest.fail(f"not within {DEADLINE_SECONDS} s: {what}")
-        time.sleep(0.02)
+    assert any(condition() for _ in attempts()), f"not within {DEADLINE_SECONDS} s: {what}"
 
 
 @dataclass
@@ -95,7 +91,7 @@ class Nodes:
     program: Path
     root: Path
     stack: ExitStack
-    processes: dict[int, subprocess.Popen[bytes]] = field(default_factory=dict)
+    processes: dict[int, Process] = field(default_factory=dict)
 
     def start(self, count: int, *directives: str) -> list[str]:
         """Start `count` new nodes, wait until they reply, and return their addresses."""
@@ -133,15 +129,15 @@ class Nodes:
         file = [str(home / "node.conf")] if with_file else []
         for path in file:
             Path(path).touch()
-        process = subprocess.Popen(
+        program = SHOAL if self.program == SHOAL_SERVER else (str(self.program),)
+        process = launch(
             [
-                str(self.program), *file, "--port", str(port), "--bind", HOST, "--dir", str(home),
+                *program, *file, "--port", str(port), "--bind", HOST, "--dir", str(home),
                 "--cluster-enabled", "yes", "--cluster-node-timeout", "5000", "--save", "",
                 "--repl-diskless-sync-delay", "0", "--logfile", str(home / "log"),
                 "--enable-debug-command", "local", *directives,
             ],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
+            home,
         )  # fmt: skip
         self.processes[port] = process
         self.stack.callback(self._end, port)

@@ -106,7 +106,7 @@ class ClusterLoad:
     def read_all(self) -> None:
         """Read every acknowledged key. The history records violations."""
         self.retry_pending()
-        known = list(self.history.acknowledged)
+        known = self.history.acknowledged_keys
         self._exchange([Operation(key, oldest=self.history.oldest_allowed(key)) for key in known])
         self.retry_pending()
 
@@ -125,7 +125,7 @@ class ClusterLoad:
             if key not in busy:
                 operations.append(Operation(key, self.history.next_value(key)))
         busy.update(keys)
-        known = list(self.history.acknowledged)
+        known = self.history.acknowledged_keys
         for key in self.random.sample(known, min(READS_PER_ROUND, len(known))):
             if key not in busy:
                 operations.append(Operation(key, oldest=self.history.oldest_allowed(key)))

@@ -18,6 +18,8 @@ class History:
 
     attempted: dict[bytes, int] = field(default_factory=dict)
     acknowledged: dict[bytes, int] = field(default_factory=dict)
+    acknowledged_keys: list[bytes] = field(default_factory=list)
+    """The keys of `acknowledged` as a list, for random sampling."""
     violations: list[str] = field(default_factory=list)
     reads: int = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
@@ -31,6 +33,8 @@ class History:
     def acknowledge(self, key: bytes, value: bytes) -> None:
         """Record that a replica has the value. Later reads must not return an older one."""
         number = int(value.rpartition(b"#")[2])
+        if key not in self.acknowledged:
+            self.acknowledged_keys.append(key)
         self.acknowledged[key] = max(number, self.acknowledged.get(key, 0))
 
     def oldest_allowed(self, key: bytes) -> int:

@@ -12,8 +12,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import subprocess
-import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -25,10 +23,10 @@ import hiredis
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.resp.writer import encode_command
-from tests.patience import DEADLINE_SECONDS
+from tests.patience import DEADLINE_SECONDS, attempts
 from tests.ports import HOST, free_port
+from tests.processes.launcher import SHOAL, Process, launch
 
-SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
 PATIENT_MS = 15_000
 """A `cluster-node-timeout` that no healthy node exceeds, even on a busy machine."""
 IMPATIENT_MS = 1000
@@ -39,12 +37,10 @@ def wait_until(condition: Callable[[], object], what: str, seconds: float = DEAD
 
     Raises AssertionError with `what` after the deadline.
     """
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
+    for _ in attempts(seconds):
         with contextlib.suppress(OSError):
             if condition():
                 return
-        time.sleep(0.02)
     raise AssertionError(f"not within {seconds} s: {what}")
 
 
@@ -89,7 +85,7 @@ class Node:
     port: int = field(default_factory=free_port)
     directives: tuple[str, ...] = ()
     command: tuple[str, ...] = SHOAL
-    process: subprocess.Popen[bytes] | None = None
+    process: Process | None = None
 
     @property
     def address(self) -> str:
@@ -122,14 +118,8 @@ class Node:
         fixed += ("--repl-diskless-sync-delay", "0")
         if self.command == SHOAL:
             fixed += ("--enable-debug-command", "local")
-        with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(
-                [*self.command, *fixed, *self.directives],
-                cwd=self.directory,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        command = [*self.command, *fixed, *self.directives]
+        self.process = launch(command, self.directory, self.directory / "log")
 
     def wait_ready(self) -> None:
         """Wait until the node replies to PING, with PONG or NOAUTH.

@@ -7,7 +7,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from tests.processes.nodes import Node, running_node
+from tests.processes.nodes import Node, running_node, running_nodes
 
 pytestmark = pytest.mark.processes
 
@@ -42,3 +42,19 @@ def test_saved_data_survives_a_restart(tmp_path: Path) -> None:
             assert again.ask("GET", "key") == "value"
         finally:
             again.kill()
+
+
+def member_order(node: Node) -> tuple[str, ...]:
+    """The order in which a node lists a large set, which depends on its hash seed."""
+    node.ask("SADD", "set", *(f"member {number}" for number in range(2000)))
+    return tuple(node.ask("SMEMBERS", "set"))
+
+
+def test_concurrent_and_restarted_nodes_have_different_hash_seeds(tmp_path: Path) -> None:
+    with running_nodes(tmp_path, 2) as (first, second):
+        orders = {member_order(first), member_order(second)}
+        first.ask("FLUSHALL")
+        assert member_order(first) in orders
+        first.kill()
+        first.start()
+        assert len(orders | {member_order(first)}) == 3

@@ -64,9 +64,9 @@ def keep_busy_for(node: Node, timeouts: int) -> None:
     """Keep the node in one transaction for at least `timeouts` node timeouts."""
     scores = (word for number in range(MEMBERS) for word in (number, f"member {number}"))
     node.ask("ZADD", f"{KEY}scores", *scores)
-    commands = 16
-    while keep_busy(node, commands) < timeouts * TIMEOUT_SECONDS:
-        commands *= 2
+    commands, wanted = 64, timeouts * TIMEOUT_SECONDS
+    while (seconds := keep_busy(node, commands)) < wanted:
+        commands = int(commands * 1.3 * wanted / seconds)  # with a margin, to avoid a third round
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ class Reading:
 
     def step(self) -> None:
         self.pause.wait(0.01)  # leaves CPU time for the nodes
-        known = list(self.history.acknowledged)
+        known = self.history.acknowledged_keys
         if not known:
             return
         key = self.random.choice(known)

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import redis
 
-from tests.patience import DEADLINE_SECONDS
+from tests.patience import DEADLINE_SECONDS, attempts
 from tests.ports import free_port
+from tests.processes.launcher import SHOAL, launch
 from tests.processes.nodes import check_dataset
 
-OURS = (sys.executable, "-m", "shoal.node.runtime.main")
+OURS = SHOAL
 
 
 @contextmanager
@@ -27,7 +25,7 @@ def server(program: tuple[str, ...], directory: Path, *options: str) -> Iterator
     command += ["--logfile", str(directory / "log"), "--repl-diskless-sync-delay", "0", *options]
     if program == OURS:
         command += ["--enable-debug-command", "local"]
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+    process = launch(command, directory, directory / "log")
     try:
         with redis.Redis(port=port, socket_timeout=DEADLINE_SECONDS) as client:
             until(lambda: process.poll() is not None or _answers(client), "the server answers")
@@ -42,10 +40,7 @@ def server(program: tuple[str, ...], directory: Path, *options: str) -> Iterator
 
 def until(condition: Callable[[], bool], what: str) -> None:
     """Poll until `condition` holds. Unlike `wait_until`, this lets connection errors through."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.01)
+    assert any(condition() for _ in attempts()), f"not within {DEADLINE_SECONDS} s: {what}"
 
 
 def _answers(client: redis.Redis) -> bool:
