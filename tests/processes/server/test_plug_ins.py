@@ -48,10 +48,10 @@ def test_the_example_is_a_command_like_any_other(tmp_path: Path) -> None:
         assert info[:6] == ["greet", 2, ["write", "denyoom", "fast"], 1, 1, 1]
         assert sorted(info[6]) == ["@fast", "@string", "@write"]
         docs = node.ask("COMMAND", "DOCS", "greet")[1]
-        assert (docs[1], docs[docs.index("module") + 1]) == ("Greets whom a key names.", "greeting")
+        assert (docs[1], docs[docs.index("module") + 1]) == ("Greets the name in a key.", "greeting")
         assert node.ask("COMMAND", "GETKEYS", "greet", "name") == ["name"]
         assert node.ask("COMMAND", "LIST", "FILTERBY", "MODULE", "greeting") == ["greet"]
-        listed = ["name", "greeting", "ver", 1, "path", str(EXAMPLE / "plug-ins/greeting.py"), "args", []]
+        listed = ["name", "greeting", "ver", 1, "path", str(EXAMPLE / "greeting.py"), "args", []]
         assert node.ask("MODULE", "LIST") == node.ask("HELLO")[-1] == [listed]
         assert "module:name=greeting,ver=1," in node.ask("INFO", "modules")
         assert "greet" in node.ask("ACL", "CAT", "string")
@@ -87,7 +87,7 @@ def test_an_installed_package_names_its_modules_by_entry_points(tmp_path: Path, 
 
 
 def test_a_module_that_cannot_be_loaded_keeps_the_node_from_starting(python_path: Path) -> None:
-    text = (EXAMPLE / "plug-ins/greeting.py").read_text()
+    text = (EXAMPLE / "greeting.py").read_text()
     (python_path / "taken.py").write_text(text.replace('"GREET"', '"GET"'))
     (python_path / "broken.py").write_text("1 / 0\n")
     assert refusal("--load-commands", "no.such") == (
