@@ -161,8 +161,8 @@ def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Argu
     if entry.spec.name == "EXEC" and session.transaction is not None:
         has_conditions = len(argv) > 1
         return not has_conditions and all(
-            queued.spec.names_shard_channels or not queued.spec.routed_positions(words)
-            for queued, words in session.transaction.queued
+            queued.spec.names_shard_channels or not queued.spec.routed_positions(arguments)
+            for queued, arguments in session.transaction.queued
         )
     return entry.spec.names_shard_channels
 

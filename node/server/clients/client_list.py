@@ -151,13 +151,13 @@ class KillFilter:
         )
 
 
-def parse_kill_filter(words: Sequence[bytes], users: Mapping[bytes, User]) -> KillFilter:
+def parse_kill_filter(arguments: Sequence[bytes], users: Mapping[bytes, User]) -> KillFilter:
     """Parse pairs such as `ID 7 TYPE normal SKIPME no`. Raises CommandError."""
     known = {field.name for field in fields(KillFilter)} - {"skip_me", "max_age"}
     wanted = KillFilter()
-    if len(words) % 2:
+    if len(arguments) % 2:
         raise CommandError(SYNTAX_ERROR)
-    for name, value in zip(words[::2], words[1::2], strict=True):
+    for name, value in zip(arguments[::2], arguments[1::2], strict=True):
         word = name.lower().decode("latin-1")
         if word == "id":
             wanted.id = parse_integer(value)

@@ -161,8 +161,8 @@ class PubSub:
             delivered = self._deliver(listeners, (b"message", channel, message))
         for pattern, matches in self._matches.items():
             if matches(channel):
-                words = (b"pmessage", pattern, channel, message)
-                delivered += self._deliver(self.patterns[pattern], words)
+                parts = (b"pmessage", pattern, channel, message)
+                delivered += self._deliver(self.patterns[pattern], parts)
         return delivered
 
     def publish_sharded(self, channel: bytes, message: bytes) -> int:
@@ -177,8 +177,8 @@ class PubSub:
             if not session.closing:
                 session.send_bytes(message)
 
-    def _deliver(self, listeners: Collection[Session], words: tuple[bytes, ...]) -> int:
-        array = encode_command(words)
+    def _deliver(self, listeners: Collection[Session], parts: tuple[bytes, ...]) -> int:
+        array = encode_command(parts)
         push, running = b"", self.running
         for session in listeners:
             if session.closing:

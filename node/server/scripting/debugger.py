@@ -132,12 +132,12 @@ class ScriptDebugger:
             if self.session.parser.buffered > INPUT_MAX_BYTES:
                 return _TOO_MUCH_INPUT
             if self.commands:
-                words = self.commands.popleft()
-                word = words[0].lower()
-                self.steps = word in _STEP
-                if self.steps or word in _CONTINUE:
+                argv = self.commands.popleft()
+                name = argv[0].lower()
+                self.steps = name in _STEP
+                if self.steps or name in _CONTINUE:
                     break
-                request = self._handle(word, words)
+                request = self._handle(name, argv)
                 if request is not None:
                     return request
                 self._flush()
@@ -172,10 +172,10 @@ class ScriptDebugger:
     def stop_soon(self) -> None:
         self.stop_requested = True
 
-    def command_called(self, words: Arguments) -> None:
+    def command_called(self, argv: Arguments) -> None:
         if self.steps:
-            shown = b" ".join(words[:SHOWN_ARGUMENTS])
-            more = b" ... (%d more)" % (len(words) - SHOWN_ARGUMENTS) if len(words) > SHOWN_ARGUMENTS else b""
+            shown = b" ".join(argv[:SHOWN_ARGUMENTS])
+            more = b" ... (%d more)" % (len(argv) - SHOWN_ARGUMENTS) if len(argv) > SHOWN_ARGUMENTS else b""
             self._output.append(b"<redis> " + shown + more)
 
     def command_refused(self, text: bytes) -> None:
@@ -190,30 +190,30 @@ class ScriptDebugger:
 
     # --- debugger commands -------------------------------------------------------------------------
 
-    def _handle(self, word: bytes, words: Arguments) -> DebugRequest | None:
+    def _handle(self, name: bytes, argv: Arguments) -> DebugRequest | None:
         """Handle a debugger command, or return a request for the interpreter."""
-        match word:
+        match name:
             case b"h" | b"help":
                 self._output += HELP
             case b"l" | b"list":
-                around, context = _number(words, 1), _number(words, 2) if len(words) > 2 else LINES_AROUND
+                around, context = _number(argv, 1), _number(argv, 2) if len(argv) > 2 else LINES_AROUND
                 self._list(around if around > 0 else self.line, context)
             case b"w" | b"whole":
                 self._list(1, EVERYTHING)
             case b"b" | b"break":
-                self._break(words[1:])
+                self._break(argv[1:])
             case b"m" | b"maxlen":
-                self._set_max_bytes(words)
-            case b"r" | b"redis" if len(words) > 1:
+                self._set_max_bytes(argv)
+            case b"r" | b"redis" if len(argv) > 1:
                 self.steps = True
-                self._calls.call(tuple(words[1:]))
+                self._calls.call(tuple(argv[1:]))
                 self.steps = False
             case b"p" | b"print":
-                return (b"variable", words[1]) if len(words) == 2 else (b"variables", None)
+                return (b"variable", argv[1]) if len(argv) == 2 else (b"variables", None)
             case b"t" | b"trace":
                 return (b"trace", None)
             case b"e" | b"eval":
-                return (b"eval", b" ".join(words[1:]))
+                return (b"eval", b" ".join(argv[1:]))
             case b"a" | b"abort":
                 return _ABORT
             case _:
@@ -232,17 +232,17 @@ class ScriptDebugger:
         mark = b"#" if line in self.breakpoints else b" "
         self._output.append(b"%b%b%-3d %b" % (arrow, mark, line, text))
 
-    def _break(self, words: Arguments) -> None:
-        if not words and not self.breakpoints:
+    def _break(self, argv: Arguments) -> None:
+        if not argv and not self.breakpoints:
             self._output.append(b"No breakpoints set. Use 'b <line>' to add one.")
-        elif not words:
+        elif not argv:
             self._output.append(b"%d breakpoints set:" % len(self.breakpoints))
             for line in self.breakpoints:
                 self._show_line(line)
-        for word in words:
-            number = parse_integer(word)
+        for argument in argv:
+            number = parse_integer(argument)
             if number is None:
-                self._output.append(b"Invalid argument:'%b'" % word)
+                self._output.append(b"Invalid argument:'%b'" % argument)
             else:
                 self._set_breakpoint(number)
 
@@ -264,9 +264,9 @@ class ScriptDebugger:
             self.breakpoints.append(number)
             self._list(number, 1)
 
-    def _set_max_bytes(self, words: Arguments) -> None:
-        if len(words) == 2:
-            wanted = _number(words, 1)
+    def _set_max_bytes(self, argv: Arguments) -> None:
+        if len(argv) == 2:
+            wanted = _number(argv, 1)
             self.max_bytes = max(wanted, MIN_SHOWN_BYTES) if wanted else 0
             self.hinted = True
         if self.max_bytes:
@@ -275,9 +275,9 @@ class ScriptDebugger:
             self._output.append(b"<value> replies are unlimited.")
 
 
-def _number(words: Arguments, position: int) -> int:
+def _number(argv: Arguments, position: int) -> int:
     """An argument as an integer, or 0 if it is missing or invalid."""
-    return (parse_integer(words[position]) or 0) if position < len(words) else 0
+    return (parse_integer(argv[position]) or 0) if position < len(argv) else 0
 
 
 _ONE_LINE = bytes.maketrans(b"\r\n", b"  ")

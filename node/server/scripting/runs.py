@@ -66,14 +66,14 @@ class ScriptRun:
         script: Runnable,
         caller: Session,
         key_count: int,
-        words: Sequence[bytes],
+        arguments: Sequence[bytes],
         read_only: bool,
         started_ns: int,
     ) -> None:
         self.script = script
         self.caller = caller
         self.key_count = key_count
-        self.words = words
+        self.arguments = arguments
         """KEYS followed by ARGV."""
         self.read_only = read_only
         if not caller.in_exec:

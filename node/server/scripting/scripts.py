@@ -111,13 +111,13 @@ class Scripts:
     # --- running -----------------------------------------------------------------------------------
 
     def run(
-        self, caller: Session, script: Runnable, keys: int, words: Sequence[bytes], read_only: bool
+        self, caller: Session, script: Runnable, keys: int, arguments: Sequence[bytes], read_only: bool
     ) -> Reply:
         """Run a script for a client. The first `keys` arguments are key names.
 
         Raises the script's error. Returns NO_REPLY if the script is suspended.
         """
-        run = ScriptRun(script, caller, keys, words, read_only, self._timer.started_ns)
+        run = ScriptRun(script, caller, keys, arguments, read_only, self._timer.started_ns)
         if script.is_bounded:
             return self._execute(run)
         return self.suspension.run(caller, self._execute, run)
@@ -128,13 +128,13 @@ class Scripts:
             check_may_run(self._context, run)
             run.was_out_of_memory = self._context.gates.is_out_of_memory
         if self._context.cluster is not None and run.key_count:
-            run.slot = key_slot(run.words[0])
+            run.slot = key_slot(run.arguments[0])
         run.is_plain = is_open and caller.plain and not run.read_only and calls.debugger is None
         calls.session.act_for(caller)
         calls.running = run
         try:
             runner = script.interpreter.run if calls.debugger is None else script.interpreter.debug
-            return runner(script.compiled, script.name, run.key_count, run.words)
+            return runner(script.compiled, script.name, run.key_count, run.arguments)
         finally:
             calls.running = None
             caller.propagated = []  # its commands are propagated instead of the script
