@@ -176,7 +176,7 @@ def test_set_repl_selects_the_aof_or_the_replicas(world: World, client: Client) 
     server.replication.history.keep_backlog(1 << 16)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(server.aof, "append", reader("log"))
-        patch.setattr(server.replication, "append", reader("replicas"))
+        patch.setattr(server.replication.stream, "append", reader("replicas"))
         for name in ("NONE", "AOF", "REPLICA", "ALL"):
             client("EVAL", f"redis.set_repl(redis.REPL_{name}) return redis.call('set', '{name}', 1)", 0)
         client("SET", "later", 1)
