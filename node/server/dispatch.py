@@ -100,21 +100,21 @@ class Dispatcher:
                 else:
                     if entry is not timer.shared_by:
                         timer.begin(entry)
-                        if entry.reads_server_state:
+                        if entry.reads_server_state and propagation.batch:
                             propagation.flush()
                     session.last_entry, timer.latest = entry, (session, argv)
-                    changes = keyspace.changes
+                    handler, changes = entry.handler, keyspace.changes
                     try:
                         if count == 2:
-                            reply: Reply = entry.handler(session, argv[1])
+                            reply: Reply = handler(session, argv[1])
                         elif count == 3:
-                            reply = entry.handler(session, argv[1], argv[2])
+                            reply = handler(session, argv[1], argv[2])
                         elif count == 4:
-                            reply = entry.handler(session, argv[1], argv[2], argv[3])
+                            reply = handler(session, argv[1], argv[2], argv[3])
                         elif count == 5:
-                            reply = entry.handler(session, argv[1], argv[2], argv[3], argv[4])
+                            reply = handler(session, argv[1], argv[2], argv[3], argv[4])
                         else:
-                            reply = entry.handler(session, *argv[1:])
+                            reply = handler(session, *argv[1:])
                     except Exception as error:
                         reply = self._runner.failed(entry, error)
                     if not keyspace.is_propagating:
@@ -208,7 +208,8 @@ class Dispatcher:
         """Run or queue one command, or refuse it at the first closed gate."""
         if self._timer.calls:
             self._timer.flush()
-        self._propagation.flush()
+        if self._propagation.batch:
+            self._propagation.flush()
         entry: CommandEntry | None = None
         try:
             entry = self.table.find(argv)

@@ -35,7 +35,7 @@ class Propagation:
         self.only_for_replicas: list[Sequence[bytes]] = []
         self.only_for_aof: list[Sequence[bytes]] = []
         """The recorded commands that go to only one of the two destinations."""
-        self._batch: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
+        self.batch: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
         """Finished writes that wait for `flush`."""
         self._writers: list[Session] = []
         """The client of each write in the batch."""
@@ -56,7 +56,7 @@ class Propagation:
             self.operations.append((session.db.index, argv))
         elif propagated is AS_TYPED:
             self._record_message(session, argv)
-        else:
+        elif propagated:
             self.operations += [(session.db.index, argv) for argv in propagated]
 
     def _record_message(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
@@ -84,13 +84,13 @@ class Propagation:
             self.record(session, argv)
         else:
             session.propagated = None
-            self._batch.append((session.db.index, propagated[0] if propagated else argv))
+            self.batch.append((session.db.index, propagated[0] if propagated else argv))
             self._writers.append(session)
 
     def flush(self) -> None:
         """Send the batch, which brings the replication offset up to date."""
-        if self._batch:
-            operations, self._batch = self._batch, []
+        if self.batch:
+            operations, self.batch = self.batch, []
             writers, self._writers = self._writers, []
             self._append(operations, operations, render_each)
             offset = self.stream.history.offset

@@ -151,7 +151,8 @@ class CommandRunner:
         if not session.plain and session.tracker is not None and argv:
             self._tracking.command_ran(session.tracker, entry, argv)
         timer = self.timer
-        now_ns = timer.clock_ns()
+        clock_ns = timer.clock_ns  # a local is faster to call than an attribute
+        now_ns = clock_ns()
         elapsed_ns = now_ns - began_ns
         entry.nanoseconds += elapsed_ns
         if not is_resumed:

@@ -162,7 +162,8 @@ class Session(Call, ABC):
         self.restricted = self._user.is_limited and not self._is_primary_link
         """Whether ACL rules must be checked for each command."""
         is_plain = (
-            not (self.restricted or self.must_authenticate)
+            not self.restricted
+            and (self._authenticated or self._default_user.is_open)
             and self._subscriptions is None
             and self._tracker is None
             and self._reply_mode is ReplyMode.ON

@@ -64,7 +64,11 @@ class CommandTimer:
 
     def flush(self) -> None:
         """Read the clock and charge the elapsed time to the current batch."""
-        self.flush_at(self.clock_ns())
+        clock_ns = self.clock_ns
+        if self.calls:
+            self.flush_at(clock_ns())
+        else:
+            self.started_ns = clock_ns()
 
     def flush_at(self, now_ns: int) -> None:
         """`flush` for a caller that has just read the clock."""
@@ -82,7 +86,8 @@ class CommandTimer:
 
     def is_share_over(self, began_ns: int) -> bool:
         """End the batch and return whether a client that started at `began_ns` has used up its share."""
-        self.flush()
+        clock_ns = self.clock_ns
+        self.flush_at(clock_ns())
         return self.started_ns - began_ns > SHARE_NS
 
     def note_slow(self, session: Session, entry: CommandEntry, argv: Arguments, microseconds: int) -> None:

@@ -11,7 +11,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.command_entry import ANY_SLOT, SERVED, CommandEntry
+from shoal.node.server.command_entry import ANY_SLOT, SERVED, UNKNOWN, CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
 from shoal.node.server.runner import CommandRunner
@@ -57,10 +57,9 @@ class ScriptCalls:
         session, run = self.session, self.running
         if run is None:
             return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
-        entry, count = self._entries.get(argv[0]), len(argv)
+        entry, count = self._entries.get(argv[0], UNKNOWN), len(argv)
         if (
-            entry is None
-            or not run.is_plain
+            not run.is_plain
             or not entry.min_args <= count <= entry.max_args
             or not entry.runs_in_scripts
             or (self._served is not None and not _is_served(self._served, run, entry, argv))
@@ -68,7 +67,8 @@ class ScriptCalls:
             return self._call_checked(run, list(argv))
         if entry.changes_data:
             run.wrote = True
-        handler, changes, began_ns = entry.handler, self._keyspace.changes, self._clock_ns()
+        handler, clock_ns = entry.handler, self._clock_ns
+        changes, began_ns = self._keyspace.changes, clock_ns()
         reply: Reply
         try:
             if count == 2:

@@ -52,14 +52,21 @@ class Runnable:
 class ScriptRun:
     """A script or function that runs for a client."""
 
-    is_plain = False
-    """Whether its commands may take the fast path."""
-    wrote = False
-    targets = EVERYWHERE
-    is_busy = False
-    """Whether it has exceeded `busy-reply-threshold`."""
-    killed = False
-    was_out_of_memory = False
+    __slots__ = (
+        "arguments",
+        "caller",
+        "is_busy",
+        "is_plain",
+        "key_count",
+        "killed",
+        "read_only",
+        "script",
+        "slot",
+        "started_ns",
+        "targets",
+        "was_out_of_memory",
+        "wrote",
+    )
 
     def __init__(
         self,
@@ -79,6 +86,12 @@ class ScriptRun:
         if not caller.in_exec:
             caller.time_us = None
         self.started_ns = started_ns
+        self.is_plain = False
+        """Whether its commands may take the fast path."""
+        self.is_busy = False
+        """Whether it has exceeded `busy-reply-threshold`."""
+        self.wrote = self.killed = self.was_out_of_memory = False
+        self.targets = EVERYWHERE
         self.slot: int | None = None
         """In cluster mode, the one slot that the script may access, once that is known."""
 

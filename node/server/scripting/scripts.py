@@ -133,8 +133,9 @@ class Scripts:
         calls.session.act_for(caller)
         calls.running = run
         try:
-            runner = script.interpreter.run if calls.debugger is None else script.interpreter.debug
-            return runner(script.compiled, script.name, run.key_count, run.arguments)
+            if calls.debugger is not None:
+                return script.interpreter.debug(script.compiled, script.name, run.key_count, run.arguments)
+            return script.interpreter.run(script.compiled, script.name, run.key_count, run.arguments)
         finally:
             calls.running = None
             caller.propagated = []  # its commands are propagated instead of the script
