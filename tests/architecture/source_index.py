@@ -1,0 +1,81 @@
+"""The files of the repository and the names that its Python source defines."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PRODUCT = ("cli", "cluster", "node")
+DIRECTORIES = (*PRODUCT, "deploy", "docs", "tests")
+
+
+def files(pattern: str, directories: tuple[str, ...] = DIRECTORIES) -> list[Path]:
+    found = (path for directory in directories for path in (ROOT / directory).rglob(pattern))
+    return sorted(path for path in found if "node_modules" not in path.parts)
+
+
+class SourceIndex:
+    def __init__(self) -> None:
+        self.names: set[str] = set()
+        """Modules, classes, functions, parameters, variables and attributes."""
+        self.literals: set[str] = set()
+        """The first word of each string literal, which covers error codes, INFO fields and JSON keys."""
+        self._members: dict[str, set[str]] = defaultdict(set)
+        self._bases: dict[str, set[str]] = defaultdict(set)
+
+    def add(self, path: Path) -> None:
+        self.names.add(path.stem)
+        self._visit(ast.parse(path.read_text()), path.stem)
+
+    def has_member(self, owner: str, name: str) -> bool:
+        """Whether a class or module of this name defines or inherits the member."""
+        bases = self._bases[owner] - {owner}
+        return name in self._members[owner] or any(self.has_member(base, name) for base in bases)
+
+    def _visit(self, parent: ast.AST, owner: str) -> None:
+        for node in ast.iter_child_nodes(parent):
+            match node:
+                case ast.Expr(value=ast.Constant()):
+                    continue  # a docstring does not prove that a name exists
+                case ast.Constant(value=str(text)):
+                    self.literals.update(re.findall(r"^-?(\w+)", text))
+                case ast.arg(arg=name):
+                    self.names.add(name)
+                case (
+                    ast.ClassDef(name=name)
+                    | ast.FunctionDef(name=name)
+                    | ast.AsyncFunctionDef(name=name)
+                    | ast.Name(id=name, ctx=ast.Store())
+                    | ast.Attribute(attr=name, ctx=ast.Store())
+                ):
+                    self.names.add(name)
+                    self._members[owner].add(name)
+            if isinstance(node, ast.ClassDef):
+                self._bases[node.name].update(map(ast.unparse, node.bases))
+            self._visit(node, node.name if isinstance(node, ast.ClassDef) else owner)
+
+
+@cache
+def product_index() -> SourceIndex:
+    index = SourceIndex()
+    for path in files("*.py", PRODUCT):
+        index.add(path)
+    return index
+
+
+@cache
+def _path_suffixes() -> set[str]:
+    paths = [path.relative_to(ROOT).parts for path in (*ROOT.glob("*.*"), *files("*.*"))]
+    return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
+
+
+def missing_files(source: str) -> Iterator[str]:
+    """The file names in a source text that match no file. Leading directories may be omitted."""
+    for name in re.findall(r"\w[\w/-]*\.(?:py|lua|md|toml)\b(?![.(]\w)", source):
+        if name not in _path_suffixes():
+            yield name

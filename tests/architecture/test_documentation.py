@@ -1,0 +1,100 @@
+"""Everything that the documentation names exists. `documentation.py` has the rules."""
+
+from __future__ import annotations
+
+import ast
+from pathlib import Path
+
+import pytest
+
+from tests.architecture.documentation import unknown_names, untested_promises
+from tests.architecture.source_index import PRODUCT, ROOT, files, missing_files
+
+PAGES = [*sorted(ROOT.glob("*.md")), *files("*.md")]
+
+
+def relative(path: Path) -> str:
+    return str(path.relative_to(ROOT))
+
+
+@pytest.mark.parametrize("page", PAGES, ids=relative)
+def test_every_name_in_a_page_exists(page: Path) -> None:
+    assert unknown_names(page.read_text(), page) == []
+
+
+@pytest.mark.parametrize(
+    ("template", "right", "wrong"),
+    [
+        ("`{}`", "cluster/election.py", "cluster/elections.py"),
+        ("`{}`", "node/server/", "node/servers/"),
+        ("`{}`", "tests/cli/test_*.py", "tests/cli/check_*.py"),
+        ("```sh\ncat {}\n```", "deploy/shoal.conf", "deploy/redis.conf"),
+        ("[page]({})", "docs/tour.md", "tour.md"),
+        ("[page]({})", "docs/cluster.md#move-slots", "docs/cluster.md#move-keys"),
+        ("[page]: {}", "#limits", "#limit"),
+        ("[`{}`](node/dataset/database.py)", "Database", "Keyspace"),
+        ("`{} 5000`", "cluster-node-timeout", "cluster-timeout"),
+        ("`{} yes`", "appendonly", "apendonly"),
+        ("`{}`", "allkeys-lru", "allkeys-mru"),
+        ("Send {}.", "BGSAVE", "BGSTORE"),
+        ("Send {}.", "CLUSTER MEET", "CLUSTER REWRITE"),
+        ("Send {}.", "DEBUG RELOAD", "DEBUG MEET"),
+        ("`CLUSTER FAILOVER {}`", "TAKEOVER", "OVERTAKE"),
+        ("```console\n$ redis-cli {} key\n```", "GET", "FETCH"),
+        ("`{}`", "shoal fix", "shoal mend"),
+        ("`shoal fix {}`", "--dry-run", "--detach"),
+        ("```console\n$ true && shoal up -- {} 1\n```", "--maxmemory", "--max-memory"),
+        ("`PYTHONPATH=. shoal-server {} 1`", "--port", "--ports"),
+        ("`{}`", "--json", "--yaml"),
+        ("`python -m {}`", "tests.bench.up", "tests.bench.down"),
+        ("`python -m tests.sim {} 1`", "--seed", "--sed"),
+        ("`{}`", "Keyspace", "KeySpaces"),
+        ("`{}`", "Database.read_string", "Keyspace.read_string"),
+        ("`{}`", "Session.propagate", "Session.propagate_later"),
+        ("`{}`", "shoal.node.resp", "shoal.nodes.resp"),
+        ("`{}:up`", "master_link_status", "master_link_state"),
+        ("`${}`", "SHOAL_PEERS", "SHOAL_PEER"),
+    ],
+)
+def test_a_planted_mistake_is_found(template: str, right: str, wrong: str) -> None:
+    page = ROOT / "README.md"
+    assert unknown_names(template.format(right), page) == []
+    assert unknown_names(template.format(wrong), page) == [wrong]
+
+
+def test_a_wrong_default_is_found() -> None:
+    table = "| Directive | Default |\n|---|---|\n| `repl-backlog-size` | `1mb` |\n| `port` | `6380` |"
+    assert unknown_names(table, ROOT / "README.md") == ["port 6380"]
+
+
+def test_every_page_is_linked_from_the_readme_or_the_architecture() -> None:
+    text = (ROOT / "README.md").read_text() + (ROOT / "ARCHITECTURE.md").read_text()
+    assert [name for name in map(relative, PAGES) if f"]({name})" not in text] == ["README.md"]
+
+
+def test_every_promise_names_a_test() -> None:
+    assert untested_promises((ROOT / "PROMISES.md").read_text()) == []
+
+
+@pytest.mark.parametrize(
+    "cell",
+    ["", "by design", "`tests/test_gone.py`", "`tests/peers.py`", "`tests/cli/`, `python -m tests.gone`"],
+)
+def test_a_promise_without_a_test_is_found(cell: str) -> None:
+    table = f"| Promise | Test |\n|---|---|\n| Tested. | `tests/cli/` |\n| Untested. | {cell} |"
+    assert untested_promises(table) == ["Untested."]
+
+
+def test_every_file_named_in_the_source_exists() -> None:
+    sources = [*files("*.py", PRODUCT), *files("*.lua", PRODUCT)]
+    assert [(relative(path), name) for path in sources for name in missing_files(path.read_text())] == []
+
+
+def test_a_wrong_file_name_in_a_comment_is_found() -> None:
+    comment = "# See election.py, `cluster/wire.py`, node/wire.py and gone.lua."
+    assert list(missing_files(comment)) == ["node/wire.py", "gone.lua"]
+
+
+def test_every_package_has_a_docstring() -> None:
+    inits = sorted({path.with_name("__init__.py") for path in files("*.py", PRODUCT)})
+    assert [relative(path) for path in inits if not ast.get_docstring(ast.parse(path.read_text()))] == []
