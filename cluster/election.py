@@ -155,13 +155,18 @@ def _reachable_siblings(context: Context) -> list[Node]:
 
 
 def _rank(context: Context) -> int:
-    """Count the siblings that go first: those with more data, or with as much and a smaller id."""
+    """Count the siblings that go first: those with more data, or with as much and a smaller id.
+
+    A replica that has not been in sync with its primary since it started or was demoted goes after all
+    others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.
+    Such a replica is a candidate only with `cluster-replica-validity-factor 0`.
+    """
+    siblings = [node for node in _reachable_siblings(context) if not node.nofailover]
     mine = (-context.offset, context.myself.id)
-    return sum(
-        (-node.replication_offset, node.id) < mine
-        for node in _reachable_siblings(context)
-        if not node.nofailover
-    )
+    rank = sum((-node.replication_offset, node.id) < mine for node in siblings)
+    if siblings and context.primary_last_seen_ms is None:
+        rank += len(siblings) + 1
+    return rank
 
 
 def _shard_rank(context: Context) -> int:

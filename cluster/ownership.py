@@ -196,7 +196,7 @@ def _accept_indirect_claim(context: Context, node: Node, config_epoch: int, slot
 # Roles
 
 
-def receive_role(context: Context, sender: Node, header: Header) -> None:
+def receive_role(context: Context, sender: Node, header: Header, shard_id: str | None) -> None:
     """Accept the role that a node reports for itself.
 
     When a primary becomes a replica, the same packet carries the slots of its new primary. Applying that
@@ -204,7 +204,9 @@ def receive_role(context: Context, sender: Node, header: Header) -> None:
     """
     if header.replica_of is None:
         if not sender.is_primary:
-            _record_promotion(context, sender, header.config_epoch, header.slots)
+            _record_promotion(context, sender, header.config_epoch, header.slots, shard_id)
+            # As a replica it announced its primary's epoch. After a reset, its own may be lower.
+            sender.config_epoch = header.config_epoch
             context.changed()
             context.persist()
         return
@@ -226,11 +228,29 @@ def receive_role(context: Context, sender: Node, header: Header) -> None:
         context.persist()
 
 
-def _record_promotion(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
-    """Record that a replica became a primary. Without slots or a newer epoch, it was reset, not elected."""
-    predecessor = node.primary
+def _record_promotion(
+    context: Context, node: Node, config_epoch: int, slots: bytes, shard_id: str | None = None
+) -> None:
+    """Record that a replica became a primary. Open slots follow it only if it took over its shard.
+
+    How it arises: CLUSTER RESET also makes a primary of a replica, and deletes its data. By the time we
+    notice, an epoch collision may have given it a newer epoch, just as an election would.
+    Why it matters: ASK would send clients to a node that lacks the migrated keys.
+    The rule: a successor claims slots of its shard. If the shard has none yet, a successor has a newer epoch
+    or some slot, and announces no other shard id.
+    """
+    predecessor, claimed = node.primary, bitmap_to_bits(slots)
     context.view.make_primary(node)
-    if predecessor is None or config_epoch > predecessor.config_epoch or any(slots):
+    shard_slots = 0
+    for other in context.view.nodes.values():
+        if other is predecessor or other.is_in_shard_of(node):
+            shard_slots |= other.slot_bits
+    if shard_slots:
+        took_over = bool(claimed & shard_slots)
+    else:
+        is_newer = predecessor is None or config_epoch > predecessor.config_epoch
+        took_over = (is_newer or bool(claimed)) and shard_id in (None, node.shard_id)
+    if took_over:
         open_slots.follow_failover(context, node, predecessor)
 
 

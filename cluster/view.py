@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from shoal.cluster.messages import MessageType, NodeFlag
-from shoal.cluster.slot_sets import NO_SLOTS, bits_to_bitmap, ranges_of, ranges_to_bits, slots_of
+from shoal.cluster.slot_sets import FEW_SLOTS, NO_SLOTS, bits_to_bitmap, ranges_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 
 
@@ -250,8 +250,12 @@ class ClusterView:
 
     def _mark_owner(self, bits: int, node: Node | None) -> None:
         self.unclaimed_bits &= ~bits
-        for slot in slots_of(bits):
-            self.slot_owner[slot] = node
+        if bits.bit_count() <= FEW_SLOTS:
+            for slot in slots_of(bits):
+                self.slot_owner[slot] = node
+        else:
+            for first, last in ranges_of(bits):
+                self.slot_owner[first : last + 1] = [node] * (last + 1 - first)
 
     def _refresh(self, node: Node) -> None:
         node.bitmap = bits_to_bitmap(node.slot_bits)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import takewhile
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.messages import FailoverAuthAck, NodeFlag
 from shoal.cluster.view import SavedConfig
-from tests.cluster.stage import A, B, C, D, E, F, Stage, member
+from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, has_converged
 
 
@@ -75,11 +76,13 @@ def test_a_primary_that_restarts_empty_does_not_wipe_its_replica() -> None:
     world.run(1000)
     world.crash(primary)
     world.run(50)
+    primary.log.clear()
     world.restart(primary, keep_data=False)
     world.until(lambda: replica.view.myself.is_primary and primary.view.myself.is_replica)
     world.run(2000)
     assert replica.keys == {0: 1} and primary.keys == {0: 1}
-    assert fx.ClusterStateChanged(ok=True) not in primary.log[:1] and not primary.view.awaiting_failover
+    as_primary = takewhile(lambda effect: not isinstance(effect, fx.FollowPrimary), primary.log)
+    assert fx.ClusterStateChanged(ok=True) not in as_primary and not primary.view.awaiting_failover
 
 
 def test_an_empty_primary_is_silent_while_it_waits() -> None:
@@ -90,10 +93,12 @@ def test_an_empty_primary_is_silent_while_it_waits() -> None:
 
 
 def test_an_empty_primary_does_not_vote_while_it_waits() -> None:
-    stage = Stage(A, keys={})
-    stage.fails(B, by=C)
-    stage.request(D, epoch=6)
-    assert stage.view.last_vote_epoch == 0
+    members = (*STANDARD[:3], member(D, A), member(E, B))
+    empty, intact = Stage(A, members, keys={}), Stage(A, members, keys={0: 1})
+    for stage in (empty, intact):
+        stage.fails(B, by=C)
+        stage.request(E, epoch=6)
+    assert (empty.view.last_vote_epoch, intact.view.last_vote_epoch) == (0, 6)
 
 
 def test_an_empty_primary_serves_if_nobody_replaced_it_in_time() -> None:

@@ -251,11 +251,18 @@ def test_a_replica_disconnected_for_too_long_starts_no_election() -> None:
 
 
 def test_a_validity_factor_of_zero_lets_any_replica_start_an_election() -> None:
-    stage = candidate(replica_validity_factor=0)
+    stage = candidate(members=(*STANDARD[:3], member(D, A)), replica_validity_factor=0)
     stage.step(ev.ReplicationProgress(100, False, None))
     stage.fails(A, by=B)
-    stage.wait(100)
     assert stage.sent(FailoverAuthRequest)
+
+
+def test_a_replica_that_has_not_resynced_goes_last_whatever_its_offset() -> None:
+    stage = candidate(replica_validity_factor=0)
+    stage.step(ev.ReplicationProgress(100, False, None))
+    stage.receive(E, stage.ping(E, replication_offset=50))
+    stage.fails(A, by=B)
+    assert any("(rank #2, offset 100)" in note for note in stage.notes())
 
 
 def test_a_nofailover_replica_starts_no_election() -> None:

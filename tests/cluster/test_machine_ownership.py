@@ -356,8 +356,16 @@ def test_a_migration_follows_the_successor_of_a_target_that_sends_no_shard_id(by
     assert stage.view.migrating[5461].id == D
 
 
-def test_a_migration_does_not_follow_a_replica_of_its_target_that_was_reset() -> None:
+@pytest.mark.parametrize("epoch", [0, 9], ids=["at once", "after an epoch collision"])
+def test_a_migration_does_not_follow_a_replica_of_its_target_that_was_reset(epoch: int) -> None:
     stage = Stage(B)
     stage.ask(ev.SetSlotMigrating(5461, A))
-    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=0, slots=slots_to_bitmap([])))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=epoch, slots=slots_to_bitmap([])))
     assert stage.view.migrating[5461].id == A
+
+
+def test_a_replica_that_was_reset_does_not_keep_its_primarys_epoch() -> None:
+    stage = Stage(B)
+    stage.receive(D, stage.ping(D))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=0, slots=slots_to_bitmap([])))
+    assert stage.view.nodes[D].config_epoch == 0
