@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 import time
@@ -48,6 +49,7 @@ def main() -> int:
     parser.add_argument("--trace", type=int, default=60, help="how many last lines of the trace to print")
     parser.add_argument("--strict", action="store_true", help="expect more than Redis Cluster promises")
     arguments = parser.parse_args()
+    gc.set_threshold(50_000, 10, 100)  # a run makes many short-lived objects and few cycles
     strict = arguments.strict
     if arguments.seed is not None:
         problem = run_seed(arguments.seed, trace=arguments.trace, strict=strict)

@@ -80,6 +80,13 @@ class Data:
         self.offset = 0
         self.saved = self.place
         """Where in which stream the last snapshot ends."""
+        self.lineages = [object()]
+        """Every lineage that this node has had, the current one last."""
+
+    @property
+    def lineage(self) -> object:
+        """Identifies the original dataset that this one is, or is a copy of."""
+        return self.lineages[-1]
 
     @property
     def place(self) -> tuple[Stream, int]:
@@ -126,6 +133,7 @@ class Data:
 
     def clear(self) -> None:
         self.slots.clear()
+        self.lineages.append(object())
 
     def picture(self) -> dict[int, dict[bytes, Version]]:
         """All keys as they are now."""

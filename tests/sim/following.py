@@ -26,6 +26,7 @@ class Copy:
         self.open_slots = _open_slots(source)
         self.stream: Stream = source.data.stream
         self.offset = source.data.offset
+        self.lineage = source.data.lineage
         self.whole_at = whole_at
 
 
@@ -47,6 +48,11 @@ class PrimaryLink:
     def source(self) -> Process | None:
         """The process this one replicates from."""
         return self._process.world.process_at(self.host)
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether the replication stream flows at this moment."""
+        return self.is_connected and self.source is not None and self._is_fed_by(self.source)
 
     def go_on(self) -> None:
         """Take in what has come since the last call."""
@@ -86,6 +92,7 @@ class PrimaryLink:
         elif self._process.now_ms >= self._copy.whole_at:
             copy, self._copy = self._copy, None
             data.slots, data.stream, data.offset = copy.keys, copy.stream, copy.offset
+            data.lineages.append(copy.lineage)
             self.is_connected = True
             self._process.step(copy.open_slots)
 

@@ -11,7 +11,7 @@ from itertools import pairwise
 from random import Random
 from typing import TYPE_CHECKING
 
-from shoal.cluster.events import AdminRequest, Failover, FailoverMode, Forget, Meet, Reset
+from shoal.cluster.events import AdminRequest, Failover, FailoverMode, Forget, Meet, Replicate, Reset
 from shoal.cluster.view import ClusterView
 from tests.sim.fixing import Fixer
 from tests.sim.moving import Script, Tool, run_script
@@ -58,6 +58,8 @@ class Operator:
         works: list[Callable[[], None]] = [self._fail_over, self._reshard, self._reshard, self._fix]
         if self._world.spare is not None:
             works.append(self._change_spare)
+        if self._world.options.moves_replicas:
+            works += [self._move_replica, self._reset_replica]
         self._rng.choice(works)()
         self.begin()
 
@@ -85,6 +87,43 @@ class Operator:
             replicas = [replica for replica in replicas if replica.has_copy]
         if replicas:
             self._ask(self._rng.choice(replicas), Failover(mode))
+
+    # Replicas
+
+    def _move_replica(self) -> None:
+        """Give a replica to another shard. It keeps its former shard's keys until its full sync ends."""
+        if replicas := self._replicas_in_sync():
+            self._attach(self._rng.choice(replicas))
+
+    def _reset_replica(self) -> None:
+        """Reset a replica, add it again and make it the replica of any primary."""
+
+        def run(replica: Process) -> Script[None]:
+            if self._ask(replica, Reset()):
+                yield self._rng.randint(1, PATIENCE_MS)
+                self._rejoin(replica)
+                yield self._rng.randint(1, PATIENCE_MS)
+                if replica.is_primary and not self._moving:
+                    self._attach(replica)
+
+        if replicas := self._replicas_in_sync():
+            run_script(self._world, run(self._rng.choice(replicas)))
+
+    def _replicas_in_sync(self) -> list[Process]:
+        """The replicas that a shard can spare: their primary is up and has all their data."""
+        return [
+            process
+            for process, _ in self._answering()
+            if process is not self._world.spare and process.following and process.following.is_in_sync
+        ]
+
+    def _attach(self, process: Process) -> None:
+        if owners := [view.myself.id for _, view in self._answering() if view.myself.slot_count]:
+            self._ask(process, Replicate(self._rng.choice(owners)))
+
+    def _rejoin(self, process: Process) -> None:
+        others = [member for member in self._world.members if member is not process]
+        self._ask(process, Meet(self._rng.choice(others).ip, PORT))
 
     # Slots
 
@@ -177,6 +216,9 @@ class Operator:
         self._tidied_at = self._world.scheduler.now
         if self._world.options.admin:
             self._fix()
+        for process, view in self._answering():
+            if process is not self._world.spare and len(view.nodes) < len(self._world.members):
+                self._rejoin(process)
         spare = self._world.spare
         if spare is None or spare.machine is None:
             return

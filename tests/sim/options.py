@@ -32,6 +32,7 @@ class Options:
     fault_every_ms: int
     faults: tuple[str, ...]
     admin: bool
+    moves_replicas: bool
     persistence: Persistence
     replication_ms: int
     copy_ms: int
@@ -78,4 +79,5 @@ def draw_options(seed: int) -> Options:
         validity_factor=rng.choice([0, 10]),
         replica_migration=rng.random() < 0.8,
         full_coverage=rng.random() < 0.8,
+        moves_replicas=data.random() < 0.5,
     )

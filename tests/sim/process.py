@@ -34,7 +34,7 @@ from shoal.cluster.events import (
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.view import ClusterView
+from shoal.cluster.view import ClusterView, SavedNode
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.process.log import Log
@@ -86,7 +86,7 @@ class Process:
         self.held_keys: set[bytes] = set()
         """Keys on their way to another node, which nobody may write to (`node/server/cluster/migrate.py`)."""
         self._writes_paused_until = 0
-        self._saved_primary_id: str | None = None
+        self._saved_self: SavedNode | None = None
         self._reported: ReplicationProgress | None = None
 
     @property
@@ -161,8 +161,8 @@ class Process:
         self.life += 1
         self.disk.crash(power_lost=power_lost)
         saved = self.disk.read()
-        mine = (node.primary for node in saved.nodes if node.flags & NodeFlag.MYSELF) if saved else ()
-        self._saved_primary_id = next(iter(mine), None)
+        mine = (node for node in saved.nodes if node.flags & NodeFlag.MYSELF) if saved else ()
+        self._saved_self = next(iter(mine), None)
         self.following = None
         self.held_keys.clear()
         self.data.restart(self.world.options.persistence)
@@ -318,7 +318,13 @@ class Process:
         if self.machine is not None:
             primary = self.machine.view.myself.primary
             return primary.id if primary is not None else None
-        return self._saved_primary_id
+        return self._saved_self.primary if self._saved_self else None
+
+    @property
+    def shard_id(self) -> str | None:
+        """The shard that this node belongs to; while it is down, according to its disk."""
+        myself = self.view.myself if self.alive else self._saved_self
+        return myself.shard_id if myself else None
 
     @property
     def has_copy(self) -> bool:

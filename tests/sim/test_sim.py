@@ -5,25 +5,21 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from shoal.cluster import epochs, failure_detection, manual_failover, voting
-from shoal.cluster.context import Context
-from shoal.cluster.messages import Header
-from shoal.cluster.view import Node, SavedConfig
+from tests.sim import planted_bugs
 from tests.sim.__main__ import run_seed
-from tests.sim.checkers import Violation
-from tests.sim.disk import Disk
 from tests.sim.world import World
 
 REPOSITORY = Path(__file__).parents[2]
-MOST_SEEDS = 60
+MOST_SEEDS = 300
+COUNTEREXAMPLES = (796, 927)
+"""Seeds that have found a bug and lie beyond those that `python -m tests` runs."""
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", [*range(20), *COUNTEREXAMPLES])
 def test_a_cluster_survives(seed: int) -> None:
     assert run_seed(seed) is None
 
@@ -54,91 +50,35 @@ def test_a_run_does_not_depend_on_the_hash_seed() -> None:
 
 
 def test_a_failing_run_says_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    never_forgive(monkeypatch)
+    planted_bugs.never_clear_fail(monkeypatch)
     line = next(line for seed in range(20) if (line := run_seed(seed)))
     assert line.startswith("python -m tests.sim --seed ")
     assert "suspects" in line
     assert "node_timeout_ms=" in line
 
 
-def first_violation(first_seed: int, seeds: int = MOST_SEEDS) -> str:
-    for seed in range(first_seed, first_seed + seeds):
-        try:
-            World(seed).run()
-        except Violation as violation:
-            return str(violation)
-    raise AssertionError(f"the planted fault was not found in {seeds} seeds")
-
-
-# Planted faults: each breaks one rule, and the checker of that rule must notice.
-
-
-def forget_votes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A voter that does not mind having voted in this epoch."""
-    genuine = voting._reason_to_deny
-
-    def lax(core: Context, sender: Node, header: Header) -> str | None:
-        remembered, core.view.last_vote_epoch = core.view.last_vote_epoch, 0
-        for node in core.view.nodes.values():
-            node.voted_about_ms = 0
-        try:
-            return genuine(core, sender, header)
-        finally:
-            core.view.last_vote_epoch = remembered
-
-    monkeypatch.setattr(voting, "_reason_to_deny", lax)
-
-
-def never_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A disk that says it has synced and has not."""
-    genuine = Disk.save
-
-    def lazy(disk: Disk, config: SavedConfig, *, fsync: bool) -> None:
-        genuine(disk, config, fsync=fsync and disk.durable is None)
-
-    monkeypatch.setattr(Disk, "save", lazy)
-
-
-def win_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A candidate that is content with a single vote."""
-    monkeypatch.setattr("shoal.cluster.view.ClusterView.quorum", property(lambda view: 1))
-
-
-def keep_collisions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Primaries that do not mind having the same config epoch."""
-    monkeypatch.setattr(epochs, "resolve_collision", lambda core, sender, config_epoch: None)
-
-
-def never_forgive(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A FAIL that is never taken back."""
-    monkeypatch.setattr(failure_detection, "_clear_failed", lambda core, node: None)
-
-
-def start_early(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A planned failover that does not wait until the replica has everything."""
-
-    def at_once(core: Context) -> None:
-        core.manual.can_start = core.manual.primary_offset is not None
-
-    monkeypatch.setattr(manual_failover, "_start_when_caught_up", at_once)
-
-
 @pytest.mark.parametrize(
-    ("plant", "noticed", "first_seed"),
+    ("plant", "violation", "first_seed"),
     [
-        (forget_votes, "votes in epoch", 20),
-        (never_sync, "told others of epochs", 0),
-        (win_alone, "was won by", 0),
-        (keep_collisions, "config epochs of owners collide", 0),
-        (never_forgive, "suspects", 0),
-        (start_early, "a planned failover", 0),
+        (planted_bugs.vote_twice, "votes in epoch", 10),
+        (planted_bugs.win_with_one_vote, "was won by", 9),
+        (planted_bugs.keep_epoch_collisions, "config epochs of owners collide", 10),
+        (planted_bugs.never_clear_fail, "suspects", 0),
+        (planted_bugs.fail_over_before_catching_up, "a planned failover", 24),
+        (planted_bugs.skip_fsync, "but came back with", 6),
+        (planted_bugs.ignore_failed_saves, "but came back with", 18),
+        (planted_bugs.trust_data_after_changing_shards, "competes without the data", 14),
+        (planted_bugs.trust_any_data_after_a_restart, "competes without the data", 117),
+        (planted_bugs.keep_shard_id_after_a_reset, "competes without the data", 24),
+        (planted_bugs.keep_open_slots_from_replicas, "lacks", 42),
+        (planted_bugs.ignore_failover_of_the_target, "demoted primary", 0),
+        (planted_bugs.take_a_reset_for_a_failover, "lacks its keys", 18),
+        (planted_bugs.delete_foreign_keys_at_start, "lacks", 32),
+        (planted_bugs.let_concurrent_reshards_race, "lacks", 10),
     ],
 )
-def test_a_planted_fault_is_found(
-    plant: Callable[[pytest.MonkeyPatch], None],
-    noticed: str,
-    first_seed: int,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_planted_bug_is_found(plant, violation, first_seed, monkeypatch) -> None:
+    """`first_seed` finds the bug. A change of the rules can change its run, so later seeds are tried too."""
     plant(monkeypatch)
-    assert noticed in first_violation(first_seed)
+    failures = filter(None, map(run_seed, range(first_seed, first_seed + MOST_SEEDS)))
+    assert violation in next(failures, "no seed failed")

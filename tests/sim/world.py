@@ -25,6 +25,7 @@ from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.convergence import disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverFall
+from tests.sim.checkers.lineage import CandidatesHaveTheData, MigrationsFollowTheData
 from tests.sim.checkers.planned import PlannedFailoverLosesNothing
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.writes import WritesSurvive
@@ -68,6 +69,8 @@ class World:
             EpochsNeverFall(),
             PlannedFailoverLosesNothing(),
             ViewsAreConsistent(),
+            CandidatesHaveTheData(),
+            MigrationsFollowTheData(),
             self.writes,
         ]
         self.chaos = True
@@ -224,6 +227,7 @@ class World:
         shard = process.number % self.options.primaries
         first = self.members[shard].data
         if process.number != shard:
+            process.data.lineages = [first.lineage]
             process.data.slots, process.data.stream, process.data.offset = (
                 first.picture(),
                 first.stream,

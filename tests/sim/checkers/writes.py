@@ -4,6 +4,9 @@ What counts as replicated: the node that took the write has it still, and so has
 its place. That is WAIT for all replicas; of WAIT 1 with several replicas Redis Cluster does not promise as
 much, since one that lacks the write may win. While a slot is open the source of its migration has a say as
 well: a replica of it that still has the key would answer for it, so the key must be gone there.
+
+With `cluster-replica-validity-factor 0`, a replica may take over however old its data is. That includes a
+former primary that rejoins the shard later, so there a write is replicated only when that node has it too.
 """
 
 from __future__ import annotations
@@ -98,7 +101,7 @@ class WritesSurvive(Watcher):
         if primary_id != former_id:
             self._followed[process.number] = primary_id
             self._replaced.discard(myself.id)
-            if primary_id is None and former_id is not None:
+            if primary_id is None and former_id is not None and len(process.view.nodes) > 1:
                 self._replaced.add(former_id)
 
     def _note_owner(self, process: Process, bits: int) -> None:
@@ -171,9 +174,14 @@ class WritesSurvive(Watcher):
         return all(_has(replica, key, pending.version) for replica in replicas)
 
     def _replicas_of(self, primary: Process) -> list[Process]:
-        assert primary.machine is not None
-        node_id = primary.machine.view.myself.id
-        return [process for process in self._world.processes if process.primary_id == node_id]
+        """Every node that could replace `primary` without a resync."""
+        myself, any_age = primary.view.myself, not self._world.options.validity_factor
+        return [
+            process
+            for process in self._world.processes
+            if process.primary_id == myself.id
+            or (any_age and process is not primary and process.shard_id == myself.shard_id)
+        ]
 
     # What is left
 

@@ -30,11 +30,11 @@ DATABASES = 2
 class AofNode:
     """Behaves like `shoal-server --appendonly yes` in the given folder."""
 
-    def __init__(self, folder: Path, disk: Disk | None = None, **directives: Any) -> None:
+    def __init__(self, folder: Path, disk: Disk | None = None, *, seed: int = 7, **directives: Any) -> None:
         builtin_commands.load()
         chosen = {"appendonly": True, "databases": DATABASES, "save": (), **directives}
         self.server = Server(
-            Config(dir=str(folder), **chosen), Random(7), lambda: 0, now_ms=NOW_MS, run_id="a" * 40
+            Config(dir=str(folder), **chosen), Random(seed), lambda: 0, now_ms=NOW_MS, run_id="a" * 40
         )
         log = Log("", "nothing")
         self.now = 0.0
