@@ -71,7 +71,7 @@ def test_a_failing_run_says_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch) ->
         (planted_bugs.trust_any_data_after_a_restart, "competes without the data", 117),
         (planted_bugs.keep_shard_id_after_a_reset, "competes without the data", 24),
         (planted_bugs.keep_open_slots_from_replicas, "lacks", 42),
-        (planted_bugs.ignore_failover_of_the_target, "demoted primary", 0),
+        (planted_bugs.ignore_failover_of_the_target, "demoted primary", 12),
         (planted_bugs.take_a_reset_for_a_failover, "lacks its keys", 18),
         (planted_bugs.delete_foreign_keys_at_start, "lacks", 32),
         (planted_bugs.let_concurrent_reshards_race, "lacks", 10),
