@@ -4,8 +4,8 @@
     python -m tests quick        style, types, import contracts and the tests that start no server
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
 
-`quick` also leaves out the tests that hypothesis generates. With your own arguments, pytest uses one process
-unless you add `-n`.
+`quick` also leaves out the tests that search many generated inputs. With your own arguments, pytest uses one
+process unless you add `-n`.
 
 No test is retried: a test that fails occasionally has found a bug, in the product or in itself. To repeat a
 run, set `SHOAL_TEST_SEED` to the seed on its first line. The seed determines hypothesis's examples and, as
@@ -33,7 +33,7 @@ BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 ALL_TESTS = ("-n", "6", *BY_FILE)
 """Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
 QUICK_TESTS = (
-    *("-n", "2", *BY_FILE, "-m", "not (processes or peers or hypothesis)"),
+    *("-n", "2", *BY_FILE, "-m", "not (processes or peers or hypothesis or exhaustive)"),
     *("tests/architecture", "tests/cli", "tests/cluster", "tests/unit"),
 )
 

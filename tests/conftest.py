@@ -48,6 +48,10 @@ def _fork_nodes() -> Iterator[None]:
         yield
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "exhaustive: tries thousands of inputs; not part of the quick run")
+
+
 def pytest_collection_finish() -> None:
     """Exempt the collected tests from garbage collection, and let each server choose its own hash seed.
 

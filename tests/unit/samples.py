@@ -124,7 +124,7 @@ def plain_keyspace(keyspace: Keyspace) -> Plain:
         (database.index, key): (plain(value), database.expiry(key))
         for database in keyspace.databases
         if len(database)
-        for table in database.tables
+        for table in filter(None, database.tables)
         for key, value in table.items()
     }
 

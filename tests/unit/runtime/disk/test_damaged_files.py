@@ -24,6 +24,8 @@ from tests.unit.real_server import fill, real_server
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.samples import plain
 
+pytestmark = pytest.mark.exhaustive
+
 TEXT = b"0123456789" * 90
 LAYOUTS: dict[str, dict[str, object]] = {
     "commands": {},
