@@ -1,4 +1,4 @@
-"""Run the cluster simulator: `python -m tests.sim --seeds 200`, or one run again with `--seed 17`."""
+"""Run the cluster simulator: `python -m tests.sim --seeds 200`. Replay one run with `--seed 17`."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from tests.sim.world import World
 
 
 def run_seed(seed: int, *, strict: bool = False, trace: int = 0) -> str | None:
-    """One run; returns a line about what went wrong, or None."""
+    """Return a line that describes the violation, or None if the run passes."""
     world = World(seed, replace(draw_options(seed), strict=strict))
     problem = None
     try:
         world.run()
     except Violation as violation:
-        words = f"python -m tests.sim --seed {seed}{' --strict' if strict else ''}"
-        problem = f"{words}  # {violation} [{world.options.describe()}]"
+        command = f"python -m tests.sim --seed {seed}{' --strict' if strict else ''}"
+        problem = f"{command}  # {violation} [{world.options.describe()}]"
     if trace:
         print(*list(world.lines)[-trace:], sep="\n")
         print(f"seed {seed}: {world.steps} steps, {world.scheduler.now} ms, digest {world.digest}")

@@ -1,4 +1,4 @@
-"""Clients that raise counters, following redirections as `cluster/routing.py` gives them."""
+"""Clients that increment counters and follow the redirections of `cluster/routing.py`."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ if TYPE_CHECKING:
     from tests.sim.world import World
 
 WRITE_EVERY_MS = 12
-MOST_REDIRECTIONS = 5
+MAX_REDIRECTIONS = 5
 KEYS_PER_SLOT = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a key was found to hold, and where. `asked_by` sent the client there with ASK."""
+    """A key's value and the node that served it. `redirected_by` redirected the client there with ASK."""
 
     process: Process
-    asked_by: Process | None
+    redirected_by: Process | None
     version: Version | None
 
 
 class Clients:
-    """Some clients with one memory of who has which slot."""
+    """All clients. They share one slot map."""
 
     def __init__(self, world: World, rng: Random) -> None:
         self._world = world
@@ -46,39 +46,39 @@ class Clients:
         self.begin()
 
     def _increment(self, key: bytes) -> None:
-        """INCR. A client that is refused, or would have to wait, does something else instead."""
+        """INCR. The write is dropped if it is refused or would block."""
         found = self.find(key, is_write=True)
-        if found is None or not found.process.takes_writes or key in found.process.held_keys:
+        if found is None or not found.process.accepts_writes or key in found.process.keys_in_flight:
             return
         version = Version(found.version.number + 1 if found.version else 1, found.version)
         found.process.write(key, version)
         self._world.writes.written(key, version, found)
 
     def find(self, key: bytes, *, is_write: bool = False) -> Answer | None:
-        """Go where the nodes send us; None if nobody serves the key now."""
+        """Follow redirections. Return None if no node serves the key now."""
         slot = key_slot(key)
         process = self._owners.get(slot) or self._rng.choice(self._world.processes)
-        asked_by = None
-        for _ in range(MOST_REDIRECTIONS):
+        redirected_by = None
+        for _ in range(MAX_REDIRECTIONS):
             machine = process.machine
             if machine is None or process.paused:
                 break
             data = process.data
-            request = Request((key,), is_write=is_write, asking=asked_by is not None)
+            request = Request((key,), is_write=is_write, asking=redirected_by is not None)
             decision = route(request, machine.view, process.settings, data.holds)
             match decision:
                 case Serve():
-                    return Answer(process, asked_by, data.get(key))
+                    return Answer(process, redirected_by, data.get(key))
                 case Moved(_, node):
-                    asked_by, goal = None, self._world.process_at(node.ip)
-                    if goal is not None:
-                        self._owners[slot] = goal
+                    redirected_by, target = None, self._world.process_at(node.ip)
+                    if target is not None:
+                        self._owners[slot] = target
                 case Ask(_, node):
-                    asked_by, goal = process, self._world.process_at(node.ip)
+                    redirected_by, target = process, self._world.process_at(node.ip)
                 case _:
                     return None
-            if goal is None:
+            if target is None:
                 return None
-            process = goal
+            process = target
         self._owners.pop(slot, None)
         return None

@@ -1,7 +1,7 @@
-"""A node's data: counters by slot, and the stream of changes they are the sum of.
+"""A node's dataset: counters by slot, and the replication stream that produced them.
 
-A counter's value is not a number but a `Version` that knows which one it was raised from. So a checker can
-tell a counter that goes on from one that began again and happens to be as great.
+A counter's value is a `Version` that links to its predecessor. So a checker can distinguish a counter that
+survived from one that was lost and reached the same number again.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from shoal.cluster.slots import key_slot
 
 
 class Persistence(Enum):
-    """What of the data survives a crash."""
+    """How much of the dataset survives a crash."""
 
     NONE = "none"
     """Nothing: the node comes back empty."""
-    LOG = "log"
-    """Every key, but not where in the stream they stand: an append-only file that is always synced."""
+    AOF = "aof"
+    """Every key, but not the replication offset, as with `appendfsync always`."""
     SNAPSHOT = "snapshot"
-    """Both, as with a snapshot taken at the very last moment."""
+    """The keys and the offset, as with a snapshot taken just before the crash."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,7 +33,7 @@ class Version:
     before: Version | None = None
 
     def continues(self, earlier: Version) -> bool:
-        """Whether this is `earlier`, or was raised from it."""
+        """Whether this is `earlier` or descends from it."""
         version: Version | None = self
         while version is not None and version.number > earlier.number:
             version = version.before
@@ -42,22 +42,22 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """An entry of the stream: a key has this value now, None for a key that is gone."""
+    """A key's new value, or None for a deletion."""
 
     key: bytes
     version: Version | None
 
 
 Entry = Write | SetSlot
-"""What travels in the stream: a change of the data, or of the slots that are open."""
+"""An entry of the replication stream: a change to a key or to an open slot."""
 
 
 @dataclass(slots=True, eq=False)
 class Stream:
-    """The changes under one replication ID, each one byte long.
+    """The changes under one replication ID. Each counts as one byte.
 
-    A promoted replica goes on with a stream of its own. `parent` is the one it followed, and `begins_at` the
-    offset up to which the two are the same. See `node/replication/history.py`.
+    A promoted replica starts its own stream, which equals `parent` up to the offset `begins_at`. See
+    `node/replication/history.py`.
     """
 
     begins_at: int = 0
@@ -72,14 +72,14 @@ class Stream:
 
 
 class Data:
-    """Keys, and the place in the stream up to which they have every change."""
+    """The keys and their position in the replication stream."""
 
     def __init__(self) -> None:
         self.slots: dict[int, dict[bytes, Version]] = {}
         self.stream = Stream()
         self.offset = 0
-        self.saved = self.place
-        """Where in which stream the last snapshot ends."""
+        self.saved = self.position
+        """The position of the last snapshot."""
         self.lineages = [object()]
         """Every lineage that this node has had, the current one last."""
 
@@ -89,11 +89,10 @@ class Data:
         return self.lineages[-1]
 
     @property
-    def place(self) -> tuple[Stream, int]:
-        """Up to where these data have the changes of which stream."""
+    def position(self) -> tuple[Stream, int]:
         return self.stream, self.offset
 
-    # What the cluster machine asks (`Dataset`)
+    # The `Dataset` protocol of the cluster state machine
 
     def count_keys_in_slot(self, slot: int) -> int:
         return len(self.slots.get(slot, ()))
@@ -113,7 +112,7 @@ class Data:
         return list(self.slots.get(slot, ()))
 
     def write(self, key: bytes, version: Version | None) -> None:
-        """Change a key on a primary, where the stream is made."""
+        """Change a key on a primary, and propagate the change."""
         self.apply(Write(key, version))
         self.append(Write(key, version))
 
@@ -135,18 +134,17 @@ class Data:
         self.slots.clear()
         self.lineages.append(object())
 
-    def picture(self) -> dict[int, dict[bytes, Version]]:
-        """All keys as they are now."""
+    def snapshot(self) -> dict[int, dict[bytes, Version]]:
         return {slot: dict(keys) for slot, keys in self.slots.items()}
 
-    # The past
+    # Replication history
 
     def begin_stream(self) -> None:
-        """Go on under a replication ID of our own, the old one shared up to here."""
+        """Switch to a new replication ID. The old one stays valid up to this offset."""
         self.stream = Stream(self.offset, self.stream)
 
     def restart(self, persistence: Persistence) -> None:
-        """What is left when the process has ended and begins again."""
+        """Drop what does not survive a crash."""
         if persistence is Persistence.NONE:
             self.slots = {}
         if persistence is Persistence.SNAPSHOT:
@@ -155,12 +153,12 @@ class Data:
             self.stream, self.offset = Stream(), 0
 
     def count_from_one(self) -> None:
-        """Before the first copy is made: an offset of 0 is that of a node without data."""
+        """Call before a full sync, because offset 0 means that a node has no data."""
         if not self.offset:
             self.stream, self.offset = Stream(1), 1
 
-    def can_feed(self, replica: Data) -> bool:
-        """Whether a replica with these data can go on from what it has (PSYNC), without a copy of all."""
+    def can_resync(self, replica: Data) -> bool:
+        """Whether `replica` qualifies for a partial resync."""
         if replica.stream is self.stream:
             return replica.offset <= self.offset
         return replica.stream is self.stream.parent and replica.offset <= self.stream.begins_at

@@ -1,4 +1,4 @@
-"""A node's disk: one file, of which a crash keeps only what was synced. Sometimes there is no room."""
+"""A node's disk. It holds one file, can fill up, and loses unsynced data in a power failure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Disk:
         self.is_full = False
 
     def save(self, config: SavedConfig, *, fsync: bool) -> None:
-        """As `NodesFile.save` does it. OSError if there is no room."""
+        """Like `NodesFile.save`. Raises OSError if the disk is full."""
         if self.is_full:
             raise OSError(ENOSPC, "No space left on device")
         self.written = format_config(config)
@@ -28,14 +28,14 @@ class Disk:
             self.durable = self.written
 
     def sync_later(self) -> Callable[[], None] | None:
-        """As `NodesFile.sync_later` does it."""
+        """Like `NodesFile.sync_later`."""
         return None if self.durable == self.written else self._sync
 
     def _sync(self) -> None:
         self.durable = self.written
 
     def crash(self, *, power_lost: bool) -> None:
-        """A killed process loses nothing it has written; a machine without power what it has not synced."""
+        """Unsynced data survives a killed process, but not a power failure."""
         if power_lost:
             self.written = self.durable
         self.durable = self.written

@@ -1,4 +1,4 @@
-"""What goes wrong: crashes (also in the middle of a step), pauses, partitions, resets and slowness."""
+"""Fault injection: crashes (also within a step), pauses, partitions, resets, delays and full disks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Faults:
-    """Strikes at random moments until the end of the chaos, then puts everything right again."""
+    """Injects faults at random times during the chaos phase."""
 
     def __init__(self, world: World, rng: Random) -> None:
         self._world = world
@@ -32,10 +32,10 @@ class Faults:
 
     def begin(self) -> None:
         delay = 1 + int(self._rng.expovariate(1 / self._world.options.fault_every_ms))
-        self._world.scheduler.after(delay, self._strike)
+        self._world.scheduler.after(delay, self._inject)
 
     def end(self) -> None:
-        """Open all paths, wake the paused, start the dead."""
+        """Undo all faults, and resume or restart every process."""
         self._heal()
         self._world.network.slow_until = 0
         for process in self._world.processes:
@@ -45,37 +45,37 @@ class Faults:
                 process.resume()
             self._world.restart(process)
 
-    def _strike(self) -> None:
+    def _inject(self) -> None:
         if self._world.chaos:
             kind = self._rng.choice(self._world.options.faults)
             self._world.log(f"fault: {kind}")
             self._kinds[kind]()
             self.begin()
 
-    def _anyone(self) -> Process:
+    def _random_process(self) -> Process:
         return self._rng.choice(self._world.processes)
 
     def _duration(self) -> int:
         return self._rng.randint(20, 3 * self._world.options.node_timeout_ms)
 
     def _crash(self) -> None:
-        process = self._anyone()
+        process = self._random_process()
         if process.alive:
             process.crash(power_lost=self._rng.random() < 0.7)
             self._world.restart_later(process)
 
     def _torn_step(self) -> None:
         """The process will die between two of its next effects."""
-        self._anyone().crash_after_effects = self._rng.randint(0, 12)
+        self._random_process().crash_after_effects = self._rng.randint(0, 12)
 
     def _pause(self) -> None:
-        process = self._anyone()
+        process = self._random_process()
         if process.alive and not process.paused:
             process.paused = True
-            self._world.scheduler.after(self._duration(), partial(self._resume, process, process.life))
+            self._world.scheduler.after(self._duration(), partial(self._resume, process, process.incarnation))
 
-    def _resume(self, process: Process, life: int) -> None:
-        if process.paused and process.life == life:
+    def _resume(self, process: Process, incarnation: int) -> None:
+        if process.paused and process.incarnation == incarnation:
             process.resume()
 
     def _partition(self) -> None:
@@ -89,8 +89,8 @@ class Faults:
                     self._world.network.block(other, one)
 
     def _one_way(self) -> None:
-        """What one node sends does not arrive; or nothing arrives at it."""
-        one = self._anyone()
+        """Block most of one node's outgoing paths, or most of its incoming ones."""
+        one = self._random_process()
         outward = self._rng.random() < 0.5
         for other in self._world.processes:
             if self._rng.random() < 0.8:
@@ -103,7 +103,7 @@ class Faults:
         self._world.network.slow_until = self._world.scheduler.now + self._duration()
 
     def _fill_disk(self) -> None:
-        """No room for nodes.conf, for a while; nodes may share a disk."""
+        """Fill up to three disks for a while, because nodes may share a disk."""
         for process in self._rng.sample(self._world.processes, self._rng.randint(1, 3)):
             process.disk.is_full = True
             self._world.log(f"the disk of node {process.number} is full")

@@ -1,7 +1,6 @@
-"""A network of TCP-like connections: each direction keeps its order, a partition delays, a reset cuts.
+"""TCP-like connections that carry real packets, in order.
 
-Packets cross it as real bytes. A blocked path loses nothing: like TCP it holds what was sent until the
-path is open again, unless the connection was reset meanwhile.
+A blocked path loses nothing. It holds packets until it reopens, unless the connection is reset first.
 """
 
 from __future__ import annotations
@@ -23,28 +22,28 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT_MS = 1000
 
-# What travels: a packet, the news that the connection is up, or the news that it is closed.
+# A packet, the completion of a connect, or None for a close.
 Item = bytes | LinkConnected | None
 
 
 @dataclass(slots=True, eq=False)
 class End:
-    """One side of a connection: the process (in one of its lives) and what it calls the link."""
+    """One end of a connection: an incarnation of a process, and its ID for the link."""
 
     process: Process
-    life: int
+    incarnation: int
     link: int
     reader: PacketReader = field(default_factory=PacketReader)
     open: bool = True
 
     @property
     def key(self) -> tuple[int, int, int]:
-        return (self.process.number, self.life, self.link)
+        return (self.process.number, self.incarnation, self.link)
 
 
 @dataclass(slots=True, eq=False)
 class Direction:
-    """One way of a connection. `held` is what waits for a blocked path to open."""
+    """One direction of a connection. `held` queues items while the path is blocked."""
 
     source: End
     target: End
@@ -66,11 +65,11 @@ class Network:
         self._dialing: dict[tuple[int, int, int], End] = {}
         self._closing: list[Direction] = []
 
-    # What processes do
+    # Socket operations
 
     def connect(self, process: Process, effect: Connect) -> None:
         target = next((p for p in self.processes if (p.ip, p.bus_port) == (effect.ip, effect.bus_port)), None)
-        dialer = End(process, process.life, effect.link)
+        dialer = End(process, process.incarnation, effect.link)
         self._dialing[dialer.key] = dialer
         if target is not None and (self.is_blocked(process, target) or self.is_blocked(target, process)):
             self._scheduler.after(CONNECT_TIMEOUT_MS, partial(self._refused, dialer))
@@ -78,7 +77,7 @@ class Network:
             self._scheduler.after(self._delay(), partial(self._accept, dialer, target))
 
     def send(self, process: Process, link: int, message: Message) -> bytes | None:
-        """Put a message on its way; returns the packet, or None if the link is gone."""
+        """Return the packet sent, or None if the link is closed."""
         direction = self._direction(process, link)
         if direction is None:
             return None
@@ -101,17 +100,16 @@ class Network:
 
     def close_all(self, process: Process) -> None:
         keys = [*self._dialing, *self._directions]
-        for key in [key for key in keys if key[:2] == (process.number, process.life)]:
+        for key in [key for key in keys if key[:2] == (process.number, process.incarnation)]:
             self.close(process, key[2])
 
-    # What befalls them
+    # Faults
 
     def is_blocked(self, source: Process, target: Process) -> bool:
         return (source.number, target.number) in self._blocked
 
     @property
-    def is_whole(self) -> bool:
-        """Whether everybody reaches everybody."""
+    def is_fully_connected(self) -> bool:
         return not self._blocked
 
     def is_open(self, one: Process, other: Process) -> bool:
@@ -123,14 +121,14 @@ class Network:
             self._blocked.add((source.number, target.number))
 
     def heal(self) -> None:
-        """Open every path and let through what was held, in order."""
+        """Unblock every path and deliver the held items in order."""
         self._blocked.clear()
         for direction in [*self._directions.values(), *self._closing]:
             self._release(direction)
         self._closing.clear()
 
     def reset_random_connection(self) -> None:
-        """Cut a connection for both sides at once; what was under way on it is lost."""
+        """Close both ends of a connection at once. Packets in flight are lost."""
         if not self._directions:
             return
         direction = self._rng.choice(list(self._directions.values()))
@@ -138,10 +136,10 @@ class Network:
             if end.open:
                 self._cut(end)
 
-    # Inside
+    # Delivery
 
     def _key(self, process: Process, link: int) -> tuple[int, int, int]:
-        return (process.number, process.life, link)
+        return (process.number, process.incarnation, link)
 
     def _direction(self, process: Process, link: int) -> Direction | None:
         return self._directions.get(self._key(process, link))
@@ -162,7 +160,7 @@ class Network:
             self._refused(dialer)
             return
         del self._dialing[dialer.key]
-        acceptor = End(target, target.life, target.next_inbound_link())
+        acceptor = End(target, target.incarnation, target.next_inbound_link())
         self._directions[dialer.key] = Direction(dialer, acceptor)
         back = self._directions[acceptor.key] = Direction(acceptor, dialer)
         self._enqueue(back, LinkConnected(dialer.link))
@@ -184,7 +182,7 @@ class Network:
 
     def _arrive(self, direction: Direction, item: Item) -> None:
         end = direction.target
-        if not end.open or end.process.life != end.life:
+        if not end.open or end.process.incarnation != end.incarnation:
             return
         if item is None:
             self._cut(end)

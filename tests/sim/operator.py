@@ -1,7 +1,7 @@
-"""An operator at work while things go wrong: failovers, reshards, a node that joins and leaves.
+"""An operator who runs failovers and reshards, moves replicas, and adds or removes a node during faults.
 
-The operator knows what nodes answer. A node that does not answer leaves the work half done, and when the
-trouble is over it is finished: by what `shoal fix` does, and by making sure the spare node is in or out.
+An unresponsive node leaves an operation half done. After the faults, the operator runs `shoal fix` and
+finishes adding or removing the spare node.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.events import AdminRequest, Failover, FailoverMode, Forget, Meet, Replicate, Reset
 from shoal.cluster.view import ClusterView
-from tests.sim.fixing import Fixer
-from tests.sim.moving import Script, Tool, run_script
 from tests.sim.process import PORT
+from tests.sim.repair import Fixer
+from tests.sim.reshard import Script, Tool, run_script
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
     from tests.sim.world import World
 
 WORK_EVERY_MS = 700
-PATIENCE_MS = 2000
+RETRY_MS = 2000
 PACES_MS = (2, 20, 200)
 FIX_PACE_MS = 5
-MOST_SLOTS = 4
+MAX_SLOTS = 4
 BLACKLIST_TTL_S = 3
 FORGOTTEN_MS = 2 * BLACKLIST_TTL_S * 1000
 
 
 class Operator:
-    """Works until the end of the chaos; `tidy_up` is for after it."""
+    """Acts at random during the chaos phase. `tidy_up` runs after it."""
 
     def __init__(self, world: World, rng: Random) -> None:
         self._world = world
@@ -55,16 +55,16 @@ class Operator:
     def _work(self) -> None:
         if not self._world.chaos:
             return
-        works: list[Callable[[], None]] = [self._fail_over, self._reshard, self._reshard, self._fix]
+        actions: list[Callable[[], None]] = [self._fail_over, self._reshard, self._reshard, self._fix]
         if self._world.spare is not None:
-            works.append(self._change_spare)
+            actions.append(self._change_spare)
         if self._world.options.moves_replicas:
-            works += [self._move_replica, self._reset_replica]
-        self._rng.choice(works)()
+            actions += [self._move_replica, self._reset_replica]
+        self._rng.choice(actions)()
         self.begin()
 
     def _ask(self, process: Process, request: AdminRequest) -> bool:
-        """Whether the node did as it was told."""
+        """Return whether the request succeeded."""
         answer = process.admin(request)
         text = answer.text if answer else "no answer"
         self._world.log(f"operator to node {process.number}: {request} -> {text}")
@@ -73,18 +73,18 @@ class Operator:
     # Failovers
 
     def _fail_over(self) -> None:
-        """Without its primary's help, a replica is chosen only if INFO says that it has its data.
+        """FORCE and TAKEOVER go only to a replica that has synced.
 
-        Nobody uses TAKEOVER while the cluster is in parts: each could get a majority of its own by it.
+        TAKEOVER is not used during a partition, because it could give each side its own majority.
         """
         mode = self._rng.choice(
             [FailoverMode.NORMAL, FailoverMode.NORMAL, FailoverMode.FORCE, FailoverMode.TAKEOVER]
         )
-        if mode is FailoverMode.TAKEOVER and not self._world.network.is_whole:
+        if mode is FailoverMode.TAKEOVER and not self._world.network.is_fully_connected:
             return
         replicas = [p for p, view in self._answering() if view.myself.is_replica]
         if mode is not FailoverMode.NORMAL:
-            replicas = [replica for replica in replicas if replica.has_copy]
+            replicas = [replica for replica in replicas if replica.has_synced]
         if replicas:
             self._ask(self._rng.choice(replicas), Failover(mode))
 
@@ -100,9 +100,9 @@ class Operator:
 
         def run(replica: Process) -> Script[None]:
             if self._ask(replica, Reset()):
-                yield self._rng.randint(1, PATIENCE_MS)
+                yield self._rng.randint(1, RETRY_MS)
                 self._rejoin(replica)
-                yield self._rng.randint(1, PATIENCE_MS)
+                yield self._rng.randint(1, RETRY_MS)
                 if replica.is_primary and not self._moving:
                     self._attach(replica)
 
@@ -114,7 +114,7 @@ class Operator:
         return [
             process
             for process, _ in self._answering()
-            if process is not self._world.spare and process.following and process.following.is_in_sync
+            if process is not self._world.spare and process.primary_link and process.primary_link.is_in_sync
         ]
 
     def _attach(self, process: Process) -> None:
@@ -145,7 +145,7 @@ class Operator:
             return []
         bits = source.machine.view.myself.slot_bits
         free = [slot for slot in self._world.busy_slots if bits >> slot & 1 and slot not in self._moving]
-        return self._rng.sample(free, min(len(free), self._rng.randint(1, MOST_SLOTS)))
+        return self._rng.sample(free, min(len(free), self._rng.randint(1, MAX_SLOTS)))
 
     def _begin(self, script: Script[None], slots: list[int]) -> None:
         def run() -> Script[None]:
@@ -158,7 +158,7 @@ class Operator:
         run_script(self._world, run())
 
     def _fix(self) -> None:
-        """Run `shoal fix`, in the middle of things or afterwards."""
+        """Run `shoal fix`, during or after the chaos phase."""
         if self._fixing:
             return
 
@@ -210,8 +210,8 @@ class Operator:
     # Afterwards
 
     def tidy_up(self) -> None:
-        """Finish what trouble has left half done. Called again and again; gives each attempt time to work."""
-        if self._world.scheduler.now - self._tidied_at < PATIENCE_MS:
+        """Finish interrupted operations. Called repeatedly; gives each attempt time to take effect."""
+        if self._world.scheduler.now - self._tidied_at < RETRY_MS:
             return
         self._tidied_at = self._world.scheduler.now
         if self._world.options.admin:
@@ -223,14 +223,14 @@ class Operator:
         if spare is None or spare.machine is None:
             return
         if spare.machine.view.myself.slot_count:
-            self._spare_wanted = True  # a tool gave it slots before it heard that the node was to go
+            self._spare_wanted = True  # a reshard gave it slots before it could be removed
         if not self._spare_wanted:
             self._forget_spare()
         elif self._half_joined(spare.machine.view):
             self._meet_spare()
 
     def _half_joined(self, spare: ClusterView) -> bool:
-        """Whether somebody does not know the spare node, or the spare node somebody."""
+        """Whether the spare node and some member do not both know each other."""
         views = [view for _, view in self._answering()]
         ids = {view.myself.id for view in views}
         return not ids <= spare.nodes.keys() or any(spare.myself.id not in view.nodes for view in views)

@@ -1,4 +1,4 @@
-"""What one run is like: the shape of the cluster, its timing and the faults, all drawn from the seed."""
+"""The parameters of a run, drawn from its seed: cluster shape, timing and faults."""
 
 from __future__ import annotations
 
@@ -10,11 +10,10 @@ from tests.sim.data import Persistence
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """One run. Times are virtual milliseconds.
+    """Times are in virtual milliseconds.
 
-    `faults` are the kinds of fault that may strike (see faults.py), `admin` whether an operator is at work
-    as well. A replica takes in its primary's stream every `replication_ms`; a first copy takes `copy_ms` at
-    most.
+    `faults` lists the enabled kinds of fault (see faults.py), and `admin` enables the operator. A replica
+    applies the replication stream every `replication_ms`. A full sync takes at most `full_sync_ms`.
 
     `strict` expects more than Redis Cluster promises: that a key moved by MIGRATE survives a target that dies
     before its replicas have it.
@@ -35,7 +34,7 @@ class Options:
     moves_replicas: bool
     persistence: Persistence
     replication_ms: int
-    copy_ms: int
+    full_sync_ms: int
     validity_factor: int
     replica_migration: bool
     full_coverage: bool
@@ -75,7 +74,7 @@ def draw_options(seed: int) -> Options:
         admin=rng.random() < 0.6,
         persistence=data.choice(list(Persistence)[1:]) if rng.random() < 0.75 else Persistence.NONE,
         replication_ms=data.choice([10, 40, 150]),
-        copy_ms=data.choice([100, 1000, 5000]),
+        full_sync_ms=data.choice([100, 1000, 5000]),
         validity_factor=rng.choice([0, 10]),
         replica_migration=rng.random() < 0.8,
         full_coverage=rng.random() < 0.8,

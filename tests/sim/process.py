@@ -1,4 +1,4 @@
-"""One node's process: it runs the machine and carries out its effects, and may stop anywhere in between."""
+"""One node's process. It steps the state machine, performs its effects, and can crash between any two."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from shoal.node.runtime.process.log import Log
 from shoal.node.server.cluster.cluster_mode import NEED_A_SAVE, ClusterMode
 from tests.sim.data import Data, Persistence, Version
 from tests.sim.disk import Disk
-from tests.sim.following import PrimaryLink
+from tests.sim.primary_link import PrimaryLink
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -51,7 +51,7 @@ PORT = 7000
 
 
 class _SavingLog:
-    """Where `NodesFileSaves` speaks of failures."""
+    """Sends the warnings of `NodesFileSaves` to the trace."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -61,7 +61,7 @@ class _SavingLog:
 
 
 class Process:
-    """A process that can be stepped, paused, crashed and restarted. `life` counts its restarts."""
+    """A process that can be paused, crashed and restarted. Each start and crash increments `incarnation`."""
 
     def __init__(self, world: World, number: int, settings: ClusterSettings, clock_skew_ms: int) -> None:
         self.world = world
@@ -74,7 +74,7 @@ class Process:
         self.saves: NodesFileSaves
         self.save_now: Callable[[], str]
         self.save_error = ""
-        self.life = 0
+        self.incarnation = 0
         self.machine: ClusterMachine | None = None
         self.paused = False
         self.crash_after_effects: int | None = None
@@ -82,9 +82,9 @@ class Process:
         self._inbox: deque[Event] = deque()
         self._last_inbound_link = 0
         self._tick_at: int | None = None
-        self.following: PrimaryLink | None = None
-        self.held_keys: set[bytes] = set()
-        """Keys on their way to another node, which nobody may write to (`node/server/cluster/migrate.py`)."""
+        self.primary_link: PrimaryLink | None = None
+        self.keys_in_flight: set[bytes] = set()
+        """Keys that MIGRATE is sending. They cannot be written."""
         self._writes_paused_until = 0
         self._saved_self: SavedNode | None = None
         self._reported: ReplicationProgress | None = None
@@ -95,37 +95,37 @@ class Process:
 
     @property
     def is_primary(self) -> bool:
-        """Whether it runs, and holds itself to be one."""
+        """Whether the node is running and considers itself a primary."""
         return self.machine is not None and self.machine.view.myself.is_primary
 
     @property
     def now_ms(self) -> int:
-        """This machine's own idea of the time."""
+        """The node's clock, including its skew."""
         return EPOCH_MS + self.world.scheduler.now + self._clock_skew_ms
 
     def next_inbound_link(self) -> int:
         self._last_inbound_link -= 1
         return self._last_inbound_link
 
-    # Life and death
+    # Starting and stopping
 
     def start(self) -> None:
-        self.life += 1
-        rng = Random(f"{self.world.seed} node {self.number} life {self.life}")
+        self.incarnation += 1
+        rng = Random(f"{self.world.seed} node {self.number} life {self.incarnation}")
         self.machine = ClusterMachine(self.settings, rng, self.data, self.disk.read(), self.now_ms)
         self.save_error = ""
         self.saves = self._begin_saving()
         self._inbox.clear()
         self._reported = None
         self._writes_paused_until = 0
-        if self.machine.view.myself.is_primary and self.life > 1:
+        if self.machine.view.myself.is_primary and self.incarnation > 1:
             self.data.begin_stream()
         self.world.started(self)
         self._tick_at = self.world.scheduler.now
-        self.world.scheduler.after(0, partial(self._join, self.life))
+        self.world.scheduler.after(0, partial(self._join, self.incarnation))
 
     def _begin_saving(self) -> NodesFileSaves:
-        """The real code decides when nodes.conf is saved, and what may leave while it cannot be."""
+        """The real code decides when nodes.conf is saved, and what may be sent while saves fail."""
         return NodesFileSaves(
             cast(ClusterMode, self),
             cast(NodesFile, self.disk),
@@ -136,21 +136,21 @@ class Process:
 
     @property
     def view(self) -> ClusterView:
-        """What this node knows; only while it runs."""
+        """Available only while the node runs."""
         assert self.machine is not None
         return self.machine.view
 
-    def _join(self, life: int) -> None:
-        """The data are loaded: tell the machine of them, and begin to take part."""
-        if self.life != life or self.machine is None:
+    def _join(self, incarnation: int) -> None:
+        """Report the loaded dataset to the state machine, and start the timers."""
+        if self.incarnation != incarnation or self.machine is None:
             return
         if not self.data.is_empty():
             self.receive(DataLoaded(tuple(sorted(self.data.slots))))
-        self._tick(life)
-        self._replicate(life)
+        self._tick(incarnation)
+        self._replicate(incarnation)
 
     def crash(self, *, power_lost: bool) -> None:
-        """Stop at once. Connections break, and what was not synced is gone if the power went too."""
+        """Stop at once and break all connections. A power failure also loses unsynced data."""
         if self.machine is None:
             return
         self.world.log(f"node {self.number} crashes, power_lost={power_lost}")
@@ -158,18 +158,18 @@ class Process:
         self.paused = False
         self.crash_after_effects = None
         self.world.network.close_all(self)
-        self.life += 1
+        self.incarnation += 1
         self.disk.crash(power_lost=power_lost)
         saved = self.disk.read()
         mine = (node for node in saved.nodes if node.flags & NodeFlag.MYSELF) if saved else ()
         self._saved_self = next(iter(mine), None)
-        self.following = None
-        self.held_keys.clear()
+        self.primary_link = None
+        self.keys_in_flight.clear()
         self.data.restart(self.world.options.persistence)
-        self.world.writes.forget_what_is_gone()
+        self.world.writes.forget_unrecoverable()
 
     def resume(self) -> None:
-        """Go on after a pause: what arrived meanwhile is handled now, in order."""
+        """End a pause, and handle the queued events in order."""
         self.paused = False
         while self._inbox and self.machine is not None and not self.paused:
             self.step(self._inbox.popleft())
@@ -185,9 +185,9 @@ class Process:
             self.step(event)
 
     def admin(self, request: AdminRequest) -> AnswerAdmin | None:
-        """What an operator is answered; None if the node does not answer.
+        """Return the answer to an operator's request, or None if the node does not answer.
 
-        A SETSLOT that would have to wait for the end of a planned failover counts as not answered.
+        A SETSLOT that would have to wait for the end of a manual failover counts as not answered.
         """
         if self.machine is None or self.paused:
             return None
@@ -198,20 +198,20 @@ class Process:
         return self.step(request)
 
     def step(self, event: Event) -> AnswerAdmin | None:
-        """Take in how far the data are, then the event. Returns the answer to an operator's request."""
-        life = self.life
+        """Report replication progress, then handle the event. Return the answer to an admin request."""
+        incarnation = self.incarnation
         progress = self._progress()
         if progress != self._reported:
             self._reported = progress
             self._step(progress)
-        return self._step(event) if self.life == life else None
+        return self._step(event) if self.incarnation == incarnation else None
 
     def _progress(self) -> ReplicationProgress:
-        following = self.following
-        if following is None:
+        primary_link = self.primary_link
+        if primary_link is None:
             return ReplicationProgress(self.data.offset)
         return ReplicationProgress(
-            self.data.offset, following.is_connected, following.last_seen_ms, following.node
+            self.data.offset, primary_link.is_connected, primary_link.last_seen_ms, primary_link.node
         )
 
     def _step(self, event: Event) -> AnswerAdmin | None:
@@ -220,31 +220,31 @@ class Process:
         if machine is None:
             return None
         answer = None
-        life, saves = self.life, self.saves
+        incarnation, saves = self.incarnation, self.saves
         for effect in self.world.observed_step(self, machine, event):
             if self.crash_after_effects is not None:
                 self.crash_after_effects -= 1
                 if self.crash_after_effects < 0:
                     self.crash(power_lost=True)
                     self.world.restart_later(self)
-            if self.life != life:
+            if self.incarnation != incarnation:
                 return None
             if isinstance(effect, AnswerAdmin):
                 answer = effect
             admitted = saves.admit(effect) if saves.must_be_durable else effect
             if admitted is not None:
                 self.apply(cast(Effect, admitted))
-        if self.life != life:
+        if self.incarnation != incarnation:
             return None
         if saves.is_due:
             saves.end_turn()
-        if self.data.saved != self.data.place:
+        if self.data.saved != self.data.position:
             self.save_data()
         self._schedule_tick()
         return answer
 
     def apply(self, effect: Effect) -> None:
-        """Carry out an effect, as `Node` and `ClusterMode` do."""
+        """Perform an effect, as the runtime and `ClusterMode` do."""
         match effect:
             case Send(link, message):
                 self.world.sending(self, link, message)
@@ -255,8 +255,8 @@ class Process:
             case PersistConfig(fsync):
                 self.saves.ask(fsync=fsync)
             case BecomePrimary():
-                if self.following is not None:
-                    self.following = None
+                if self.primary_link is not None:
+                    self.primary_link = None
                     self.data.begin_stream()
             case FollowPrimary(node, host, _):
                 self._follow(node, host)
@@ -268,7 +268,7 @@ class Process:
                         self.data.append(change)
             case PauseWrites(until_ms):
                 self._writes_paused_until = until_ms
-                self.world.scheduler.after(1, partial(self._paused, self.life))
+                self.world.scheduler.after(1, partial(self._paused, self.incarnation))
             case ResumeWrites():
                 self._writes_paused_until = 0
 
@@ -279,34 +279,33 @@ class Process:
         due = max(due, self.world.scheduler.now + 1)
         if self._tick_at is None or due < self._tick_at:
             self._tick_at = due
-            self.world.scheduler.at(due, partial(self._tick, self.life))
+            self.world.scheduler.at(due, partial(self._tick, self.incarnation))
 
-    def _tick(self, life: int) -> None:
+    def _tick(self, incarnation: int) -> None:
         due = self._tick_at is not None and self._tick_at <= self.world.scheduler.now
-        if self.life == life and not self.paused and due:
+        if self.incarnation == incarnation and not self.paused and due:
             self._tick_at = None
             self.step(Tick())
 
     # Data
 
     def write(self, key: bytes, version: Version | None) -> None:
-        """A client's or a tool's change of a key; None if it is gone."""
+        """Set a key, or delete it if `version` is None."""
         self.data.write(key, version)
         self.save_data()
 
     def save_data(self) -> None:
-        """The data are saved with every change, and nodes.conf before them."""
+        """Save the dataset after every change. nodes.conf is synced first."""
         if self.machine is None or self.world.options.persistence is Persistence.NONE:
             return
         if first := self.saves.sync_before_data():
             first()
         if not self.saves.is_due:
-            self.data.saved = self.data.place
+            self.data.saved = self.data.position
 
     @property
-    def takes_writes(self) -> bool:
-        """Whether its data are its own to change, now."""
-        return self.following is None and not self.writes_are_paused
+    def accepts_writes(self) -> bool:
+        return self.primary_link is None and not self.writes_are_paused
 
     @property
     def writes_are_paused(self) -> bool:
@@ -314,7 +313,7 @@ class Process:
 
     @property
     def primary_id(self) -> str | None:
-        """Whom this node follows by its own word; one that is down by what its disk says."""
+        """This node's primary according to its view or, while it is down, its disk."""
         if self.machine is not None:
             primary = self.machine.view.myself.primary
             return primary.id if primary is not None else None
@@ -327,28 +326,28 @@ class Process:
         return myself.shard_id if myself else None
 
     @property
-    def has_copy(self) -> bool:
-        """Whether this replica has had its primary's data since it follows it."""
-        return self.following is not None and self.following.last_seen_ms is not None
+    def has_synced(self) -> bool:
+        """Whether this replica has ever synced with its current primary."""
+        return self.primary_link is not None and self.primary_link.last_seen_ms is not None
 
     def _follow(self, node: str, host: str) -> None:
-        if self.following is not None and self.following.host == host:
-            self.following.node = node
+        if self.primary_link is not None and self.primary_link.host == host:
+            self.primary_link.node = node
             return
-        self.held_keys.clear()
+        self.keys_in_flight.clear()
         rng = Random(f"{self.world.seed} node {self.number} copies at {self.world.scheduler.now}")
-        self.following = PrimaryLink(self, node, host, rng)
+        self.primary_link = PrimaryLink(self, node, host, rng)
 
-    def _replicate(self, life: int) -> None:
-        """Some time passes for the data: a replica takes in what has come."""
-        if self.life != life or self.machine is None:
+    def _replicate(self, incarnation: int) -> None:
+        """Poll the primary link periodically."""
+        if self.incarnation != incarnation or self.machine is None:
             return
-        self.world.scheduler.after(self.world.options.replication_ms, partial(self._replicate, life))
-        if self.following is not None and not self.paused:
-            self.following.go_on()
-            if self.data.saved != self.data.place:
+        self.world.scheduler.after(self.world.options.replication_ms, partial(self._replicate, incarnation))
+        if self.primary_link is not None and not self.paused:
+            self.primary_link.poll()
+            if self.data.saved != self.data.position:
                 self.save_data()
 
-    def _paused(self, life: int) -> None:
-        if self.life == life and self.machine is not None and not self.paused:
+    def _paused(self, incarnation: int) -> None:
+        if self.incarnation == incarnation and self.machine is not None and not self.paused:
             self.step(WritesPaused(self.data.offset))

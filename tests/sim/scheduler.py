@@ -1,4 +1,4 @@
-"""Virtual time: what is to happen, in the order it happens."""
+"""Virtual time and its event queue."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from heapq import heappop, heappush
 
 
 class Scheduler:
-    """Calls due at virtual milliseconds. Of two due at one time the one asked for first goes first."""
+    """Runs actions at virtual milliseconds. Ties run in the order of scheduling."""
 
     def __init__(self) -> None:
         self.now = 0
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
-        self._asked = 0
+        self._sequence = 0
 
     def at(self, when: int, action: Callable[[], None]) -> None:
-        self._asked += 1
-        heappush(self._queue, (max(when, self.now), self._asked, action))
+        self._sequence += 1
+        heappush(self._queue, (max(when, self.now), self._sequence, action))
 
     def after(self, delay: int, action: Callable[[], None]) -> None:
         self.at(self.now + delay, action)

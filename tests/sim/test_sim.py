@@ -1,4 +1,4 @@
-"""The simulator: some seeds pass, a seed is one exact run, and planted faults in the rules are found."""
+"""The simulator passes, is deterministic, and finds planted bugs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.sim.__main__ import run_seed
 from tests.sim.world import World
 
 REPOSITORY = Path(__file__).parents[2]
-MOST_SEEDS = 300
+MAX_SEEDS = 300
 COUNTEREXAMPLES = (796, 927)
 """Seeds that have found a bug and lie beyond those that `python -m tests` runs."""
 
@@ -64,7 +64,7 @@ def test_a_failing_run_says_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch) ->
         (planted_bugs.win_with_one_vote, "was won by", 9),
         (planted_bugs.keep_epoch_collisions, "config epochs of owners collide", 10),
         (planted_bugs.never_clear_fail, "suspects", 0),
-        (planted_bugs.fail_over_before_catching_up, "a planned failover", 24),
+        (planted_bugs.fail_over_before_catching_up, "a manual failover", 24),
         (planted_bugs.skip_fsync, "but came back with", 6),
         (planted_bugs.ignore_failed_saves, "but came back with", 18),
         (planted_bugs.trust_data_after_changing_shards, "competes without the data", 14),
@@ -80,5 +80,5 @@ def test_a_failing_run_says_how_to_repeat_it(monkeypatch: pytest.MonkeyPatch) ->
 def test_a_planted_bug_is_found(plant, violation, first_seed, monkeypatch) -> None:
     """`first_seed` finds the bug. A change of the rules can change its run, so later seeds are tried too."""
     plant(monkeypatch)
-    failures = filter(None, map(run_seed, range(first_seed, first_seed + MOST_SEEDS)))
+    failures = filter(None, map(run_seed, range(first_seed, first_seed + MAX_SEEDS)))
     assert violation in next(failures, "no seed failed")

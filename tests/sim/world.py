@@ -1,8 +1,7 @@
-"""A whole cluster under one seed: machines, network, disks, faults, an operator, and the checkers.
+"""A simulated cluster: nodes, network, disks, faults, an operator and the checkers.
 
-Everything that happens, happens in `Scheduler` order at virtual times, and every random choice comes from
-generators seeded by the run's seed. The digest covers each event, effect and packet, so two runs of one
-seed are the same run exactly if their digests are equal.
+The `Scheduler` orders all events, and every random choice derives from the run's seed. The digest covers each
+event, effect and packet, so equal digests mean identical runs.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ from shoal.cluster.view import SavedConfig, SavedNode
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.convergence import disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
-from tests.sim.checkers.epochs import EpochsNeverFall
+from tests.sim.checkers.epochs import EpochsNeverDecrease
 from tests.sim.checkers.lineage import CandidatesHaveTheData, MigrationsFollowTheData
-from tests.sim.checkers.planned import PlannedFailoverLosesNothing
+from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.writes import WritesSurvive
 from tests.sim.clients import Clients
@@ -39,14 +38,14 @@ from tests.sim.process import PORT, Process
 from tests.sim.scheduler import Scheduler
 
 BUSY_SLOTS = 24
-LOOK_EVERY_MS = 250
-LOOK_AT_WRITES_MS = 50
-SETTLE_BASE_MS = 20_000
-SETTLE_TIMEOUTS = 30
-LARGEST_FIRST_OFFSET = 1000
+CHECK_EVERY_MS = 250
+CHECK_WRITES_EVERY_MS = 50
+CONVERGE_BASE_MS = 20_000
+CONVERGE_TIMEOUTS = 30
+MAX_INITIAL_OFFSET = 1000
 FIRST_NUMBER = 100
 SLOTS_OF_SMALL_SHARD = 2
-REMEMBERED_LINES = 4000
+TRACE_LINES = 4000
 
 
 class World:
@@ -66,8 +65,8 @@ class World:
         self.checkers: list[Checker] = [
             OneWinnerPerEpoch(),
             OneVotePerEpoch(),
-            EpochsNeverFall(),
-            PlannedFailoverLosesNothing(),
+            EpochsNeverDecrease(),
+            ManualFailoverLosesNothing(),
             ViewsAreConsistent(),
             CandidatesHaveTheData(),
             MigrationsFollowTheData(),
@@ -75,7 +74,7 @@ class World:
         ]
         self.chaos = True
         self.steps = 0
-        self.lines: deque[str] = deque(maxlen=REMEMBERED_LINES)
+        self.lines: deque[str] = deque(maxlen=TRACE_LINES)
         self._digest = blake2b(digest_size=16)
         self.members = [
             self._make_process(number) for number in range(self.options.primaries + self.options.replicas)
@@ -100,7 +99,7 @@ class World:
         for process in self.processes:
             process.start()
         self.clients.begin()
-        self._look_at_writes()
+        self._check_writes()
         self.scheduler.run_until(1000)
         self.faults.begin()
         if self.options.admin:
@@ -108,26 +107,26 @@ class World:
         self.scheduler.run_until(1000 + self.options.chaos_ms)
         self.chaos = False
         self.faults.end()
-        self._settle()
+        self._converge()
 
-    def _settle(self) -> None:
-        """Within a bounded time after the last fault there is one view, and it lasts."""
-        limit = self.scheduler.now + SETTLE_BASE_MS + SETTLE_TIMEOUTS * self.options.node_timeout_ms
-        problems = ["nothing was looked at"]
+    def _converge(self) -> None:
+        """Require a stable, shared view within a bounded time after the last fault."""
+        limit = self.scheduler.now + CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * self.options.node_timeout_ms
+        problems = ["nothing was checked"]
         while self.scheduler.now < limit:
-            self.scheduler.run_until(self.scheduler.now + LOOK_EVERY_MS)
+            self.scheduler.run_until(self.scheduler.now + CHECK_EVERY_MS)
             self.operator.tidy_up()
             problems = self._problems()
             if not problems:
-                self.scheduler.run_until(self.scheduler.now + 2 * LOOK_EVERY_MS)
+                self.scheduler.run_until(self.scheduler.now + 2 * CHECK_EVERY_MS)
                 problems = self._problems()
                 if not problems:
                     return
-        raise Violation(f"not settled {limit} ms into the run: {problems[0]}")
+        raise Violation(f"not converged {limit} ms into the run: {problems[0]}")
 
-    def _look_at_writes(self) -> None:
-        self.writes.look()
-        self.scheduler.after(LOOK_AT_WRITES_MS, self._look_at_writes)
+    def _check_writes(self) -> None:
+        self.writes.update_pending()
+        self.scheduler.after(CHECK_WRITES_EVERY_MS, self._check_writes)
 
     def _problems(self) -> list[str]:
         members = self.operator.expected_members()
@@ -138,10 +137,10 @@ class World:
             or self.writes.losses()
         )
 
-    # What processes ask of the world
+    # Services for processes
 
     def observed_step(self, process: Process, machine: ClusterMachine, event: Event) -> list[Effect]:
-        """Step a machine with everybody looking."""
+        """Step a state machine and run the checkers."""
         was_replica = machine.view.myself.is_replica
         try:
             effects = machine.step(event, process.now_ms)
@@ -193,7 +192,7 @@ class World:
             if isinstance(effect, Note):
                 self.lines.append(f"{self.scheduler.now:>6} node {process.number}: {effect.text}")
 
-    # The beginning
+    # Initial state
 
     def _make_process(self, number: int) -> Process:
         options = self.options
@@ -214,7 +213,7 @@ class World:
 
     def _format_disks(self) -> None:
         """Give every member the nodes.conf of a healthy cluster: replicas are spread over the primaries."""
-        nodes = [self._first_line(process) for process in self.members]
+        nodes = [self._initial_node(process) for process in self.members]
         for process, own in zip(self.members, nodes, strict=True):
             mine = tuple(
                 replace(node, flags=node.flags | NodeFlag.MYSELF) if node is own else node for node in nodes
@@ -223,45 +222,45 @@ class World:
             self._fill(process)
 
     def _fill(self, process: Process) -> None:
-        """Give a member the data of its shard, at an offset of the shard's own."""
+        """Give a member its shard's data. Each shard starts at a random offset."""
         shard = process.number % self.options.primaries
         first = self.members[shard].data
         if process.number != shard:
             process.data.lineages = [first.lineage]
             process.data.slots, process.data.stream, process.data.offset = (
-                first.picture(),
+                first.snapshot(),
                 first.stream,
                 first.offset,
             )
             return
-        first.stream = Stream(1 + self.rng.randrange(LARGEST_FIRST_OFFSET))
+        first.stream = Stream(1 + self.rng.randrange(MAX_INITIAL_OFFSET))
         first.offset = first.stream.begins_at
         bits = ranges_to_bits(self.shards[shard])
         for key in self.clients.keys:
             if bits >> key_slot(key) & 1:
                 version = Version(FIRST_NUMBER)
                 first.write(key, version)
-                self.writes.begin_with(key, version)
+                self.writes.record_initial(key, version)
 
-    def _first_line(self, process: Process) -> SavedNode:
+    def _initial_node(self, process: Process) -> SavedNode:
         primaries, number = self.options.primaries, process.number
         shard = number % primaries
         is_primary = number < primaries
         return SavedNode(
-            id=_first_id(number),
+            id=_initial_id(number),
             ip=process.ip,
             tcp_port=PORT,
             bus_port=process.bus_port,
             shard_id=f"{shard:040x}",
             flags=NodeFlag.PRIMARY if is_primary else NodeFlag.REPLICA,
-            primary=None if is_primary else _first_id(shard),
+            primary=None if is_primary else _initial_id(shard),
             config_epoch=number + 1 if is_primary else 0,
             slots=self.shards[shard] if is_primary else (),
         )
 
 
 def _share_slots(options: Options, busy_slots: list[int]) -> list[tuple[tuple[int, int], ...]]:
-    """The slots of each shard at the beginning: an equal share, or for the last one only a few with keys."""
+    """Divide the slots equally. With `small_shard`, the last shard gets only a few, all with keys."""
     count = options.primaries - options.small_shard
     shards = [
         ((SLOT_COUNT * shard // count, SLOT_COUNT * (shard + 1) // count - 1),) for shard in range(count)
@@ -272,5 +271,5 @@ def _share_slots(options: Options, busy_slots: list[int]) -> list[tuple[tuple[in
     return [ranges_of(ranges_to_bits(ranges) & ~few) for ranges in shards] + [ranges_of(few)]
 
 
-def _first_id(number: int) -> str:
+def _initial_id(number: int) -> str:
     return blake2b(b"%d" % number, digest_size=20).hexdigest()

@@ -1,9 +1,9 @@
-"""What must hold, watched from outside: no checker trusts what a machine says about its own past."""
+"""The invariants. Each checker keeps its own history, and does not trust a node's record of the past."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Effect
 from shoal.cluster.events import Event
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
 
 
-class Violation(Exception):  # noqa: N818 (the checkers' own word; it is a finding, not a mistake)
+class Violation(Exception):  # noqa: N818
     """An invariant does not hold."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One finished step of a process; its effects are not carried out yet."""
+    """A finished step of a process, before its effects are performed."""
 
     process: Process
     machine: ClusterMachine
@@ -29,28 +29,16 @@ class Step:
     was_replica: bool
 
 
-class Checker(Protocol):
-    """Looks on. Each method raises Violation when it has seen something impossible."""
-
-    def stepped(self, step: Step) -> None: ...
-
-    def sending(
-        self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
-    ) -> None: ...
-
-    def started(self, process: Process, machine: ClusterMachine) -> None: ...
-
-
-class Watcher:
-    """A checker that looks at nothing; the real ones override what they need."""
+class Checker:
+    """Observes a run. Subclasses override the hooks they need, and raise Violation."""
 
     def stepped(self, step: Step) -> None:
-        """A step is done."""
+        """Called after each step."""
 
     def sending(
         self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
     ) -> None:
-        """A message leaves: whatever it says must be true even if the process dies now."""
+        """Called as a message is sent. Its claims must hold even if the process dies now."""
 
     def started(self, process: Process, machine: ClusterMachine) -> None:
-        """A process came back with what its disk remembered."""
+        """Called when a process has started from the contents of its disk."""

@@ -1,4 +1,4 @@
-"""When the faults are over, all nodes come to one view, and it is a sound one."""
+"""After the faults end, all nodes converge on one valid view."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ Member = tuple[str, bool, str | None, int, int]
 
 
 def disagreements(views: list[ClusterView], members: set[str]) -> list[str]:
-    """Why the nodes have not settled on one sound view of exactly `members`; empty if they have."""
-    strangers = [
+    """The reasons why the nodes do not share one valid view of exactly `members`."""
+    mismatches = [
         f"{_name(view)} knows {sorted(node[:8] for node in view.nodes)} instead of the {len(members)} members"
         for view in views
         if view.nodes.keys() != members
     ]
-    return strangers or list(_differences(views)) or [problem for view in views for problem in check(view)]
+    return mismatches or list(_differences(views)) or [problem for view in views for problem in check(view)]
 
 
 def unfinished(members: list[Process]) -> Iterator[str]:
-    """What is left of reshards, and replicas that do not have what their primary has.
+    """Report unfinished reshards, and replicas that lack their primary's data.
 
     A replica may keep the mark of a slot that its primary closed just before it crashed. `fix` does not
     see it, and the replica drops it when it takes over.
@@ -40,35 +40,35 @@ def unfinished(members: list[Process]) -> Iterator[str]:
                 yield f"slot {slot} is open on node {process.number}"
             for slot in data.slots:
                 if view.slot_owner[slot] is not view.myself:
-                    yield f"node {process.number} has keys of slot {slot}, which is another's"
-        elif process.following is None or not process.following.is_connected:
+                    yield f"node {process.number} has keys of slot {slot}, which it does not own"
+        elif process.primary_link is None or not process.primary_link.is_connected:
             yield f"node {process.number} does not follow its primary"
         elif _differs_from_source(process):
-            yield f"node {process.number} has other data than its primary"
+            yield f"node {process.number} differs from its primary"
 
 
 def _differs_from_source(replica: Process) -> bool:
-    """Whether a replica that has the whole stream has other keys for all that."""
-    source = replica.following.source if replica.following is not None else None
+    """Whether a replica has its primary's offset but different keys."""
+    source = replica.primary_link.source if replica.primary_link is not None else None
     if source is None or source.data.offset != replica.data.offset:
         return False
     return source.data.slots != replica.data.slots
 
 
 def _differences(views: list[ClusterView]) -> Iterator[str]:
-    reference = _picture(views[0])
+    reference = _summary(views[0])
     for view in views:
-        if (picture := _picture(view)) != reference:
-            yield f"{_name(view)} and {_name(views[0])} differ: {_difference(picture, reference)}"
+        if (summary := _summary(view)) != reference:
+            yield f"{_name(view)} and {_name(views[0])} differ: {_difference(summary, reference)}"
         if not view.state_ok:
-            yield f"{_name(view)} holds the cluster to be down"
+            yield f"{_name(view)} considers the cluster down"
         yield from (
             f"{_name(view)} suspects {node.id[:8]}" for node in view.nodes.values() if node.is_failing
         )
-    yield from _unsound(views[0])
+    yield from _invalidities(views[0])
 
 
-def _unsound(view: ClusterView) -> Iterator[str]:
+def _invalidities(view: ClusterView) -> Iterator[str]:
     if view.assigned_bits != ALL_SLOTS:
         yield f"{(ALL_SLOTS & ~view.assigned_bits).bit_count()} slots have no owner"
     owners = [node for node in view.nodes.values() if node.slot_count]
@@ -76,10 +76,10 @@ def _unsound(view: ClusterView) -> Iterator[str]:
         yield f"config epochs of owners collide: {sorted(node.config_epoch for node in owners)}"
     for node in view.nodes.values():
         if node.is_replica and (node.primary is None or not node.primary.is_primary):
-            yield f"{node.id[:8]} is a replica of nobody"
+            yield f"{node.id[:8]} is a replica without a primary"
 
 
-def _picture(view: ClusterView) -> list[Member]:
+def _summary(view: ClusterView) -> list[Member]:
     return sorted(_member(node) for node in view.nodes.values())
 
 

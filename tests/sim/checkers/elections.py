@@ -7,17 +7,16 @@ from typing import TYPE_CHECKING
 from shoal.cluster.events import Failover, Reset
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import FailoverAuthAck, Message
-from tests.sim.checkers import Step, Violation, Watcher
+from tests.sim.checkers import Checker, Step, Violation
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
 
 
-class OneWinnerPerEpoch(Watcher):
-    """A replica that turns primary without an operator's word has won an election in its new config epoch.
+class OneWinnerPerEpoch(Checker):
+    """A promoted replica has won the election of its new config epoch.
 
-    TAKEOVER (and RESET) change a role by the operator's word alone, inside the very step that asks for it;
-    these are no elections.
+    TAKEOVER and RESET are exempt: they promote a node without an election, in the step of the request.
     """
 
     def __init__(self) -> None:
@@ -32,8 +31,8 @@ class OneWinnerPerEpoch(Watcher):
             raise Violation(f"epoch {myself.config_epoch} was won by {winner} and by {myself.id}")
 
 
-class OneVotePerEpoch(Watcher):
-    """A vote counts when it leaves; one that leaves after a restart counts as much."""
+class OneVotePerEpoch(Checker):
+    """Counts votes as they are sent, across restarts."""
 
     def __init__(self) -> None:
         self.votes: dict[tuple[str, int], int | None] = {}

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import FailoverAuthRequest, Message, Ping
-from tests.sim.checkers import Step, Violation, Watcher
+from tests.sim.checkers import Checker, Step, Violation
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
 
 
-class CandidatesHaveTheData(Watcher):
+class CandidatesHaveTheData(Checker):
     """A replica announces an offset or requests votes only with a copy of its primary's dataset."""
 
     def sending(
@@ -32,7 +32,7 @@ class CandidatesHaveTheData(Watcher):
                 raise Violation(f"node {process.number} competes without the data of node {source.number}")
 
 
-class MigrationsFollowTheData(Watcher):
+class MigrationsFollowTheData(Checker):
     """Gossip changes the target of a migration only to a node that has the former target's dataset.
 
     It must do so when the target reports that one of its replicas has replaced it.
@@ -43,9 +43,9 @@ class MigrationsFollowTheData(Watcher):
 
     def stepped(self, step: Step) -> None:
         process, event, world = step.process, step.event, step.process.world
-        before = self._targets.get((process.number, process.life), {})
+        before = self._targets.get((process.number, process.incarnation), {})
         targets = {slot: node.ip for slot, node in step.machine.view.migrating.items()}
-        self._targets[process.number, process.life] = targets
+        self._targets[process.number, process.incarnation] = targets
         if not (isinstance(event, MessageReceived) and isinstance(event.message, Ping)):
             return
         for slot, ip in targets.items():

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from shoal.cluster.effects import TopologyChanged
 from shoal.cluster.invariants import check
-from tests.sim.checkers import Step, Violation, Watcher
+from tests.sim.checkers import Checker, Step, Violation
 
-EVERY = 16
+CHECK_EVERY = 16
 
 
-class ViewsAreConsistent(Watcher):
-    """Looks at one changed view in sixteen, for a look at every slot takes long."""
+class ViewsAreConsistent(Checker):
+    """Checks a sample of the changed views, because checking every slot is slow."""
 
     def __init__(self) -> None:
         self._changes = 0
@@ -19,7 +19,7 @@ class ViewsAreConsistent(Watcher):
         if TopologyChanged() not in step.effects:
             return
         self._changes += 1
-        if self._changes % EVERY == 0:
+        if self._changes % CHECK_EVERY == 0:
             problems = check(step.machine.view)
             if problems:
                 raise Violation(f"the view of node {step.process.number}: {problems[0]}")

@@ -1,9 +1,9 @@
-"""No write that was acknowledged and replicated is lost, and no client finds an older value.
+"""No acknowledged and replicated write is lost, and no client reads an older value.
 
-What counts as replicated: the node that took the write has it still, and so has every node that could take
-its place. That is WAIT for all replicas; of WAIT 1 with several replicas Redis Cluster does not promise as
-much, since one that lacks the write may win. While a slot is open the source of its migration has a say as
-well: a replica of it that still has the key would answer for it, so the key must be gone there.
+A write is replicated, or safe, when its primary has it and so does every node that could replace that
+primary. This equals WAIT for all replicas. WAIT 1 with several replicas promises less, because a replica
+without the write may win. In an open slot, the key must also be gone from the source's replicas: after a
+failover, they would serve their old copy.
 
 With `cluster-replica-validity-factor 0`, a replica may take over however old its data is. That includes a
 former primary that rejoins the shard later, so there a write is replicated only when that node has it too.
@@ -19,7 +19,7 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.slot_sets import bits_of, slots_of
 from shoal.cluster.slots import key_slot
 from shoal.cluster.view import Node
-from tests.sim.checkers import Step, Violation, Watcher
+from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.data import Persistence, Version
 
 if TYPE_CHECKING:
@@ -30,15 +30,15 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """A write its client waits for."""
+    """A write that is not safe yet."""
 
     version: Version
     process: Process
-    life: int
-    asked_by: Process | None
+    incarnation: int
+    redirected_by: Process | None
 
 
-class WritesSurvive(Watcher):
+class WritesSurvive(Checker):
     """Remembers for each key the last write that must not be lost."""
 
     def __init__(self, world: World) -> None:
@@ -46,56 +46,56 @@ class WritesSurvive(Watcher):
         self._busy_bits = bits_of(world.busy_slots)
         options = world.options
         self._is_safe_alone = bool(options.validity_factor) and options.persistence is not Persistence.NONE
-        """Whether a write needs no replica: its node keeps it, and nobody with older data takes over."""
+        """Whether a write needs no replica: it is persisted, and no stale node can take over."""
         self._pending: dict[bytes, Pending] = {}
         self._safe: dict[bytes, Version] = {}
         self._owned_bits: dict[int, int] = {}
         self._owners: dict[int, Process] = {}
-        """Who took each slot last, by an election or an operator's word. Any other owner is out of date."""
+        """The last node to gain each slot. Any other node that claims the slot is stale."""
         self._followed: dict[int, str | None] = {}
         self._replaced: set[str] = set()
         """Primaries that one of their replicas has taken over from."""
-        self._silent: set[int] = set()
-        """Nodes that came back empty and wait for a replica to take over. If none does, the data are lost."""
+        self._awaiting_failover: set[int] = set()
+        """Nodes that restarted empty. Their data is lost unless a replica takes over."""
 
-    # Who has which slot
+    # Slot ownership
 
     def started(self, process: Process, machine: ClusterMachine) -> None:
-        """A node that comes back has what it had: it takes nothing.
+        """A restart gains no slots, but it voids the guarantee in two cases.
 
-        One that comes back empty and knows of no replica has nobody to wait for: it serves what is left. And
-        without persistence, the power may fail before a slot that was taken is on disk: nobody has it then.
+        A node that restarts empty and knows no replica serves its slots without their data. And without
+        persistence, the power may fail before a newly gained slot is on disk, which leaves it unowned.
         """
         primary = machine.view.myself.primary
         self._followed[process.number] = primary.id if primary is not None else None
-        self._silent.discard(process.number)
+        self._awaiting_failover.discard(process.number)
         before = self._owned_bits.get(process.number, 0)
         bits = self._owned_bits[process.number] = machine.view.myself.slot_bits & self._busy_bits
         if self._world.options.persistence is Persistence.NONE:
             self._forget(before & ~bits)
         if not self._world.scheduler.now:
-            self._note_owner(process, bits)
+            self._record_owner(process, bits)
         elif process.data.is_empty() and not machine.view.awaiting_failover:
             self._forget(bits | machine.view.importing_bits)
 
     def stepped(self, step: Step) -> None:
         number, view = step.process.number, step.machine.view
-        self._note_role(step.process, view.myself)
+        self._record_role(step.process, view.myself)
         bits = view.myself.slot_bits & self._busy_bits
         if bits != self._owned_bits[number]:
             gained, lost = bits & ~self._owned_bits[number], self._owned_bits[number] & ~bits
             self._world.log(f"node {number} lets go of slots {list(slots_of(lost))}") if lost else None
             self._owned_bits[number] = bits
-            self._note_owner(step.process, gained)
+            self._record_owner(step.process, gained)
             if isinstance(step.event, Failover) and step.event.mode is FailoverMode.TAKEOVER:
                 self._forget(gained)
-        if view.awaiting_failover != (number in self._silent):
-            self._silent ^= {number}
+        if view.awaiting_failover != (number in self._awaiting_failover):
+            self._awaiting_failover ^= {number}
             if not view.awaiting_failover and view.myself.is_primary:
                 self._forget(bits | view.importing_bits)
 
-    def _note_role(self, process: Process, myself: Node) -> None:
-        """Whoever is promoted replaces its primary, which may not know that yet."""
+    def _record_role(self, process: Process, myself: Node) -> None:
+        """A promoted replica replaces its primary, which may not know that yet."""
         primary_id = myself.primary.id if myself.primary is not None else None
         former_id = self._followed.get(process.number)
         if primary_id != former_id:
@@ -104,7 +104,7 @@ class WritesSurvive(Watcher):
             if primary_id is None and former_id is not None and len(process.view.nodes) > 1:
                 self._replaced.add(former_id)
 
-    def _note_owner(self, process: Process, bits: int) -> None:
+    def _record_owner(self, process: Process, bits: int) -> None:
         for slot in self._world.busy_slots:
             if bits >> slot & 1:
                 self._owners[slot] = process
@@ -117,42 +117,44 @@ class WritesSurvive(Watcher):
         for key in [key for key in self._pending if bits >> key_slot(key) & 1]:
             del self._pending[key]
 
-    def begin_with(self, key: bytes, version: Version) -> None:
-        """A shard has this on every node from the beginning."""
+    def record_initial(self, key: bytes, version: Version) -> None:
+        """Record a key that every node of its shard has at the start."""
         self._safe[key] = version
 
     def moved(self, key: bytes, source: Process, target: Process) -> None:
-        """MIGRATE does not wait for the target's replicas, so the last write is as good as new."""
+        """MIGRATE does not wait for the target's replicas, so the last write is pending again."""
         safe = self._safe.get(key)
         if safe is None or self._world.options.strict:
             return
         del self._safe[key]
         if target.alive and key not in self._pending:
-            self._pending[key] = Pending(safe, target, target.life, source)
+            self._pending[key] = Pending(safe, target, target.incarnation, source)
 
     # What clients see
 
     def written(self, key: bytes, version: Version, found: Answer) -> None:
-        """A client raised a counter."""
+        """Check and record an INCR."""
         safe = self._safe.get(key)
         if safe is not None and not version.continues(safe) and self._is_up_to_date(key, found):
             raise Violation(f"INCR of {key.decode()} gave {version.number}: {self._loss(key, safe, found)}")
-        self._pending[key] = Pending(version, found.process, found.process.life, found.asked_by)
+        self._pending[key] = Pending(version, found.process, found.process.incarnation, found.redirected_by)
 
     def _is_up_to_date(self, key: bytes, found: Answer) -> bool:
-        return self._owners[key_slot(key)] in (found.process, found.asked_by)
+        return self._owners[key_slot(key)] in (found.process, found.redirected_by)
 
     def _loss(self, key: bytes, safe: Version, found: Answer) -> str:
-        by = f" (sent by node {found.asked_by.number})" if found.asked_by else ""
+        by = f" (sent by node {found.redirected_by.number})" if found.redirected_by else ""
         where = [process.number for process in self._world.processes if _has(process, key, safe)]
         return f"node {found.process.number}{by} lacks {safe.number}, which nodes {where} have"
 
-    def look(self) -> None:
-        """Now and then: note which writes have become safe."""
+    def update_pending(self) -> None:
+        """Record the pending writes that have become safe."""
         for key, pending in list(self._pending.items()):
             process, owner = pending.process, self._owners[key_slot(key)]
-            lives = process.life == pending.life and process.is_primary and owner.is_primary
-            if not lives or owner not in (process, pending.asked_by):
+            is_current = (
+                process.incarnation == pending.incarnation and process.is_primary and owner.is_primary
+            )
+            if not is_current or owner not in (process, pending.redirected_by):
                 del self._pending[key]
             elif self._is_safe(key, pending, owner):
                 del self._pending[key]
@@ -183,10 +185,10 @@ class WritesSurvive(Watcher):
             or (any_age and process is not primary and process.shard_id == myself.shard_id)
         ]
 
-    # What is left
+    # Losses
 
-    def forget_what_is_gone(self) -> None:
-        """A node crashed. If that costs it the data, a write that nobody else had is gone for good."""
+    def forget_unrecoverable(self) -> None:
+        """After a crash without persistence, excuse the writes that no other node has."""
         if self._world.options.persistence is not Persistence.NONE:
             return
         for key, safe in list(self._safe.items()):
@@ -194,7 +196,7 @@ class WritesSurvive(Watcher):
                 del self._safe[key]
 
     def losses(self) -> list[str]:
-        """Once the cluster is whole again: every key that a client does not find as it should."""
+        """Describe each safe write that a client cannot read. Call this after the cluster has recovered."""
         problems: list[str] = []
         for key, safe in self._safe.items():
             found = self._world.clients.find(key)

@@ -1,5 +1,4 @@
-"""What `shoal fix` does: the real plan (`cli/repair/plan.py`), carried out as `cli/repair/slot_repair.py`
-does."""
+"""`shoal fix`: the real `cli/repair/plan.py`, executed by a model of `cli/repair/slot_repair.py`."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 from shoal.cluster.events import AddSlots, BumpEpoch, DelSlots, SetSlotImporting, SetSlotNode, SetSlotStable
 from shoal.cluster.reports import cluster_nodes
 from tests.sim.data import Version
-from tests.sim.moving import Choice, Script, StepFailed, Tool, keep_sources
+from tests.sim.reshard import Choice, Script, StepFailed, Tool, keep_source
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -21,8 +20,8 @@ if TYPE_CHECKING:
 class Fixer(Tool):
     """One run of the command."""
 
-    def look(self) -> Topology:
-        """What every node says. StepFailed if a primary does not answer: its keys could be lost."""
+    def read_topology(self) -> Topology:
+        """Raises StepFailed if a node does not answer, because a repair could lose its keys."""
         nodes = []
         for process in self.world.operator.expected_members():
             machine = process.machine
@@ -35,7 +34,7 @@ class Fixer(Tool):
         return Topology(nodes[0].address, tuple(nodes))
 
     def facts(self, view: Topology, *, everywhere: bool) -> list[SlotFacts]:
-        """What there is to know about slots that are not in order; `everywhere` looks for stray keys too."""
+        """Describe the slots that need repair. `everywhere` also searches for stray keys."""
         slots = set(slots_in_question(view))
         if everywhere:
             slots.update(self.world.busy_slots)
@@ -51,8 +50,8 @@ class Fixer(Tool):
         return collect_facts(view, counts)
 
     def fix(self, *, everywhere: bool = False) -> Script[None]:
-        """Bring every slot in order."""
-        view = self.look()
+        """Repair every slot."""
+        view = self.read_topology()
         facts = {each.slot: each for each in self.facts(view, everywhere=everywhere)}
         repairs = plan_repairs(view, facts.values())
         for repair in repairs:
@@ -71,20 +70,20 @@ class Fixer(Tool):
             yield from self._collect(repair, facts[repair.slot])
 
     def _assign(self, view: Topology, repair: Repair) -> Script[None]:
-        """Shelter, claim and tell."""
+        """Mark the slot as importing on the yielding nodes, claim it, and announce the owner."""
         slot, owner = repair.slot, self._process(repair.owner)
         for node_id in repair.yielding:
             node = self._process(node_id)
-            self.insist(node, SetSlotStable(slot))
+            self.require(node, SetSlotStable(slot))
             self.ask(node, DelSlots((slot,)))
-            self.insist(node, SetSlotImporting(slot, repair.owner))
+            self.require(node, SetSlotImporting(slot, repair.owner))
             yield self.pause()
         if repair.claim:
             if repair.owner in repair.close:
-                self.insist(owner, SetSlotStable(slot))
+                self.require(owner, SetSlotStable(slot))
             self.ask(owner, DelSlots((slot,)))
-            self.insist(owner, AddSlots((slot,)))
-            self.insist(owner, BumpEpoch())
+            self.require(owner, AddSlots((slot,)))
+            self.require(owner, BumpEpoch())
             yield self.pause()
         if repair.yielding:
             for node in self._primaries(view):
@@ -93,7 +92,7 @@ class Fixer(Tool):
                     yield self.pause()
 
     def _collect(self, repair: Repair, facts: SlotFacts) -> Script[None]:
-        """Gather and close."""
+        """Move the remaining keys to the owner, and close the slot."""
         for node_id in repair.yielding:
             choose = _choice_between(node_id, repair.owner, facts)
             yield from self.drain(self._process(node_id), self._process(repair.owner), repair.slot, choose)
@@ -112,20 +111,20 @@ class Fixer(Tool):
 
 
 def _choice_between(source: str, target: str, facts: SlotFacts) -> Choice:
-    """What an operator does about a key with two values: keep that of the node which served the slot.
+    """Resolve a key with two values as an operator would: prefer the node that served the slot.
 
-    If none did, or both, the greater one.
+    If neither or both did, keep the greater value.
     """
     if facts.claimants == (source,):
-        return keep_sources
+        return keep_source
     if facts.claimants == (target,):
-        return _keep_targets
+        return _keep_target
     return _keep_greater
 
 
-def _keep_targets(sources: Version, targets: Version) -> Version:
-    return targets
+def _keep_target(at_source: Version, at_target: Version) -> Version:
+    return at_target
 
 
-def _keep_greater(sources: Version, targets: Version) -> Version:
-    return sources if sources.number > targets.number else targets
+def _keep_greater(at_source: Version, at_target: Version) -> Version:
+    return at_source if at_source.number > at_target.number else at_target

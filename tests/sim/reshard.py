@@ -1,6 +1,6 @@
-"""MIGRATE, and a reshard by it: a tool's steps, each at a time of its own, that may be cut off anywhere.
+"""A model of MIGRATE and of a resharding tool. A fault can interrupt them between any two steps.
 
-A script is a generator that yields how many milliseconds pass before it goes on.
+A script is a generator that yields the milliseconds until its next step.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ Script = Generator[int, None, Result]
 
 BUSY = "BUSYKEY"
 FAILED = "IOERR"
-MOST_ATTEMPTS = 4
+MAX_ATTEMPTS = 4
 
 
 Choice = Callable[[Version, Version], Version]
-"""Which of two values a key keeps: what the source has, or what the target has."""
+"""Picks the source's or the target's value for a key that both have."""
 
 
-def keep_sources(sources: Version, targets: Version) -> Version:
-    """The source of a migration answers for every key that it has, so clients know its value."""
-    return sources
+def keep_source(at_source: Version, at_target: Version) -> Version:
+    """The source of a migration serves every key that it has, so clients have seen its value."""
+    return at_source
 
 
 class StepFailed(Exception):  # noqa: N818
@@ -40,7 +40,7 @@ class StepFailed(Exception):  # noqa: N818
 
 
 def run_script(world: World, script: Script[None]) -> None:
-    """Go on with a script whenever its time has come, until it ends or fails."""
+    """Schedule the steps of a script until it ends or fails."""
     try:
         delay = next(script)
     except (StopIteration, StepFailed):
@@ -49,19 +49,19 @@ def run_script(world: World, script: Script[None]) -> None:
 
 
 class Tool:
-    """Speaks to nodes as an admin tool does."""
+    """Sends commands to nodes as an admin tool does."""
 
     def __init__(self, world: World, rng: Random, pace_ms: int) -> None:
         self.world = world
         self.rng = rng
         self.pace_ms = pace_ms
-        """How long a command takes at most."""
+        """The maximum duration of a command."""
 
     def pause(self) -> int:
         return self.rng.randint(0, self.pace_ms)
 
     def ask(self, process: Process, request: AdminRequest) -> str | None:
-        """Have a node do something. Returns its error, if that is the answer."""
+        """Return the node's error, if any. Raises StepFailed if it does not answer."""
         answer = process.admin(request)
         text = answer.text if answer else "no answer"
         self.world.log(f"tool to node {process.number}: {request} -> {text}")
@@ -69,8 +69,8 @@ class Tool:
             raise StepFailed(text)
         return text if answer.is_error else None
 
-    def insist(self, process: Process, request: AdminRequest) -> None:
-        """Have a node do something, and give up if it does not."""
+    def require(self, process: Process, request: AdminRequest) -> None:
+        """Like `ask`, but an error raises StepFailed too."""
         if (error := self.ask(process, request)) is not None:
             raise StepFailed(error)
 
@@ -87,41 +87,44 @@ class Tool:
         """
         source_id, target_id = _id_of(source), _id_of(target)
         for slot in slots:
-            self.insist(target, SetSlotImporting(slot, source_id))
+            self.require(target, SetSlotImporting(slot, source_id))
             yield self.pause()
-            self.insist(source, SetSlotMigrating(slot, target_id))
+            self.require(source, SetSlotMigrating(slot, target_id))
             yield self.pause()
             yield from self.drain(source, target, slot)
-            yield from self.settle(slot, target, [source])
+            yield from self.assign_slot(slot, target, [source])
 
     def _require_agreement(self, slots: Sequence[int]) -> None:
         """Refuse slots that another reshard left open, and a cluster that does not agree about the owners."""
         views = [process.machine.view for process in self.world.processes if process.machine is not None]
-        pictures = {
+        slot_maps = {
             frozenset((node.id, node.slot_bits) for node in view.nodes.values() if node.slot_bits)
             for view in views
             if len(view.nodes) > 1
         }
-        if len(pictures) > 1:
+        if len(slot_maps) > 1:
             raise StepFailed("the nodes do not agree")
         if any(
             slot in marks for view in views for marks in (view.migrating, view.importing) for slot in slots
         ):
             raise StepFailed("a slot is open")
 
-    def settle(self, slot: int, target: Process, others: Sequence[Process]) -> Script[None]:
-        """Give the slot to the target, then tell everybody; who does not know yet hears it from the bus."""
+    def assign_slot(self, slot: int, target: Process, others: Sequence[Process]) -> Script[None]:
+        """Send SETSLOT NODE to the target, then to the other primaries. Gossip reaches the rest."""
         target_id = _id_of(target)
-        self.insist(target, SetSlotNode(slot, target_id))
+        self.require(target, SetSlotNode(slot, target_id))
         yield self.pause()
-        told = [*others, *(process for process in self.world.processes if process not in (target, *others))]
-        for process in told:
+        recipients = [
+            *others,
+            *(process for process in self.world.processes if process not in (target, *others)),
+        ]
+        for process in recipients:
             if process.machine is not None and process.machine.view.myself.is_primary and not process.paused:
                 self.ask(process, SetSlotNode(slot, target_id))
                 yield self.pause()
 
     def drain(
-        self, source: Process, target: Process, slot: int, choose: Choice = keep_sources
+        self, source: Process, target: Process, slot: int, choose: Choice = keep_source
     ) -> Script[None]:
         """Move keys until the source has none of this slot. `choose` decides about keys that both have."""
         attempts = 0
@@ -137,30 +140,29 @@ class Tool:
                     outcome = None
             if outcome is not None:
                 attempts += 1
-                if attempts == MOST_ATTEMPTS:
+                if attempts == MAX_ATTEMPTS:
                     raise StepFailed(f"{outcome} on {key.decode()}")
             yield self.pause()
 
     def migrate(self, source: Process, target: Process, key: bytes, *, replace: bool) -> Script[str | None]:
-        """MIGRATE: the target gets the key, then the source drops it. See
-        `node/server/cluster/migrate.py`."""
-        network, data, life = self.world.network, _answering(source).data, source.life
+        """Copy a key, then delete it at the source, like `node/server/cluster/migrate.py`."""
+        network, data, incarnation = self.world.network, _answering(source).data, source.incarnation
         version = data.get(key)
-        if version is None or key in source.held_keys:
+        if version is None or key in source.keys_in_flight:
             return None
         if not _serves(source, Request((key,), is_write=True, is_migrate=True)):
             return FAILED
-        source.held_keys.add(key)
+        source.keys_in_flight.add(key)
         yield self.pause()
         outcome: str | None = FAILED
         if target.alive and not target.paused and network.is_open(source, target):
             outcome = self._restore(target, key, replace=replace, write=lambda: target.write(key, version))
         yield self.pause()
-        if source.life != life or source.paused or not network.is_open(source, target):
+        if source.incarnation != incarnation or source.paused or not network.is_open(source, target):
             outcome = FAILED
-        if source.life == life and key in source.held_keys:
-            source.held_keys.discard(key)
-            if outcome is None and not source.takes_writes:
+        if source.incarnation == incarnation and key in source.keys_in_flight:
+            source.keys_in_flight.discard(key)
+            if outcome is None and not source.accepts_writes:
                 outcome = FAILED
             if outcome is None:
                 source.write(key, None)
@@ -176,7 +178,7 @@ class Tool:
         self, target: Process, key: bytes, *, replace: bool, write: Callable[[], None]
     ) -> str | None:
         """RESTORE-ASKING at the target."""
-        if not _serves(target, Request((key,), is_write=True, asking=True)) or not target.takes_writes:
+        if not _serves(target, Request((key,), is_write=True, asking=True)) or not target.accepts_writes:
             return FAILED
         if target.data.get(key) is not None and not replace:
             return BUSY

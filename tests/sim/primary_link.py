@@ -1,7 +1,6 @@
-"""A replica's connection to its primary: a first copy that takes time, then the stream, in order.
+"""A model of `node/server/replication/primary_link.py`: a full sync, then the replication stream.
 
-It behaves as `node/server/replication/primary_link.py` does. Until a copy is whole the replica keeps the data
-it had before, be they another shard's.
+A full sync takes time. Until it completes, the replica keeps its old data, even that of another shard.
 """
 
 from __future__ import annotations
@@ -16,33 +15,32 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
 
 
-class Copy:
-    """All keys of a primary at one moment, on their way."""
+class FullSync:
+    """A primary's snapshot in transit."""
 
-    def __init__(self, source: Process, whole_at: int) -> None:
+    def __init__(self, source: Process, completes_at: int) -> None:
         self.source = source
-        self.life = source.life
-        self.keys: dict[int, dict[bytes, Version]] = source.data.picture()
+        self.incarnation = source.incarnation
+        self.keys: dict[int, dict[bytes, Version]] = source.data.snapshot()
         self.open_slots = _open_slots(source)
         self.stream: Stream = source.data.stream
         self.offset = source.data.offset
         self.lineage = source.data.lineage
-        self.whole_at = whole_at
+        self.completes_at = completes_at
 
 
 class PrimaryLink:
-    """From `FollowPrimary` on, until this node follows another or nobody."""
+    """Lasts from `FollowPrimary` until the node is promoted or changes its primary."""
 
     def __init__(self, process: Process, node: str, host: str, rng: Random) -> None:
         self.node = node
         self.host = host
         self.is_connected = False
-        """Whether the stream flows."""
         self.last_seen_ms: int | None = None
-        """When the stream last flowed; None if it never did."""
+        """When the link was last up, or None if it never was."""
         self._process = process
         self._rng = rng
-        self._copy: Copy | None = None
+        self._full_sync: FullSync | None = None
 
     @property
     def source(self) -> Process | None:
@@ -51,22 +49,22 @@ class PrimaryLink:
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether the replication stream flows at this moment."""
-        return self.is_connected and self.source is not None and self._is_fed_by(self.source)
+        """Whether the link is up and the primary is still reachable."""
+        return self.is_connected and self.source is not None and self._can_replicate_from(self.source)
 
-    def go_on(self) -> None:
-        """Take in what has come since the last call."""
+    def poll(self) -> None:
+        """Apply what has arrived since the last call."""
         source = self.source
-        if source is None or not self._is_fed_by(source):
+        if source is None or not self._can_replicate_from(source):
             self.is_connected = False
-            self._copy = None
+            self._full_sync = None
             return
         if not self.is_connected:
             self._synchronize(source)
-        if self.is_connected and self._process.following is self:
+        if self.is_connected and self._process.primary_link is self:
             self._catch_up(source)
 
-    def _is_fed_by(self, source: Process) -> bool:
+    def _can_replicate_from(self, source: Process) -> bool:
         """Whether the source runs, can be reached and has data to give."""
         if source.machine is None or source.paused or source is self._process:
             return False
@@ -74,32 +72,35 @@ class PrimaryLink:
             source, self._process
         ):
             return False
-        return source.following is None or source.following.is_connected
+        return source.primary_link is None or source.primary_link.is_connected
 
     def _synchronize(self, source: Process) -> None:
-        """PSYNC: go on from here if the source has the same past, else copy everything."""
+        """PSYNC: a partial resync if the histories match, otherwise a full sync."""
         data = self._process.data
-        if self._copy is None:
-            if source.data.can_feed(data):
+        if self._full_sync is None:
+            if source.data.can_resync(data):
                 data.stream = source.data.stream
                 self.is_connected = True
                 return
             source.data.count_from_one()
-            longest = self._process.world.options.copy_ms
-            self._copy = Copy(source, self._process.now_ms + self._rng.randint(1, longest))
-        elif self._copy.life != source.life or self._copy.stream is not source.data.stream:
-            self._copy = None
-        elif self._process.now_ms >= self._copy.whole_at:
-            copy, self._copy = self._copy, None
-            data.slots, data.stream, data.offset = copy.keys, copy.stream, copy.offset
-            data.lineages.append(copy.lineage)
+            longest = self._process.world.options.full_sync_ms
+            self._full_sync = FullSync(source, self._process.now_ms + self._rng.randint(1, longest))
+        elif (
+            self._full_sync.incarnation != source.incarnation
+            or self._full_sync.stream is not source.data.stream
+        ):
+            self._full_sync = None
+        elif self._process.now_ms >= self._full_sync.completes_at:
+            sync, self._full_sync = self._full_sync, None
+            data.slots, data.stream, data.offset = sync.keys, sync.stream, sync.offset
+            data.lineages.append(sync.lineage)
             self.is_connected = True
-            self._process.step(copy.open_slots)
+            self._process.step(sync.open_slots)
 
     def _catch_up(self, source: Process) -> None:
         data = self._process.data
         if source.data.stream is not data.stream:
-            self.is_connected = False  # a source that was promoted has its replicas ask again
+            self.is_connected = False  # a promoted source makes its replicas reconnect
             return
         self.last_seen_ms = self._process.now_ms
         for entry in data.stream.between(data.offset, source.data.offset):
@@ -108,12 +109,12 @@ class PrimaryLink:
             else:
                 self._process.step(SlotChangedByPrimary(entry))
             data.offset += 1
-            if self._process.following is not self:
+            if self._process.primary_link is not self:
                 return
 
 
 def _open_slots(source: Process) -> OpenSlotsCopied:
-    """What a copy says of its primary's open slots."""
+    """The open slots that a snapshot of `source` carries."""
     assert source.machine is not None
     view = source.machine.view
     return OpenSlotsCopied(
