@@ -1,4 +1,4 @@
-"""`shoal del-node`: remove a node that has no slots."""
+"""`shoal del-node`: remove a node that has neither slots nor keys."""
 
 from __future__ import annotations
 
@@ -23,6 +23,12 @@ async def run_del_node(seed: Address, credentials: Credentials, printer: Printer
         node = view.find(node_id)
         if node.line.ranges:
             raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
+        if node.line.is_primary and node.keys:
+            # Its peers would drop their marks of open slots, and clients could not reach these keys.
+            raise CliError(
+                f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
+                "reshard. Run `shoal fix`, reshard data away and try again."
+            )
         await _reassign_replicas(cluster, node, printer)
         await _forget(cluster, node.id, printer)
         printer.step("Sending CLUSTER RESET SOFT to the deleted node.")

@@ -240,6 +240,22 @@ def test_a_new_primary_gets_the_functions_the_others_have(cluster: list[str], no
     assert ask(new, "FCALL", "f", 0) == 1
 
 
+def test_the_target_of_an_unfinished_reshard_is_not_removed(cluster: list[str], nodes: Nodes) -> None:
+    source, (target,) = cluster[0], nodes.start(1)
+    assert shoal("add-node", target, source).status == 0
+    with client(target) as connection:
+        eventually(lambda: connection.execute_command("CLUSTER INFO")["cluster_state"] == "ok", "it serves")
+    eventually(lambda: node_id(target) in nodes_text(source), "the source knows the target")
+    ask(source, "SET", "{06S}", "moved")
+    ask(target, "CLUSTER SETSLOT", 0, "IMPORTING", node_id(source))
+    ask(source, "CLUSTER SETSLOT", 0, "MIGRATING", node_id(target))
+    ask(source, "MIGRATE", *target.split(":"), "{06S}", 0, 30_000)
+    refused = shoal("del-node", source, target)
+    assert refused.status == 1
+    assert "still holds keys" in refused.err
+    assert f"[0->-{node_id(target)}]" in nodes_text(source)
+
+
 def test_a_dead_replica_can_be_removed(cluster: list[str], nodes: Nodes) -> None:
     (replica,) = nodes.start(1)
     assert shoal("add-node", replica, cluster[0], "--slave").status == 0

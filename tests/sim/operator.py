@@ -174,7 +174,7 @@ class Operator:
     # The spare node
 
     def _change_spare(self) -> None:
-        """Add the spare node, or take it out if it has no slots.
+        """Add the spare node, or remove it if it has neither slots nor keys, as `shoal del-node` does.
 
         One that was just forgotten cannot come back for a while.
         """
@@ -182,6 +182,8 @@ class Operator:
         if self._moving or spare is None or spare.machine is None or spare.machine.view.myself.slot_count:
             return
         if self._spare_wanted:
+            if spare.is_primary and not spare.data.is_empty():
+                return
             self._spare_wanted = False
             self._forget_spare()
         else:
