@@ -175,6 +175,17 @@ def follow_failover(context: Context, successor: Node, predecessor: Node | None 
             context.persist()
 
 
+def correct_marks_of_replica(context: Context, replica: Node, primary: Node) -> None:
+    """Point the marks that name `replica` to its primary. Runs for every ping of a replica.
+
+    Following a failover once is not enough. The replication stream can bring a mark that names the former
+    primary after the bus has reported the failover, and the shard ids that we know can be out of date.
+    """
+    view = context.view
+    if replica in view.migrating.values() or replica in view.importing.values():
+        follow_failover(context, primary, replica)
+
+
 def drop_stale_marks(context: Context) -> None:
     """On a primary: unmark migrating slots that it does not own and importing slots that it does."""
     view = context.view

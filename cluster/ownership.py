@@ -226,6 +226,8 @@ def receive_role(context: Context, sender: Node, header: Header, shard_id: str |
             open_slots.follow_failover(context, primary)
         context.changed()
         context.persist()
+    if primary is not None and primary.is_primary:
+        open_slots.correct_marks_of_replica(context, sender, primary)
 
 
 def _record_promotion(

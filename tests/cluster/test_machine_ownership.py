@@ -369,3 +369,10 @@ def test_a_replica_that_was_reset_does_not_keep_its_primarys_epoch() -> None:
     stage.receive(D, stage.ping(D))
     stage.receive(D, stage.ping(D, replica_of=None, config_epoch=0, slots=slots_to_bitmap([])))
     assert stage.view.nodes[D].config_epoch == 0
+
+
+def test_a_late_mark_that_names_a_replica_moves_to_its_primary() -> None:
+    stage = Stage(E, (*STANDARD[:3], member(D, A), member(E, B)))
+    stage.step(ev.SlotChangedByPrimary(ev.SetSlotMigrating(5461, D)))
+    stage.receive(D, stage.ping(D))
+    assert stage.view.migrating[5461].id == A

@@ -15,7 +15,7 @@ from tests.sim.world import World
 
 REPOSITORY = Path(__file__).parents[2]
 MAX_SEEDS = 300
-COUNTEREXAMPLES = (796, 927)
+COUNTEREXAMPLES = (607, 796, 927)
 """Seeds that have found a bug and lie beyond those that `python -m tests` runs."""
 
 

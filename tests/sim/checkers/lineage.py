@@ -51,6 +51,8 @@ class MigrationsFollowTheData(Checker):
         for slot, ip in targets.items():
             if before.get(slot, ip) != ip:
                 former, target = world.process_at(before[slot]), world.process_at(ip)
+                if former.primary_id == step.machine.view.migrating[slot].id:
+                    continue  # it joined that shard, which a node with imported keys does not do
                 if target.is_primary and target.data.lineage not in former.data.lineages:
                     raise Violation(f"slot {slot} now migrates to node {target.number}, which lacks its keys")
         if targets and process.is_primary:
