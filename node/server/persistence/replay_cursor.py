@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
@@ -29,7 +30,9 @@ class ReplayCursor:
     ) -> None:
         self._keyspace, self._gates, self._replay = context.keyspace, context.gates, replay
         self._on_script_end = on_script_end
-        self.session = replay.new_session(session_id, address, self._script_ended)
+        # A replica makes a cursor per connection attempt. In a cycle with its session, each would leak.
+        cursor = weakref.proxy(self)
+        self.session = replay.new_session(session_id, address, lambda reply: cursor._script_ended(reply))
         self.is_suspended = False
         self.position = 0
         """The end of the last command that was passed to `run`."""
