@@ -60,11 +60,19 @@ class Keyspace(KeyspaceState):
                     database.replace_access_table(group, converted)
 
     def empty_copy(self) -> Keyspace:
-        """Return an empty keyspace like this one, to load data for `adopt` or `merge`."""
+        """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
         copy = Keyspace(len(self.databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
         copy.set_lfu(self.lfu_settings)
         return copy
+
+    def close(self) -> None:
+        """Let a temporary keyspace be freed. It must not be used afterwards.
+
+        It forms cycles with its databases and its clock, and the node's garbage collector skips old objects.
+        """
+        self.databases.clear()
+        del self.unix_us
 
     def flush(self) -> int:
         """Drop every key of every database; returns how many."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import closing
 from pathlib import Path
 
 from shoal.cluster.messages import NodeFlag
@@ -155,12 +156,12 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
 
 def _merge_rdb(server: Server, path: Path, *, replace: bool) -> None:
     """Add the file's contents to the dataset, all or nothing."""
-    loaded = server.keyspace.empty_twin()
-    loader = RdbLoader(loaded, verify_checksum=server.config.rdbchecksum)
-    loader.feed(path.read_bytes())
-    if not loader.reader.finished:
-        raise RdbError("the file is cut short")
-    if not replace and server.keyspace.shares_keys_with(loaded):
-        raise RdbError("a key of it is there already")
-    server.scripts.functions.restore(loaded.functions, flush=False, replace=replace)
-    server.keyspace.merge(loaded)
+    with closing(server.keyspace.empty_copy()) as loaded:
+        loader = RdbLoader(loaded, verify_checksum=server.config.rdbchecksum)
+        loader.feed(path.read_bytes())
+        if not loader.reader.finished:
+            raise RdbError("the file is cut short")
+        if not replace and server.keyspace.shares_keys_with(loaded):
+            raise RdbError("a key of it is there already")
+        server.scripts.functions.restore(loaded.functions, flush=False, replace=replace)
+        server.keyspace.merge(loaded)

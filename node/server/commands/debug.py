@@ -210,6 +210,7 @@ def _reload(session: ServerSession, *options: bytes) -> Reply:
     RdbLoader(fresh).apply(RdbReader().feed(writer.take()))
     keyspace.flush()
     keyspace.merge(fresh)
+    fresh.close()
     session.propagated = []
     return OK
 

@@ -77,9 +77,10 @@ class FullSyncReceiver:
         context, auxiliary = self._context, self.loader.auxiliary
         if not self.loader.reader.finished:
             raise RdbError("it ends too early")
-        self.close()
+        self._open_gates()
         self._psync_server.disconnect_replicas()
         context.keyspace.adopt(self._keyspace)
+        self._keyspace.close()
         if context.config.appendonly:
             self._aof.suspend()
             context.effects.append(RestartAof())
@@ -91,7 +92,11 @@ class FullSyncReceiver:
         return index if index < len(context.keyspace.databases) else 0
 
     def close(self) -> None:
-        """Reopen the gates."""
+        """Discard what has been loaded."""
+        self._keyspace.close()
+        self._open_gates()
+
+    def _open_gates(self) -> None:
         self._context.gates.async_loading = False
         if self.blocks_clients:
             self.blocks_clients = False
