@@ -66,7 +66,10 @@ class NetworkDirectives:
     enable_protected_configs = Choice("no", ("no", "yes", "local"), mutable=False)
     enable_debug_command = Choice("no", ("no", "yes", "local"), mutable=False)
     enable_module_command = Choice(
-        "no", ("no", "yes", "local"), mutable=False, effect="none: there are no modules to load"
+        "no",
+        ("no", "yes", "local"),
+        mutable=False,
+        effect="differs: MODULE LOAD is permitted, but always fails",
     )
 
     tls_port = Integer(0, 0, 65535, effect=NO_TLS)

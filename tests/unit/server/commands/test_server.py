@@ -21,6 +21,11 @@ def test_module_load_needs_permission_and_always_fails() -> None:
     assert client("MODULE", "UNLOAD", "x") == "ERR Error unloading module: no such module with that name"
 
 
+def test_enable_module_command_is_not_reported_as_having_no_effect() -> None:
+    config = World(enable_module_command="yes", io_threads=2).server.config
+    assert [name for name, _ in config.without_effect()] == ["io-threads"]
+
+
 def test_memory_usage_grows_with_what_a_key_holds() -> None:
     client = World().client()
     client("SET", "small", "x")
