@@ -18,6 +18,7 @@ Line = tuple[str, list[str]]
 """A client's name and its command. The name `wait` pauses for the given milliseconds, or for WAIT_MS."""
 
 WAIT_MS = 5
+INVALIDATE = b">2\r\n$10\r\ninvalidate\r\n"
 
 
 def parse(script: str) -> list[Line]:
@@ -37,6 +38,11 @@ def without_ids(data: bytes, ids: dict[str, int]) -> bytes:
     for name, number in ids.items():
         data = data.replace(b":%d\r\n" % number, b":@%b\r\n" % name.encode())
     return data
+
+
+def with_resp3_nulls(data: bytes) -> bytes:
+    """Hide a known difference: after a flush, Redis pushes a RESP2 null on behalf of a RESP2 client."""
+    return data.replace(INVALIDATE + b"$-1\r\n", INVALIDATE + b"_\r\n")
 
 
 class OurClients:
@@ -137,7 +143,7 @@ def check_same(
                 else:
                     clients.send(sender, argv)
             for name in names:
-                mine, real = ours.received(name), theirs.received(name)
+                mine, real = ours.received(name), with_resp3_nulls(theirs.received(name))
                 if show_ids:
                     mine, real = without_ids(mine, ours.ids), without_ids(real, theirs.ids)
                 assert mine == real, (line, name)

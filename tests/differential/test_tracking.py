@@ -102,6 +102,11 @@ SCRIPTS = {
         a GET k
         b SET k 1
     """,
+    "a redirected flush": """
+        a CLIENT TRACKING on REDIRECT @c
+        b FLUSHALL ASYNC
+        a FLUSHALL ASYNC
+    """,
     "redirected to nobody": """
         a CLIENT TRACKING on REDIRECT @c
         a GET k
