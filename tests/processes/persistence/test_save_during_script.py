@@ -9,7 +9,7 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from tests.patience import DEADLINE_SECONDS
-from tests.processes.nodes import HOST, running_node
+from tests.processes.nodes import HOST, Node, running_node, wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -17,33 +17,27 @@ SCRIPT = b"redis.call('SET','first',1) for i=1,5e6 do end redis.call('SET','seco
 """Exceeds the busy threshold of 10 ms, so it is suspended between its two writes."""
 
 
-ATTEMPTS = 10
-
-
 def test_save_just_before_a_slow_script_holds_all_of_it_or_nothing(tmp_path: Path) -> None:
-    """Both commands are sent during DEBUG SLEEP, so that one turn reads them. Otherwise SAVE runs first.
-
-    If the script overtakes SAVE, SAVE gets BUSY and the test tries again.
-    """
-    with running_node(tmp_path, "--enable-debug-command", "yes", "--busy-reply-threshold", "10") as node:
-        assert any(save_before_script(node.port) for _ in range(ATTEMPTS))
+    """One push wakes both clients in order, so the script starts after SAVE but before its snapshot."""
+    with (
+        running_node(tmp_path, "--enable-debug-command", "yes", "--busy-reply-threshold", "10") as node,
+        socket.create_connection((HOST, node.port), timeout=DEADLINE_SECONDS) as saver,
+        socket.create_connection((HOST, node.port), timeout=DEADLINE_SECONDS) as runner,
+    ):
+        send_behind_blpop(node, saver, b"SAVE")
+        send_behind_blpop(node, runner, b"EVAL", SCRIPT, b"0")
+        node.ask("RPUSH", "start", "x", "x")
+        popped = encode_command((b"start", b"x"))
+        for client, reply in ((saver, b"+OK\r\n"), (runner, b"$-1\r\n")):
+            with client.makefile("rb") as replies:
+                assert replies.read(len(popped)) == popped
+                assert replies.readline() == reply
         node.ask("DEBUG", "RELOAD", "NOSAVE")
         assert node.ask("EXISTS", "first", "second") in (0, 2)
 
 
-def save_before_script(port: int) -> bool:
-    """Send SAVE, then the script. Returns whether the node ran them in that order."""
-    clients = [socket.create_connection((HOST, port), timeout=DEADLINE_SECONDS) for _ in range(3)]
-    holder, saver, runner = clients
-    for client in clients:
-        client.sendall(encode_command((b"PING",)))
-        assert client.recv(100) == b"+PONG\r\n"
-    holder.sendall(encode_command((b"DEBUG", b"SLEEP", b"1")))
-    saver.sendall(encode_command((b"SAVE",)))
-    runner.sendall(encode_command((b"EVAL", SCRIPT, b"0")))
-    answers = [client.recv(200) for client in clients]
-    for client in clients:
-        client.close()
-    assert answers[2] == b"$-1\r\n"
-    assert all(answer == b"+OK\r\n" or answer.startswith(b"-BUSY") for answer in answers[:2])
-    return answers[1] == b"+OK\r\n"
+def send_behind_blpop(node: Node, client: socket.socket, *argv: bytes) -> None:
+    """Send a command that runs once the list `start` has an element for this client."""
+    before = node.info("clients")["blocked_clients"]
+    client.sendall(encode_command((b"BLPOP", b"start", b"0")) + encode_command(argv))
+    wait_until(lambda: node.info("clients")["blocked_clients"] != before, "the client blocks")

@@ -328,8 +328,9 @@ def test_a_rejected_connection_is_counted(tmp_path: Path) -> None:
         assert client.recv(100) == b"+OK\r\n"
         with socket.create_connection((HOST, node.port)) as refused:  # a command could meet a closed socket
             assert refused.recv(100) == b"-ERR max number of clients reached\r\n"
-        client.sendall(b"INFO stats\r\n")
-        assert b"rejected_connections:1\r\n" in client.recv(65536)
+        client.sendall(b"CONFIG SET maxclients 100\r\n")
+        assert client.recv(100) == b"+OK\r\n"
+        assert node.info("stats")["rejected_connections"] == "1"
 
 
 # --- the end -----------------------------------------------------------------------------------------
