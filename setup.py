@@ -1,20 +1,22 @@
-"""Tells setuptools where the packages are; everything else stands in pyproject.toml.
+"""Locates the packages for setuptools. All other settings are in pyproject.toml.
 
-`src/shoal` holds a symbolic link to each top-level folder. An archive of the source in ZIP format may turn
-these links into text files. The folders are then named one by one, and the build needs no link.
+`src/shoal` has a symbolic link to each top-level package. A ZIP archive may turn these links into text files.
+In that case, the build maps each package to its directory explicitly.
 """
 
 from pathlib import Path
 
 from setuptools import find_packages, setup
 
-FOLDERS = ("cli", "cluster", "node")
+DIRECTORIES = ("cli", "cluster", "node")
 
-if all(Path("src", "shoal", folder).is_dir() for folder in FOLDERS):
+if all(Path("src", "shoal", directory).is_dir() for directory in DIRECTORIES):
     setup(package_dir={"": "src"}, packages=find_packages("src"))
 else:
-    inner = find_packages(include=[pattern for folder in FOLDERS for pattern in (folder, f"{folder}.*")])
+    inner = find_packages(
+        include=[pattern for directory in DIRECTORIES for pattern in (directory, f"{directory}.*")]
+    )
     setup(
-        package_dir={"shoal": "src/shoal", **{f"shoal.{folder}": folder for folder in FOLDERS}},
+        package_dir={"shoal": "src/shoal", **{f"shoal.{directory}": directory for directory in DIRECTORIES}},
         packages=["shoal", *(f"shoal.{package}" for package in inner)],
     )

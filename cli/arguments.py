@@ -21,11 +21,11 @@ from shoal.cli.console.argument_values import (
     slot_amount,
     weight,
 )
-from shoal.cli.console.command_parser import CommandParser
+from shoal.cli.console.command_parser import SubcommandParser
 
 
-def build_parser() -> CommandParser:
-    parser = CommandParser(
+def build_parser() -> SubcommandParser:
+    parser = SubcommandParser(
         prog="shoal",
         description="Start a cluster on this machine, or manage any Redis-compatible cluster.",
         epilog="Each command has its own help with examples: shoal reshard --help",
@@ -142,7 +142,7 @@ def _add_inspecting_commands(commands: argparse._SubParsersAction[argparse.Argum
     _option(call, "only-replicas", "only-slaves", action="store_true", help="leave primaries out")
     _seed(call, alone=False)
     call.add_argument(
-        "words", nargs=argparse.REMAINDER, metavar="COMMAND", help="the command and its arguments"
+        "argv", nargs=argparse.REMAINDER, metavar="COMMAND", help="the command and its arguments"
     )
 
 

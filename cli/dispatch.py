@@ -159,18 +159,18 @@ def _bind_file_check(options: Namespace, printer: Printer) -> Work:
 
 
 def _bind_call(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-    words: list[str] = options.words
+    argv: list[str] = options.argv
     # redis-cli also accepts these flags after the command, and no command has such arguments.
-    while words and words[-1] in _CALL_FLAGS:
-        setattr(options, _CALL_FLAGS[words.pop()], True)
-    if not words:
+    while argv and argv[-1] in _CALL_FLAGS:
+        setattr(options, _CALL_FLAGS[argv.pop()], True)
+    if not argv:
         raise CliError("no command to send; write it after the address: shoal call HOST:PORT DBSIZE")
     return partial(
         call.run_call,
         options.seed,
         credentials,
         printer,
-        words,
+        argv,
         only_primaries=options.only_primaries,
         only_replicas=options.only_replicas,
     )

@@ -21,7 +21,7 @@ from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
     Event,
-    Function,
+    FunctionLibrary,
     RdbEntry,
     RdbReader,
     ShortStrings,
@@ -72,7 +72,7 @@ class SnapshotReport:
             self.types["string"] += len(event.values)
         elif isinstance(event, Auxiliary):
             self.auxiliary[_text(event.name)] = _text(event.value)
-        elif isinstance(event, Function):
+        elif isinstance(event, FunctionLibrary):
             self.functions += 1
         elif isinstance(event, EmptyKey) and not self.error:
             self.error = f"the key '{_text(event.key)}' holds a container without elements"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from random import Random
 
-from shoal.cluster.effects import Effect, Level, Note, PersistConfig, Send
+from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.messages import (
     Fail,
     FailoverAuthAck,
@@ -156,7 +156,7 @@ class Context:
         self.effects.append(effect)
 
     def log(self, level: Level, text: str) -> None:
-        self.effects.append(Note(level, text))
+        self.effects.append(LogLine(level, text))
 
     def persist(self, *, fsync: bool = False) -> None:
         """Request a save of nodes.conf in this step.

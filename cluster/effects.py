@@ -129,7 +129,7 @@ class Level(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class LogLine:
     """Write a line to the log."""
 
     level: Level
@@ -151,5 +151,5 @@ Effect = (
     | TopologyChanged
     | DeliverPublish
     | AnswerAdmin
-    | Note
+    | LogLine
 )

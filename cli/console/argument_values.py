@@ -47,7 +47,7 @@ def ranges(text: str) -> Sequence[tuple[int, int]]:
     """Single slots and inclusive ranges, such as `0-99,200`."""
     ranges: list[tuple[int, int]] = []
     for part in text.split(","):
-        first, dash, last = (word.strip() for word in part.partition("-"))
+        first, dash, last = (arg.strip() for arg in part.partition("-"))
         start = integer(first, 0, SLOT_COUNT - 1)
         end = integer(last, start, SLOT_COUNT - 1) if dash else start
         ranges.append((start, end))
@@ -89,13 +89,13 @@ class SeedAction(argparse.Action):
         values: str | Sequence[object] | None,
         option_string: str | None = None,
     ) -> None:
-        words = [values] if isinstance(values, str) else [str(word) for word in values or ()]
-        if len(words) == 2 and words[1].isdecimal() and _is_bare_host(words[0]):
-            words = [":".join(words)]
+        args = [values] if isinstance(values, str) else [str(arg) for arg in values or ()]
+        if len(args) == 2 and args[1].isdecimal() and _is_bare_host(args[0]):
+            args = [":".join(args)]
         addresses: list[Address] = []
-        for word in words:
+        for arg in args:
             try:
-                seeds = parse_seeds(word)
+                seeds = parse_seeds(arg)
             except ValueError as problem:
                 parser.error(str(problem))
             addresses += seeds.addresses

@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from typing import NoReturn
 
 
-class CommandParser(argparse.ArgumentParser):
+class SubcommandParser(argparse.ArgumentParser):
     """A parser whose first argument is the name of a command."""
 
     def __init__(self, *, prog: str, description: str, epilog: str) -> None:
@@ -27,13 +27,13 @@ class CommandParser(argparse.ArgumentParser):
 
     def parse(self, arguments: Sequence[str] | None = None) -> argparse.Namespace:
         """Parse the arguments. Exits with status 2 if they are invalid."""
-        words = list(sys.argv[1:] if arguments is None else arguments)
-        if not words:
+        args = list(sys.argv[1:] if arguments is None else arguments)
+        if not args:
             self.print_help(sys.stderr)
             self.exit(2)
-        if not words[0].startswith("-"):
-            self.find(words[0])
-        options, unknown = self.parse_known_args(words)
+        if not args[0].startswith("-"):
+            self.find(args[0])
+        options, unknown = self.parse_known_args(args)
         if unknown:
             self._refuse(self._known[options.command], unknown)
         return options
@@ -52,7 +52,7 @@ class CommandParser(argparse.ArgumentParser):
         command.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion}")
 
 
-def _suggest(word: str, known: Iterable[str]) -> str:
+def _suggest(arg: str, known: Iterable[str]) -> str:
     """Return a "did you mean" suffix with the closest match, or an empty string."""
-    similar = get_close_matches(word, list(known), n=1)
+    similar = get_close_matches(arg, list(known), n=1)
     return f"; did you mean {similar[0]}?" if similar else ""

@@ -14,7 +14,7 @@ from shoal.node.persistence.rdb_reader import (
     Auxiliary,
     EmptyKey,
     Event,
-    Function,
+    FunctionLibrary,
     RdbEntry,
     RdbReader,
     ShortStrings,
@@ -57,7 +57,7 @@ class RdbLoader:
                 self._add(event)
             elif type(event) is Auxiliary:
                 self.auxiliary[event.name] = event.value
-            elif type(event) is Function:
+            elif type(event) is FunctionLibrary:
                 self._keyspace.functions += (event.code,)
             elif type(event) is EmptyKey:
                 self.empty_keys.append(event.key)

@@ -53,7 +53,7 @@ class Auxiliary:
 
 
 @dataclass(frozen=True, slots=True)
-class Function:
+class FunctionLibrary:
     """The source code of one function library."""
 
     code: bytes
@@ -76,7 +76,7 @@ class EmptyKey:
     key: bytes
 
 
-Event: TypeAlias = RdbEntry | ShortStrings | Auxiliary | Function | ExpectedSize | EmptyKey
+Event: TypeAlias = RdbEntry | ShortStrings | Auxiliary | FunctionLibrary | ExpectedSize | EmptyKey
 
 
 class RdbReader:
@@ -239,7 +239,7 @@ class RdbReader:
         elif opcode == rdb.AUX:
             self._events.append(Auxiliary(source.string(), source.string()))
         elif opcode == rdb.FUNCTION2:
-            self._events.append(Function(source.string()))
+            self._events.append(FunctionLibrary(source.string()))
         elif opcode == rdb.MODULE_AUX:
             for _ in range(3):
                 source.length()

@@ -26,7 +26,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.runtime.host import RealHost
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
-from shoal.node.runtime.node import Node
+from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process import plug_ins, systemd, title
 from shoal.node.runtime.process.clock import unix_ms, unix_us
 from shoal.node.runtime.process.crash_report import CrashReport
@@ -109,7 +109,7 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     title.set_title(config)
     tune_collector()
     append_only = AppendOnlyFile(server, log, disk)
-    node = Node(server, log, nodes_file, append_only)
+    node = NodeRuntime(server, log, nodes_file, append_only)
     status = 1
     try:
         status = trio.run(partial(node.run, sockets, saved), strict_exception_groups=True)

@@ -14,7 +14,7 @@ from functools import partial
 
 import trio
 
-from shoal.cluster.effects import CloseLink, Connect, Note, PersistConfig, Send
+from shoal.cluster.effects import CloseLink, Connect, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks
@@ -70,7 +70,7 @@ from shoal.node.server.session import Session
 CRON_SECONDS = 0.1
 
 
-class Node:
+class NodeRuntime:
     """Owns the tasks of one server process."""
 
     reactor: Reactor
@@ -183,7 +183,7 @@ class Node:
         match effect:
             case Send():
                 self.bus.send(effect)
-            case Note(level, text):
+            case LogLine(level, text):
                 self.log.write(level, text)
             case PersistConfig(fsync):
                 assert self.config_saves is not None

@@ -88,10 +88,10 @@ class Debugger(Protocol):
     def next_request(self) -> DebugRequest | None:
         """Return the next request, or None to resume. May suspend the script while it waits."""
 
-    def note(self, text: bytes) -> None:
+    def print_line(self, text: bytes) -> None:
         """Output the result of a request."""
 
-    def note_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
+    def print_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
         """Output one frame of a stack trace."""
 
     def say(self, text: bytes) -> None:
@@ -170,8 +170,8 @@ class Interpreter:
                 b"is_debugged": lambda: caller.debugger is not None,
                 b"debug_stops": lambda line: self._debugger.stops_at(int(line)),
                 b"debug_next": lambda: self._debugger.next_request(),
-                b"debug_note": lambda text: self._debugger.note(text),
-                b"debug_frame": self._note_frame,
+                b"debug_print": lambda text: self._debugger.print_line(text),
+                b"debug_frame": self._print_frame,
                 b"debug_say": self._say,
                 b"debug_break": self._stop_soon,
                 **numeric_tools(),
@@ -250,8 +250,8 @@ class Interpreter:
         assert debugger is not None
         return debugger
 
-    def _note_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
-        self._debugger.note_frame(is_innermost, name, int(line))
+    def _print_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
+        self._debugger.print_frame(is_innermost, name, int(line))
 
     def _say(self, text: bytes) -> None:
         if self._caller.debugger is not None:

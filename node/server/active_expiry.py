@@ -52,4 +52,4 @@ class ActiveExpiry:
             if hashes.count and expire_due_fields(database, EXPIRED_KEYS_PER_TURN) >= EXPIRED_KEYS_PER_TURN:
                 self.next_ms = steady_ms
         self._propagation.propagate_each()
-        self._timer.note_spike("expire-cycle", began_ns)
+        self._timer.record_spike("expire-cycle", began_ns)

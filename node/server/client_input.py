@@ -93,7 +93,7 @@ class ClientInput:
                 length = size if parser.at_boundary else size + parser.buffered
                 commands = parser.feed(data)
                 if length >= large_bytes:
-                    self._command_logs.note_requests(session, commands)
+                    self._command_logs.record_requests(session, commands)
                 if not parser.at_boundary:
                     self._eviction.kept_bytes += size
                 if (
@@ -159,7 +159,7 @@ class ClientInput:
             length = len(part) + session.parser.buffered
             commands = session.parser.feed(part)
             if length >= self._command_logs.request_bytes:
-                self._command_logs.note_requests(session, commands)
+                self._command_logs.record_requests(session, commands)
             pending.extend(commands)
         share = [pending.popleft() for _ in range(min(COMMANDS_PER_CLIENT_PER_TURN, len(pending)))]
         self._dispatcher.execute_all([(session, share)])

@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from random import Random
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.machine import ClusterMachine
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
@@ -51,7 +51,7 @@ class ServerContext:
         """The clients to close once their output is sent."""
 
     def log(self, level: Level, text: str) -> None:
-        self.effects.append(Note(level, text))
+        self.effects.append(LogLine(level, text))
 
     def new_session_id(self) -> int:
         self.last_session_id += 1

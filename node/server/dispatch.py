@@ -192,7 +192,7 @@ class Dispatcher:
         Every large reply stops its client, so this is where the fast path logs one.
         """
         if was_plain and session.out:
-            self._runner.replies.command_logs.note_reply(session, argv, len(session.out[-1]))
+            self._runner.replies.command_logs.record_reply(session, argv, len(session.out[-1]))
         session.out_bytes = unsent
         session.pending.extendleft(reversed([*left]))
         if not session.closing:

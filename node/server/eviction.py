@@ -171,7 +171,7 @@ class Eviction:
                 self.is_evicting = self._headroom < 0
                 break
         self._propagation.propagate_each()
-        self._timer.note_spike("eviction-cycle", began_ns)
+        self._timer.record_spike("eviction-cycle", began_ns)
 
     def _evict_key(self, database: Database, key: bytes) -> int:
         """Evict a key and return its estimated size."""

@@ -158,7 +158,7 @@ class CommandRunner:
         if not is_resumed:
             entry.histogram_ns[elapsed_ns.bit_length()] += 1
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
-            timer.note_slow(session, entry, list(argv), elapsed_ns // 1000)
+            timer.record_slow(session, entry, list(argv), elapsed_ns // 1000)
         return now_ns
 
     def finish(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:

@@ -64,11 +64,11 @@ class ServerSession(Session):
         """See `Call`. Earlier replies of the same transaction count only once EXEC has finished."""
         return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
 
-    def may_read_every_key(self, *words: bytes) -> bool:
+    def may_read_every_key(self, *args: bytes) -> bool:
         if not self.restricted:
             return True
-        spec = find(list(words))
-        return spec is not None and self.server.acl.may_read_every_key(self.user, spec, words)
+        spec = find(list(args))
+        return spec is not None and self.server.acl.may_read_every_key(self.user, spec, args)
 
     def wait_for_keys(self, wait: KeyWait) -> Reply:
         if self.in_exec or self.is_primary_link:

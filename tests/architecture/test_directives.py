@@ -18,4 +18,4 @@ def test_every_directive_is_read_somewhere_or_says_why_it_has_no_effect() -> Non
         *(name.replace("-", "_") for name in re.findall(r'"([\w-]+)"', source)),
         *(directive.attribute for directive in DIRECTIVES.values() if directive.cluster_field),
     }
-    assert {p.name for p in DIRECTIVES.values() if p.attribute not in read and not p.effect} == set()
+    assert {p.name for p in DIRECTIVES.values() if p.attribute not in read and not p.caveat} == set()

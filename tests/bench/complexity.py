@@ -69,16 +69,16 @@ class Dataset:
     def expand(self, line: str) -> list[bytes]:
         """Split a command into arguments and fill in its placeholders."""
         argv: list[str] = []
-        for word in line.split():
-            if word in _EXPANSIONS:
-                argv += _EXPANSIONS[word](self.size)
+        for arg in line.split():
+            if arg in _EXPANSIONS:
+                argv += _EXPANSIONS[arg](self.size)
             else:
                 argv.append(
-                    word.format(
+                    arg.format(
                         half=self.size // 2, last=self.size - 1, count=self.size, i=next(self._numbers)
                     )
                 )
-        return [word.encode() for word in argv]
+        return [arg.encode() for arg in argv]
 
     def run(self, line: str) -> float:
         """Run a command and return its CPU time in seconds. Raises RuntimeError if it fails or blocks."""
@@ -112,11 +112,11 @@ class Dataset:
 
 _EXPANSIONS = {
     "{all}": lambda size: [str(n) for n in range(size)],
-    "{words}": lambda size: [f"w:{n}" for n in range(size)],
-    "{pairs}": lambda size: [word for n in range(size) for word in (str(n), f"w:{n}")],
-    "{zeros}": lambda size: [word for n in range(size) for word in ("0", f"w:{n:06}")],
-    "{fields}": lambda size: [word for n in range(size) for word in (f"f:{n}", "v")],
-    "{keys}": lambda size: [word for n in range(size) for word in (f"key:{n}", "v")],
+    "{members}": lambda size: [f"w:{n}" for n in range(size)],
+    "{pairs}": lambda size: [arg for n in range(size) for arg in (str(n), f"w:{n}")],
+    "{zeros}": lambda size: [arg for n in range(size) for arg in ("0", f"w:{n:06}")],
+    "{fields}": lambda size: [arg for n in range(size) for arg in (f"f:{n}", "v")],
+    "{keys}": lambda size: [arg for n in range(size) for arg in (f"key:{n}", "v")],
     "{ids}": lambda size: [f"{n}-1" for n in range(1, size + 1)],
     "{bytes}": lambda size: ["\x55" * size],
     "{text}": lambda size: ["a" * size],
@@ -126,7 +126,7 @@ _EXPANSIONS = {
     "{escapes}": lambda size: ["*" + "\\a" * (size // 2) + "b*"],
     "{~classes}": lambda size: ["~*" + "[^b]" * (size // 2) + "*c"],
     "{places}": lambda size: [
-        word for n in range(size) for word in (f"{14 + n % 100 / 100}", f"{36 + n // 100 / 400}", f"w:{n}")
+        arg for n in range(size) for arg in (f"{14 + n % 100 / 100}", f"{36 + n // 100 / 400}", f"w:{n}")
     ],
 }
 

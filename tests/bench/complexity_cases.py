@@ -14,8 +14,8 @@ DATASET = (
     "MSET {keys}",
     "RPUSH list {all}",
     "RPUSH numbers {all}",
-    "SADD set {words}",
-    "SADD set2 {words}",
+    "SADD set {members}",
+    "SADD set2 {members}",
     "HSET hash {fields}",
     "ZADD zset {pairs}",
     "ZADD zset2 {pairs}",
@@ -98,25 +98,25 @@ COPY list tmp REPLACE => LTRIM tmp {half} {half}; LINDEX list {half}; LSET list 
 COPY list tmp REPLACE => LINSERT tmp BEFORE {half} x; COPY list tmp REPLACE => LREM tmp 0 {half}
 LPOS list {last}; SRANDMEMBER set {half}; SRANDMEMBER set -{half}; SUNION set set2; SINTER set set2
 SDIFF set set2; SINTERCARD 2 set set2; SUNIONSTORE tmp set set2; SINTERSTORE tmp set set2
-SDIFFSTORE tmp set set2; SMEMBERS set; DEL tmp => SADD tmp {all}; COPY set tmp REPLACE => SREM tmp {words}
-COPY set tmp REPLACE => SPOP tmp {half}; SMISMEMBER set {words}; SSCAN set 0 COUNT {half}
+SDIFFSTORE tmp set set2; SMEMBERS set; DEL tmp => SADD tmp {all}; COPY set tmp REPLACE => SREM tmp {members}
+COPY set tmp REPLACE => SPOP tmp {half}; SMISMEMBER set {members}; SSCAN set 0 COUNT {half}
 HRANDFIELD hash {half}; HRANDFIELD hash -{half}; HSCAN hash 0 COUNT {half}; DEL tmp => HSET tmp {fields}
-COPY hash tmp REPLACE => HDEL tmp {words}; HMGET hash {words}; HGETALL hash; HKEYS hash; HVALS hash
-COPY hash tmp REPLACE => HEXPIRE tmp 1000 FIELDS {count} {words}; HTTL hash FIELDS {count} {words}
+COPY hash tmp REPLACE => HDEL tmp {members}; HMGET hash {members}; HGETALL hash; HKEYS hash; HVALS hash
+COPY hash tmp REPLACE => HEXPIRE tmp 1000 FIELDS {count} {members}; HTTL hash FIELDS {count} {members}
 ZPOPMIN tmp; COPY zset tmp REPLACE => ZPOPMIN tmp {half}; COPY zset tmp REPLACE => ZPOPMAX tmp {half}
-ZRANDMEMBER zset {half}; ZSCAN zset 0 COUNT {half}; DEL tmp => ZADD tmp {pairs}; ZMSCORE zset {words}
-COPY zset tmp REPLACE => ZREM tmp {words}; ZUNION 2 zset zset2; ZINTER 2 zset zset2; ZDIFF 2 zset zset2
+ZRANDMEMBER zset {half}; ZSCAN zset 0 COUNT {half}; DEL tmp => ZADD tmp {pairs}; ZMSCORE zset {members}
+COPY zset tmp REPLACE => ZREM tmp {members}; ZUNION 2 zset zset2; ZINTER 2 zset zset2; ZDIFF 2 zset zset2
 ZINTERCARD 2 zset zset2; ZUNIONSTORE tmp 2 zset zset2; ZINTERSTORE tmp 2 zset zset2
 ZDIFFSTORE tmp 2 zset zset2; COPY zset tmp REPLACE => ZREMRANGEBYRANK tmp 0 {half}
 COPY zset tmp REPLACE => ZREMRANGEBYSCORE tmp 0 {half}; COPY equal tmp REPLACE => ZREMRANGEBYLEX tmp - +
 ZRANGE zset 0 -1; ZREVRANGE zset 0 -1 WITHSCORES; ZRANGEBYSCORE zset -inf +inf
 ZREVRANGEBYSCORE zset +inf -inf; ZRANGEBYLEX equal - +; ZREVRANGEBYLEX equal + -
-ZRANGESTORE tmp zset 0 -1; ZRANGEBYSCORE zset -inf +inf LIMIT {half} 5; EXISTS {words}; KEYS *
+ZRANGESTORE tmp zset 0 -1; ZRANGEBYSCORE zset -inf +inf LIMIT {half} 5; EXISTS {members}; KEYS *
 KEYS key:1*; SCAN 0 COUNT {half}; COPY list tmp REPLACE; COPY zset tmp REPLACE; SORT numbers
 SORT_RO numbers; SORT numbers BY nosort; SORT numbers LIMIT 0 5; COPY list tmp REPLACE => DEL tmp
 GEOSEARCH geo FROMLONLAT 15 37 BYRADIUS 500 km; GEOSEARCHSTORE tmp geo FROMLONLAT 15 37 BYBOX 900 900 km
 GEORADIUS geo 15 37 500 km; GEORADIUS_RO geo 15 37 500 km; GEORADIUSBYMEMBER geo w:0 500 km
-GEORADIUSBYMEMBER_RO geo w:0 500 km; GEOPOS geo {words}; GEOHASH geo {words}
+GEORADIUSBYMEMBER_RO geo w:0 500 km; GEOPOS geo {members}; GEOHASH geo {members}
 DEL tmp => GEOADD tmp {places}; DEL tmp => PFADD tmp {all}; XRANGE stream - +; XREVRANGE stream + -
 XREAD STREAMS stream 0; COPY stream tmp REPLACE => XTRIM tmp MAXLEN 1; XPENDING stream group - + {half}
 XREADGROUP GROUP group consumer STREAMS stream 0; XINFO STREAM stream FULL COUNT {half}

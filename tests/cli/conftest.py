@@ -148,7 +148,7 @@ class Nodes:
         return _answers(port)
 
     def _end(self, port: int) -> None:
-        """`kill`, but fail if the data are corrupted."""
+        """`kill`, but fail if the dataset is corrupt."""
         try:
             if self.program == SHOAL_SERVER:
                 check_dataset(port, self.processes[port].pid)

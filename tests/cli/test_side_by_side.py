@@ -34,7 +34,7 @@ class Situation:
     options: tuple[str, ...] = ()
     anyone_may_own: bool = False
     redis_cli_leaves_keys: bool = False
-    may_settle_by_itself: bool = False
+    may_converge_by_itself: bool = False
 
 
 def migrating(twin: Twin) -> None:
@@ -143,7 +143,7 @@ SITUATIONS = (
     Situation("uncovered, keys on two nodes", uncovered_keys_on_two),
     Situation("keys on a wrong node", stray_keys, SEARCH, redis_cli_leaves_keys=True),
     Situation("more keys on a wrong node", many_stray_keys, SEARCH, redis_cli_leaves_keys=True),
-    Situation("two claimants", two_claimants, SEARCH, anyone_may_own=True, may_settle_by_itself=True),
+    Situation("two claimants", two_claimants, SEARCH, anyone_may_own=True, may_converge_by_itself=True),
     Situation("different values", conflict),
     Situation("different values, replace", conflict, ("--replace",)),
     Situation("equal values", same_values),
@@ -183,7 +183,7 @@ def test_check_and_fix_match_redis_cli(twins: tuple[Twin, Twin], situation: Situ
     for twin in twins:
         situation.arrange(twin)
     before = ours.state().all_keys
-    if not situation.may_settle_by_itself:
+    if not situation.may_converge_by_itself:
         search = [option for option in situation.options if option in SEARCH]
         expected = redis_cli("check", theirs, *search)
         found = shoal("check", ours.addresses[0], *search)
@@ -200,7 +200,7 @@ def test_check_and_fix_match_redis_cli(twins: tuple[Twin, Twin], situation: Situ
         assert result.owners == reference.owners
     else:
         compare(result, reference, anyone_may_own=situation.anyone_may_own)
-        assert done.status == (0 if situation.may_settle_by_itself else expected.status), done
+        assert done.status == (0 if situation.may_converge_by_itself else expected.status), done
 
 
 def compare(result: State, reference: State, *, anyone_may_own: bool) -> None:

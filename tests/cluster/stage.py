@@ -202,8 +202,8 @@ class Stage:
     def emitted(self, kind: type[Kind]) -> list[Kind]:
         return [effect for effect in self.effects if isinstance(effect, kind)]
 
-    def notes(self) -> list[str]:
-        return [note.text for note in self.emitted(fx.Note)]
+    def log_lines(self) -> list[str]:
+        return [line.text for line in self.emitted(fx.LogLine)]
 
     def comes_before(self, first: type[fx.Effect], second: type[Message]) -> bool:
         """Whether an effect of type `first` precedes every message of type `second`."""

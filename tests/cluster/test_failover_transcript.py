@@ -54,7 +54,7 @@ class Transcript:
         match effect:
             case fx.Send(_, message):
                 return f"Send {self.format_message(message)}"
-            case fx.Note(_, text):
+            case fx.LogLine(_, text):
                 return "# " + re.sub(r"(\w{40})( \(\))?", lambda match: self.names[match[1]], text)
             case fx.FollowPrimary(node):
                 return f"FollowPrimary({self.names[node]})"
@@ -84,7 +84,7 @@ def is_milestone(event: ev.Event, effects: list[fx.Effect]) -> bool:
         case ev.MessageReceived(message=FailoverAuthAck()):
             return True
         case ev.Tick() | ev.MessageReceived():
-            return any(isinstance(effect, fx.Note) for effect in effects)
+            return any(isinstance(effect, fx.LogLine) for effect in effects)
     return False
 
 

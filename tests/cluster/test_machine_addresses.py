@@ -106,11 +106,11 @@ def test_gossip_finds_a_node_while_connecting_to_its_old_address_hangs() -> None
 def test_a_handshake_that_is_dropped_or_expires_is_logged() -> None:
     stage = Stage(A)
     stage.receive(F, stage.ping(B, MessageType.MEET, sender=F, port=0))
-    assert any("Handshake with 10.0.0.6 dropped: it announces port 0" in note for note in stage.notes())
+    assert any("Handshake with 10.0.0.6 dropped: it announces port 0" in line for line in stage.log_lines())
     stage.receive(F, stage.ping(B, MessageType.MEET, sender=F, ip="cache-6"))
     assert [connect.ip for connect in stage.emitted(fx.Connect)] == ["cache-6"]
     stage.wait(2 * TIMEOUT_MS)
-    assert sum("Handshake with cache-6:17000 timed out" in note for note in stage.notes()) == 1
+    assert sum("Handshake with cache-6:17000 timed out" in line for line in stage.log_lines()) == 1
 
 
 @given(st.text(min_size=1, max_size=60))
@@ -124,7 +124,7 @@ def test_any_announced_address_is_sent_and_saved_or_the_log_says_why_not(announc
     stage = Stage(A)
     stage.machine.settings.announce_ip = announced
     stage.step(ev.SettingsChanged())
-    expected = "" if any("cluster-announce-ip" in note for note in stage.notes()) else announced
+    expected = "" if any("cluster-announce-ip" in line for line in stage.log_lines()) else announced
     stage.wait(100)
     saved = format_config(stage.machine.saved())
     assert saved.startswith(f"{A} {expected}:7000@".encode())

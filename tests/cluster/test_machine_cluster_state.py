@@ -33,7 +33,7 @@ def test_a_failed_slot_owner_fails_the_cluster() -> None:
     assert stage.view.state_ok
     stage.fails(C, by=B)
     assert stage.emitted(fx.ClusterStateChanged) == [fx.ClusterStateChanged(ok=False)]
-    assert "Cluster state changed: fail" in stage.notes()
+    assert "Cluster state changed: fail" in stage.log_lines()
 
 
 def test_a_primary_back_from_a_minority_waits_before_it_serves() -> None:

@@ -49,7 +49,7 @@ def test_a_voter_grants_at_most_one_vote_per_epoch() -> None:
     stage.request(D, epoch=6)
     stage.request(E, epoch=6)
     assert not stage.sent(FailoverAuthAck)
-    assert any("already voted for epoch 6" in note for note in stage.notes())
+    assert any("already voted for epoch 6" in line for line in stage.log_lines())
 
 
 def test_a_voter_grants_at_most_one_vote_per_epoch_even_across_a_restart() -> None:
@@ -68,7 +68,7 @@ def test_a_voter_refuses_unless_it_has_marked_the_primary_failed() -> None:
     stage = Stage(B)
     stage.request(D, epoch=6)
     assert not stage.sent(FailoverAuthAck)
-    assert any("its master is up" in note for note in stage.notes())
+    assert any("its master is up" in line for line in stage.log_lines())
 
 
 def test_a_voter_grants_a_manual_failover_although_the_primary_is_up() -> None:
@@ -262,7 +262,7 @@ def test_a_replica_that_has_not_resynced_goes_last_whatever_its_offset() -> None
     stage.step(ev.ReplicationProgress(100, False, None))
     stage.receive(E, stage.ping(E, replication_offset=50))
     stage.fails(A, by=B)
-    assert any("(rank #2, offset 100)" in note for note in stage.notes())
+    assert any("(rank #2, offset 100)" in line for line in stage.log_lines())
 
 
 def test_a_nofailover_replica_starts_no_election() -> None:

@@ -27,7 +27,7 @@ def test_a_node_is_suspected_exactly_one_node_timeout_after_its_link_broke() -> 
     assert not stage.view.nodes[A].pfail
     stage.wait(1)
     assert stage.view.nodes[A].pfail
-    assert any(note.startswith(f"*** NODE {A}") for note in stage.notes())
+    assert any(line.startswith(f"*** NODE {A}") for line in stage.log_lines())
 
 
 def test_a_lost_link_is_opened_again_at_once() -> None:
@@ -72,7 +72,7 @@ def test_a_majority_of_voters_turns_pfail_into_fail() -> None:
     assert not stage.view.nodes[A].fail
     stage.receive(C, stage.ping(C, gossip=(stage.entry(A, NodeFlag.PFAIL),)))
     assert stage.view.nodes[A].fail and not stage.view.nodes[A].pfail
-    assert any("quorum reached" in note for note in stage.notes())
+    assert any("quorum reached" in line for line in stage.log_lines())
     assert {message.node for message in stage.sent(Fail)} == {A}
     assert len(stage.sent(Fail)) == 3
 
@@ -125,7 +125,7 @@ def test_a_fail_message_is_accepted_at_once() -> None:
     stage = Stage(B)
     stage.fails(A, by=D)
     assert stage.view.nodes[A].fail
-    assert any(note.startswith(f"FAIL message received from {D}") for note in stage.notes())
+    assert any(line.startswith(f"FAIL message received from {D}") for line in stage.log_lines())
 
 
 def test_a_fail_message_from_an_unknown_node_is_ignored() -> None:
@@ -157,7 +157,7 @@ def test_a_failed_replica_is_cleared_by_its_first_pong() -> None:
     stage.fails(D, by=C)
     stage.pongs(D)
     assert not stage.view.nodes[D].fail
-    assert any(note.startswith(f"Clear FAIL state for node {D}") for note in stage.notes())
+    assert any(line.startswith(f"Clear FAIL state for node {D}") for line in stage.log_lines())
 
 
 def test_a_failed_voting_primary_is_cleared_only_after_twice_the_node_timeout() -> None:

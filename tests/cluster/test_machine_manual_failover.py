@@ -99,7 +99,7 @@ def test_the_replica_gives_up_after_the_timeout() -> None:
     stage.ask(ev.Failover())
     stage.now_ms += 5000
     stage.step(ev.Tick())
-    assert "Manual failover timed out." in stage.notes()
+    assert "Manual failover timed out." in stage.log_lines()
     stage.receive(A, stage.ping(A, message_flags=PAUSED, replication_offset=100), inbound=True)
     assert not stage.sent(FailoverAuthRequest)
 

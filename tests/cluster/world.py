@@ -77,8 +77,8 @@ class Host:
     def sent(self, kind: type[Sent]) -> list[Sent]:
         return [effect.message for effect in self.emitted(fx.Send) if isinstance(effect.message, kind)]
 
-    def notes(self) -> list[str]:
-        return [note.text for note in self.emitted(fx.Note)]
+    def log_lines(self) -> list[str]:
+        return [line.text for line in self.emitted(fx.LogLine)]
 
     def ask(self, request: ev.AdminRequest) -> str:
         """Make an administrative request and return the answer."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tests.differential.executor import Outcome, Server, Word
+from tests.differential.executor import Argument, Outcome, Server
 
 UNORDERED = frozenset({b"keys", b"smembers", b"sunion", b"sinter", b"sdiff", b"hkeys", b"hvals"})
 """Commands that return an array in unspecified order."""
@@ -15,7 +15,7 @@ SCANS = frozenset({b"scan", b"sscan"})
 PAIRWISE_UNORDERED = frozenset({b"hgetall"})
 """Commands that return a flat array of pairs in unspecified order."""
 
-READERS: dict[object, tuple[Word, ...]] = {
+READERS: dict[object, tuple[Argument, ...]] = {
     b"string": ("GET",),
     b"list": ("LRANGE", 0, -1),
     b"hash": ("HGETALL",),
@@ -26,7 +26,7 @@ READERS: dict[object, tuple[Word, ...]] = {
 
 EXPIRY_TOLERANCE_MS = 5000
 
-Command = tuple[Word, ...]
+Command = tuple[Argument, ...]
 Data = dict[bytes, tuple[object, object, int]]
 """The type, value and expiry (-1 for none) of every key in a database."""
 

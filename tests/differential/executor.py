@@ -32,7 +32,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.resp.writer import encode, encode_command
 from tests.patience import DEADLINE_SECONDS
 
-Word = bytes | str | int
+Argument = bytes | str | int
 DATABASES = 16
 
 
@@ -54,12 +54,12 @@ class Outcome:
 class Server(Protocol):
     """A server that runs one command at a time."""
 
-    def run(self, *words: Word) -> Outcome:
+    def run(self, *args: Argument) -> Outcome:
         """Execute one command."""
 
 
-def to_words(words: tuple[Word, ...]) -> list[bytes]:
-    return [word if isinstance(word, bytes) else str(word).encode() for word in words]
+def to_argv(args: tuple[Argument, ...]) -> list[bytes]:
+    return [arg if isinstance(arg, bytes) else str(arg).encode() for arg in args]
 
 
 def plain(value: object) -> object:
@@ -95,8 +95,8 @@ class LocalServer:
         self.keyspace.expiry_mode = ExpiryMode.IGNORE
         return self
 
-    def run(self, *words: Word) -> Outcome:
-        argv = to_words(words)
+    def run(self, *args: Argument) -> Outcome:
+        argv = to_argv(args)
         parser = hiredis.Reader()
         data = encode(self.execute(argv), 2)
         parser.feed(data)
@@ -151,8 +151,8 @@ class RealServer:
         self.socket.settimeout(DEADLINE_SECONDS)
         self.socket.connect(address)
 
-    def run(self, *words: Word) -> Outcome:
-        self.socket.sendall(encode_command(to_words(words)))
+    def run(self, *args: Argument) -> Outcome:
+        self.socket.sendall(encode_command(to_argv(args)))
         parser, kind = hiredis.Reader(), b""
         value: object = False
         while value is False:

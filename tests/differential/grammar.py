@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 
 from hypothesis import strategies as st
 
-Word = bytes | str | int
+Argument = bytes | str | int
 Command = tuple[bytes, ...]
 Part = Callable[["Digits"], Command]
 """A generator for some arguments of a command."""
@@ -35,8 +35,8 @@ class Digits:
         return digit
 
 
-def as_bytes(word: Word) -> bytes:
-    return word if isinstance(word, bytes) else str(word).encode()
+def as_bytes(arg: Argument) -> bytes:
+    return arg if isinstance(arg, bytes) else str(arg).encode()
 
 
 def read_commands(commands: Sequence[Part], data: bytes) -> list[Command]:
@@ -46,9 +46,9 @@ def read_commands(commands: Sequence[Part], data: bytes) -> list[Command]:
     return [choose(Digits(piece)) for piece in pieces]
 
 
-def pick(*pool: Word) -> Part:
+def pick(*pool: Argument) -> Part:
     """One argument from the pool."""
-    choices = [(as_bytes(word),) for word in pool]
+    choices = [(as_bytes(arg),) for arg in pool]
     return lambda digits: choices[digits.below(len(choices))]
 
 
@@ -77,7 +77,7 @@ def texts(longest: int) -> Part:
     return lambda digits: (bytes([digits.below(256) for _ in range(digits.below(longest + 1))]),)
 
 
-def words(*parts: Part | Word) -> Part:
+def concat(*parts: Part | Argument) -> Part:
     """A sequence of literal arguments and parts."""
     sequence = [part if callable(part) else pick(part) for part in parts]
 
@@ -105,12 +105,12 @@ def several(part: Part, most: int = 3, least: int = 0) -> Part:
 def formatted(text: str, part: Part) -> Part:
     """Each argument of the part inside a template. For example, `({}` makes a range bound exclusive."""
     before, _, after = text.encode().partition(b"{}")
-    return lambda digits: tuple(before + word + after for word in part(digits))
+    return lambda digits: tuple(before + arg + after for arg in part(digits))
 
 
 def joined(*parts: Part) -> Part:
     """The parts concatenated into one argument."""
-    return lambda digits: (b"".join(words(*parts)(digits)),)
+    return lambda digits: (b"".join(concat(*parts)(digits)),)
 
 
 KEYS = pick("a", "b", "c", "{t}1", "{t}2", "", b"\x00\xff\r\n")
@@ -133,7 +133,7 @@ INTEGERS = one_of(
 FUTURE_MS = pick(4_000_000_000_000, 4_000_000_500_000, 5_000_000_000_000)
 """Unix times in the far future."""
 PAST_MS = pick(1, 1000, 1_000_000_000_000)
-ODD_COUNTS = tuple(word for word in ODD_NUMBERS if word not in ("01", "+1"))
+ODD_COUNTS = tuple(arg for arg in ODD_NUMBERS if arg not in ("01", "+1"))
 """Those that no parser reads as a small positive number, so they are safe as a sample size or a TTL."""
 TTLS = pick(0, -1, 1_000_000, 2_000_000, *ODD_COUNTS)
 """TTLs that never run out in the middle of a test."""

@@ -164,7 +164,7 @@ KNOWN = (
         "GT and LT compare with an earlier TTL, which one server may have set in the same millisecond.",
         lambda command, mine, real: (
             command[0] in (b"EXPIRE", b"PEXPIRE")
-            and not {b"GT", b"LT"}.isdisjoint(word.upper() for word in command)
+            and not {b"GT", b"LT"}.isdisjoint(arg.upper() for arg in command)
             and _within_tolerance(mine, real, 1)
         ),
     ),

@@ -28,9 +28,7 @@ def parse(script: str) -> list[Line]:
 
 def with_ids(argv: list[str], ids: dict[str, int]) -> list[bytes]:
     """Encode a command, replacing each `@name` with that client's id."""
-    return [
-        b"%d" % ids[word[1:]] if word.startswith("@") and word[1:] in ids else word.encode() for word in argv
-    ]
+    return [b"%d" % ids[arg[1:]] if arg.startswith("@") and arg[1:] in ids else arg.encode() for arg in argv]
 
 
 def without_ids(data: bytes, ids: dict[str, int]) -> bytes:

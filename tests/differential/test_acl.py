@@ -75,8 +75,8 @@ class RedisClient:
         self.server.run("HELLO", resp)
         self.resp = resp
 
-    def __call__(self, *words: str) -> Any:
-        return self.server.run(*words).value
+    def __call__(self, *args: str) -> Any:
+        return self.server.run(*args).value
 
     def close(self) -> None:
         self("ACL", "DELUSER", "ann")
@@ -94,8 +94,8 @@ class ShoalClient:
         self.client.reader = hiredis.Reader()
         self.client("HELLO", resp)
 
-    def __call__(self, *words: str) -> Any:
-        reply = self.client(*words)
+    def __call__(self, *args: str) -> Any:
+        reply = self.client(*args)
         return ("error", reply) if isinstance(reply, str) else reply
 
 
@@ -160,8 +160,8 @@ def test_permissions_match_redis(
         line = ("ACL", "SETUSER", "ann", *changes)
         assert ours(*line) == redis(*line), line
     for command in lines:
-        words = [word.strip('"') for word in command.split()]
-        asked = ("ACL", "DRYRUN", "ann", *words)
+        args = [arg.strip('"') for arg in command.split()]
+        asked = ("ACL", "DRYRUN", "ann", *args)
         assert ours(*asked) == redis(*asked), asked
 
 

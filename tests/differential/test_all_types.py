@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.differential.grammar import KEYS, Part, any_case, one_of, words
+from tests.differential.grammar import KEYS, Part, any_case, concat, one_of
 from tests.differential.test_bitmaps import BIT_COMMANDS
 from tests.differential.test_geo import COMMANDS as GEO_COMMANDS
 from tests.differential.test_hashes import HASH_COMMANDS
@@ -25,16 +25,16 @@ from tests.peers import REDIS8_SERVER, needs
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 
 TRANSACTIONS: list[Part] = [
-    words(any_case("MULTI")),
-    words(any_case("MULTI")),
-    words("EXEC"),
-    words("EXEC"),
-    words("DISCARD"),
-    words("WATCH", KEYS),
-    words("UNWATCH"),
-    words("NOSUCH", KEYS),
-    words("GET"),
-    words("SET", KEYS),
+    concat(any_case("MULTI")),
+    concat(any_case("MULTI")),
+    concat("EXEC"),
+    concat("EXEC"),
+    concat("DISCARD"),
+    concat("WATCH", KEYS),
+    concat("UNWATCH"),
+    concat("NOSUCH", KEYS),
+    concat("GET"),
+    concat("SET", KEYS),
 ]
 FAMILIES = [
     one_of(*family)

@@ -44,7 +44,7 @@ DATA: list[Command] = [
     (b"PFADD", b"sketch", b"a"),
 ]
 KEYS = (b"string", b"number", b"list", b"set", b"hash", b"zset", b"stream", b"geo", b"sketch", b"", b"none")
-HOSTILE = tuple(as_bytes(word) for word in (*ODD_COUNTS, b"\xff\x00\r\n", b"1" * 400, -1, 0))
+HOSTILE = tuple(as_bytes(arg) for arg in (*ODD_COUNTS, b"\xff\x00\r\n", b"1" * 400, -1, 0))
 RANDOM_CASES = 20
 
 NOT_RUN = {
@@ -104,10 +104,10 @@ def cases(spec: CommandSpec) -> list[Command]:
     found: list[Command] = [(*name, *[b"none"] * count) for count in range(least + 3)]
     found += [(*name, *[key] * count) for key in KEYS for count in (least, least + 1)]
     for index in range(least):
-        for word in HOSTILE:
+        for arg in HOSTILE:
             key = rng.choice(KEYS)
             line = [key if position == 0 else b"1" for position in range(least)]
-            line[index] = word
+            line[index] = arg
             found.append((*name, *line))
     for _ in range(RANDOM_CASES):
         count = least + rng.randrange(4)
@@ -121,7 +121,7 @@ def may_run(line: Command) -> bool:
     """False if the call could exhaust memory, or if Redis 8.0 and Valkey parse it differently."""
     if line[0] in SCORE_RANGES and not {b" 1", b"0x10", b"1" * 400}.isdisjoint(line):
         return False
-    return not any(word in (b"4294967295", b"4294967296") for word in line)
+    return not any(arg in (b"4294967295", b"4294967296") for arg in line)
 
 
 def with_digest(spec: CommandSpec, line: Command) -> list[Command]:

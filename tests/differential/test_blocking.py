@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from shoal.node.resp.writer import encode_command
 from tests.differential.executor import RealServer
-from tests.differential.grammar import Command, Part, any_case, drawn, pick, several, words
+from tests.differential.grammar import Command, Part, any_case, concat, drawn, pick, several
 from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
 from tests.unit.server.client import World
 
@@ -30,32 +30,32 @@ WRITER = WAITERS
 KEYS = pick("a", "b", "c")
 SIDES = any_case("LEFT", "RIGHT")
 ENDS = any_case("MIN", "MAX")
-COUNT = several(words("COUNT", 2), 1)
+COUNT = several(concat("COUNT", 2), 1)
 VALUES = pick("1", "2", "3", "4")
 
 WAITS: list[Part] = [
-    words(any_case("BLPOP", "BRPOP"), several(KEYS, 3, 1), "0"),
-    words("BLMOVE", KEYS, KEYS, SIDES, SIDES, "0"),
-    words("BRPOPLPUSH", KEYS, KEYS, "0"),
-    words("BLMPOP", "0", "1", KEYS, SIDES, COUNT),
-    words("BLMPOP", "0", "2", KEYS, KEYS, SIDES),
-    words(any_case("BZPOPMIN", "BZPOPMAX"), several(KEYS, 3, 1), "0"),
-    words("BZMPOP", "0", "2", KEYS, KEYS, ENDS, COUNT),
+    concat(any_case("BLPOP", "BRPOP"), several(KEYS, 3, 1), "0"),
+    concat("BLMOVE", KEYS, KEYS, SIDES, SIDES, "0"),
+    concat("BRPOPLPUSH", KEYS, KEYS, "0"),
+    concat("BLMPOP", "0", "1", KEYS, SIDES, COUNT),
+    concat("BLMPOP", "0", "2", KEYS, KEYS, SIDES),
+    concat(any_case("BZPOPMIN", "BZPOPMAX"), several(KEYS, 3, 1), "0"),
+    concat("BZMPOP", "0", "2", KEYS, KEYS, ENDS, COUNT),
 ]
 WRITES: list[Part] = [
-    words(any_case("LPUSH", "RPUSH"), KEYS, several(VALUES, 4, 1)),
-    words(any_case("LPUSH", "RPUSH"), KEYS, several(VALUES, 4, 1)),
-    words("ZADD", KEYS, VALUES, VALUES, VALUES, VALUES),
-    words("ZADD", KEYS, VALUES, VALUES),
-    words("SADD", KEYS, VALUES),
-    words("DEL", KEYS),
-    words("RENAME", KEYS, KEYS),
-    words("COPY", KEYS, KEYS, "REPLACE"),
-    words("LMOVE", KEYS, KEYS, SIDES, SIDES),
-    words("LPOP", KEYS),
-    words("ZPOPMIN", KEYS),
-    words("SWAPDB", "0", "1"),
-    words("FLUSHDB", "ASYNC"),
+    concat(any_case("LPUSH", "RPUSH"), KEYS, several(VALUES, 4, 1)),
+    concat(any_case("LPUSH", "RPUSH"), KEYS, several(VALUES, 4, 1)),
+    concat("ZADD", KEYS, VALUES, VALUES, VALUES, VALUES),
+    concat("ZADD", KEYS, VALUES, VALUES),
+    concat("SADD", KEYS, VALUES),
+    concat("DEL", KEYS),
+    concat("RENAME", KEYS, KEYS),
+    concat("COPY", KEYS, KEYS, "REPLACE"),
+    concat("LMOVE", KEYS, KEYS, SIDES, SIDES),
+    concat("LPOP", KEYS),
+    concat("ZPOPMIN", KEYS),
+    concat("SWAPDB", "0", "1"),
+    concat("FLUSHDB", "ASYNC"),
 ]
 STORES: list[Sequence[Command]] = [
     ((b"DEL", b"a"), (b"SORT", b"b", b"ALPHA", b"STORE", b"a")),
@@ -63,79 +63,79 @@ STORES: list[Sequence[Command]] = [
 ]
 
 GENERIC_WRITES: list[Part] = [
-    words("DEL", KEYS),
-    words("RENAME", KEYS, KEYS),
-    words("RENAMENX", KEYS, KEYS),
-    words("COPY", KEYS, KEYS, "REPLACE"),
-    words("COPY", KEYS, KEYS, "DB", "1"),
-    words("MOVE", KEYS, "1"),
-    words("PEXPIREAT", KEYS, "1"),
-    words("SWAPDB", "0", "1"),
-    words(any_case("FLUSHDB", "FLUSHALL"), "ASYNC"),
+    concat("DEL", KEYS),
+    concat("RENAME", KEYS, KEYS),
+    concat("RENAMENX", KEYS, KEYS),
+    concat("COPY", KEYS, KEYS, "REPLACE"),
+    concat("COPY", KEYS, KEYS, "DB", "1"),
+    concat("MOVE", KEYS, "1"),
+    concat("PEXPIREAT", KEYS, "1"),
+    concat("SWAPDB", "0", "1"),
+    concat(any_case("FLUSHDB", "FLUSHALL"), "ASYNC"),
 ]
 """Changes to keys of any type. Flushes use ASYNC, because Redis 8.0 blocks the client otherwise."""
 
 
 def script(text: str) -> Part:
-    return words("EVAL", text, "1", KEYS)
+    return concat("EVAL", text, "1", KEYS)
 
 
 LIST_WAITS = [
-    words(any_case("BLPOP", "BRPOP"), KEYS, "0"),
-    words("BLMOVE", KEYS, KEYS, SIDES, SIDES, "0"),
-    words("BRPOPLPUSH", KEYS, KEYS, "0"),
-    words("BLMPOP", "0", "1", KEYS, SIDES, COUNT),
+    concat(any_case("BLPOP", "BRPOP"), KEYS, "0"),
+    concat("BLMOVE", KEYS, KEYS, SIDES, SIDES, "0"),
+    concat("BRPOPLPUSH", KEYS, KEYS, "0"),
+    concat("BLMPOP", "0", "1", KEYS, SIDES, COUNT),
 ]
-PUSH = words(any_case("LPUSH", "RPUSH"), KEYS, several(VALUES, 4, 1))
+PUSH = concat(any_case("LPUSH", "RPUSH"), KEYS, several(VALUES, 4, 1))
 LIST_WRITES = [
     *(PUSH, PUSH, PUSH),
-    words("RPUSHX", KEYS, VALUES),
-    words("LINSERT", KEYS, "BEFORE", VALUES, "9"),
-    words("LMOVE", KEYS, KEYS, SIDES, SIDES),
-    words("LMPOP", "2", KEYS, KEYS, SIDES),
-    words("LPOP", KEYS),
+    concat("RPUSHX", KEYS, VALUES),
+    concat("LINSERT", KEYS, "BEFORE", VALUES, "9"),
+    concat("LMOVE", KEYS, KEYS, SIDES, SIDES),
+    concat("LMPOP", "2", KEYS, KEYS, SIDES),
+    concat("LPOP", KEYS),
     script("redis.call('RPUSH', KEYS[1], '1', '2') return redis.call('LPOP', KEYS[1])"),
     script("redis.call('RPUSH', KEYS[1], '1') redis.call('DEL', KEYS[1])"),
     *GENERIC_WRITES,
 ]
 SORTED_SET_WAITS = [
-    words(any_case("BZPOPMIN", "BZPOPMAX"), KEYS, "0"),
-    words("BZMPOP", "0", "1", KEYS, ENDS, COUNT),
+    concat(any_case("BZPOPMIN", "BZPOPMAX"), KEYS, "0"),
+    concat("BZMPOP", "0", "1", KEYS, ENDS, COUNT),
 ]
-ADD = words("ZADD", KEYS, several(words(VALUES, VALUES), 3, 1))
+ADD = concat("ZADD", KEYS, several(concat(VALUES, VALUES), 3, 1))
 SORTED_SET_WRITES = [
     *(ADD, ADD, ADD),
-    words("ZINCRBY", KEYS, "1", VALUES),
-    words("GEOADD", KEYS, "13", "38", VALUES),
-    words("ZRANGESTORE", KEYS, KEYS, "0", "-1"),
-    words("ZMPOP", "1", KEYS, ENDS),
-    words("ZPOPMIN", KEYS),
+    concat("ZINCRBY", KEYS, "1", VALUES),
+    concat("GEOADD", KEYS, "13", "38", VALUES),
+    concat("ZRANGESTORE", KEYS, KEYS, "0", "-1"),
+    concat("ZMPOP", "1", KEYS, ENDS),
+    concat("ZPOPMIN", KEYS),
     script("redis.call('ZADD', KEYS[1], 1, 'a', 2, 'b') return redis.call('ZPOPMIN', KEYS[1])"),
     *GENERIC_WRITES,
 ]
 GROUPS = pick("g", "h")
 CONSUMERS = pick("c", "d")
 STREAM_WAITS = [
-    words("XREAD", "BLOCK", "0", "STREAMS", KEYS, pick("$", "0", "1-1", "3-1")),
-    words("XREADGROUP", "GROUP", GROUPS, CONSUMERS, "BLOCK", "0", "STREAMS", KEYS, ">"),
-    words("XREADGROUP", "GROUP", GROUPS, CONSUMERS, "BLOCK", "0", "STREAMS", KEYS, pick("0", "1-1")),
-    words("XREADGROUP", "GROUP", "g", CONSUMERS, "COUNT", "1", "BLOCK", "0", "NOACK", "STREAMS", KEYS, ">"),
+    concat("XREAD", "BLOCK", "0", "STREAMS", KEYS, pick("$", "0", "1-1", "3-1")),
+    concat("XREADGROUP", "GROUP", GROUPS, CONSUMERS, "BLOCK", "0", "STREAMS", KEYS, ">"),
+    concat("XREADGROUP", "GROUP", GROUPS, CONSUMERS, "BLOCK", "0", "STREAMS", KEYS, pick("0", "1-1")),
+    concat("XREADGROUP", "GROUP", "g", CONSUMERS, "COUNT", "1", "BLOCK", "0", "NOACK", "STREAMS", KEYS, ">"),
 ]
-TWO = words("STREAMS", KEYS, KEYS)
+TWO = concat("STREAMS", KEYS, KEYS)
 STREAMS_WAITS = [
     *STREAM_WAITS,
-    words("XREAD", "COUNT", "1", "BLOCK", "0", TWO, pick("$", "0", "2-1"), pick("$", "0")),
-    words("XREADGROUP", "GROUP", "g", CONSUMERS, "COUNT", "1", "BLOCK", "0", "NOACK", TWO, ">", ">"),
+    concat("XREAD", "COUNT", "1", "BLOCK", "0", TWO, pick("$", "0", "2-1"), pick("$", "0")),
+    concat("XREADGROUP", "GROUP", "g", CONSUMERS, "COUNT", "1", "BLOCK", "0", "NOACK", TWO, ">", ">"),
 ]
-ENTRY = words("XADD", KEYS, pick("1-1", "2-1", "3-1", "4-1", "5-1", "6-1", "7-1"), "f", VALUES)
-CREATE = words("XGROUP", "CREATE", KEYS, GROUPS, pick("0", "$"), "MKSTREAM")
+ENTRY = concat("XADD", KEYS, pick("1-1", "2-1", "3-1", "4-1", "5-1", "6-1", "7-1"), "f", VALUES)
+CREATE = concat("XGROUP", "CREATE", KEYS, GROUPS, pick("0", "$"), "MKSTREAM")
 STREAM_WRITES = [
     *(ENTRY, ENTRY, ENTRY, CREATE, CREATE),
-    words("XADD", KEYS, "MAXLEN", "1", pick("4-1", "6-1", "8-1"), "f", VALUES),
-    words("SET", KEYS, "text"),
-    words("XINFO", "GROUPS", KEYS),
-    words("XGROUP", "DESTROY", KEYS, GROUPS),
-    words("XGROUP", "SETID", KEYS, GROUPS, pick("0", "$", "2-1")),
+    concat("XADD", KEYS, "MAXLEN", "1", pick("4-1", "6-1", "8-1"), "f", VALUES),
+    concat("SET", KEYS, "text"),
+    concat("XINFO", "GROUPS", KEYS),
+    concat("XGROUP", "DESTROY", KEYS, GROUPS),
+    concat("XGROUP", "SETID", KEYS, GROUPS, pick("0", "$", "2-1")),
     script("redis.call('XADD', KEYS[1], '8-1', 'f', 'v') redis.call('DEL', KEYS[1])"),
     *GENERIC_WRITES,
 ]

@@ -38,7 +38,7 @@ STORES = frozenset({b"STORE", b"STOREDIST"})
 LINES = 40
 """Well-formed lines per command. The same number of mutated lines is added."""
 HOSTILE = tuple(as_bytes(word) for word in (*ODD_COUNTS, 0, 1, 2, 3, -1, 1000))
-MOST_KEYS = 3
+MAX_KEYS = 3
 
 
 def every_command() -> Iterator[CommandSpec]:
@@ -66,47 +66,47 @@ class Lines:
 
     def well_formed(self) -> Command:
         self.keys = 0
-        return (*self.spec.name.encode().split(b"|"), *self._words(self.arguments))
+        return (*self.spec.name.encode().split(b"|"), *self._generate(self.arguments))
 
     def mutated(self) -> Command:
         """A line with one or two mistakes."""
-        words = [*self.well_formed()]
+        args = [*self.well_formed()]
         for _ in range(self.rng.randint(1, 2)):
-            place = self.rng.randint(1, len(words))
-            some_word = self.rng.choice((*words, *HOSTILE, b"key:9"))
+            place = self.rng.randint(1, len(args))
+            some_argument = self.rng.choice((*args, *HOSTILE, b"key:9"))
             match self.rng.randrange(4):
                 case 0:
-                    words[place:] = words[place + 1 :]
+                    args[place:] = args[place + 1 :]
                 case 1:
-                    words.insert(place, some_word)
+                    args.insert(place, some_argument)
                 case 2:
-                    words[place : place + 1] = [some_word]
+                    args[place : place + 1] = [some_argument]
                 case _:
-                    del words[place:]
-        return tuple(words)
+                    del args[place:]
+        return tuple(args)
 
-    def _words(self, arguments: tuple[Arg, ...]) -> list[bytes]:
-        words: list[bytes] = []
+    def _generate(self, arguments: tuple[Arg, ...]) -> list[bytes]:
+        args: list[bytes] = []
         counted = 0
         for argument in arguments:
             if argument.optional and self.rng.random() < 0.5:
                 continue
-            times = self.rng.randint(1, MOST_KEYS) if argument.multiple else 1
+            times = self.rng.randint(1, MAX_KEYS) if argument.multiple else 1
             if argument.name == "numkeys":
-                counted = self.rng.randint(0 if arguments[-1].optional else 1, MOST_KEYS)
-                words.append(b"%d" % counted)
+                counted = self.rng.randint(0 if arguments[-1].optional else 1, MAX_KEYS)
+                args.append(b"%d" % counted)
             elif argument.type == "key" and argument.multiple and counted:
-                words += [word for _ in range(counted) for word in self._once(argument)]
+                args += [word for _ in range(counted) for word in self._once(argument)]
             else:
-                words += self._several(argument, times)
-        return words
+                args += self._several(argument, times)
+        return args
 
     def _several(self, argument: Arg, times: int) -> list[bytes]:
         token = [argument.token.encode()] if argument.token else []
-        words = [] if argument.multiple_token else list(token)
+        args = [] if argument.multiple_token else list(token)
         for _ in range(times):
-            words += (token if argument.multiple_token else []) + self._once(argument)
-        return words
+            args += (token if argument.multiple_token else []) + self._once(argument)
+        return args
 
     def _once(self, argument: Arg) -> list[bytes]:
         match argument.type:
@@ -115,7 +115,7 @@ class Lines:
             case "oneof":
                 return self._several(self.rng.choice(argument.arguments), 1)
             case "block":
-                return self._words(argument.arguments)
+                return self._generate(argument.arguments)
             case "key":
                 self.keys += 1
                 return [b"key:%d" % self.keys]

@@ -61,7 +61,7 @@ def test_filtered_lists_match_redis(redis8: RealServer) -> None:
     filters = [("PATTERN", pattern) for pattern in PATTERNS]
     filters += [("ACLCAT", category) for category in (*categories, *UNUSUAL_CATEGORIES)]
     asked = [(b"COMMAND", b"LIST")]
-    asked += [(b"COMMAND", b"LIST", b"FILTERBY", kind.encode(), word.encode()) for kind, word in filters]
+    asked += [(b"COMMAND", b"LIST", b"FILTERBY", kind.encode(), arg.encode()) for kind, arg in filters]
     all_answers = list(zip(asked, *ask(twin, asked), strict=True))
     known = names(all_answers[0][2]) & names(all_answers[0][1])
     for question, mine, real in all_answers:

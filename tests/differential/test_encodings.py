@@ -38,8 +38,8 @@ VALUES: list[Command] = [
     ("HSET", "k", "x" * 64, "y" * 64),
     ("HSET", "k", "x" * 65, "y"),
     ("HSET", "k", "x", "y" * 65),
-    ("ZADD", "k", *[word for number in NUMBERS[:128] for word in (number, number)]),
-    ("ZADD", "k", *[word for number in NUMBERS[:129] for word in (number, number)]),
+    ("ZADD", "k", *[arg for number in NUMBERS[:128] for arg in (number, number)]),
+    ("ZADD", "k", *[arg for number in NUMBERS[:129] for arg in (number, number)]),
     ("ZADD", "k", 1, "x" * 64),
     ("ZADD", "k", 1, "x" * 65),
 ]

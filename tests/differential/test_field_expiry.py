@@ -19,11 +19,11 @@ from tests.differential.grammar import (
     Command,
     Part,
     any_case,
+    concat,
     drawn,
     one_of,
     pick,
     several,
-    words,
 )
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
@@ -210,54 +210,54 @@ KEY = pick("h", "i", b"\x00\xff\r\n")
 FIELD = pick("a", "b", "c", "d", "", b"\xff\x00")
 NUMBER = pick(1, 1, 2, 3, 0, *ODD_NUMBERS)
 FIELDS = one_of(
-    words("FIELDS", 1, FIELD),
-    words("FIELDS", 2, FIELD, FIELD),
-    words("FIELDS", 3, FIELD, FIELD, FIELD),
-    words(any_case("FIELDS", "FELDS"), NUMBER, several(FIELD, 3)),
+    concat("FIELDS", 1, FIELD),
+    concat("FIELDS", 2, FIELD, FIELD),
+    concat("FIELDS", 3, FIELD, FIELD, FIELD),
+    concat(any_case("FIELDS", "FELDS"), NUMBER, several(FIELD, 3)),
 )
 PAIRS = one_of(
-    words("FIELDS", 1, FIELD, TEXTS),
-    words("FIELDS", 2, FIELD, TEXTS, FIELD, TEXTS),
-    words(any_case("FIELDS", "FELDS"), NUMBER, several(words(FIELD, TEXTS), 3)),
+    concat("FIELDS", 1, FIELD, TEXTS),
+    concat("FIELDS", 2, FIELD, TEXTS, FIELD, TEXTS),
+    concat(any_case("FIELDS", "FELDS"), NUMBER, several(concat(FIELD, TEXTS), 3)),
 )
 EXPIRY_MS = pick(1, LATER, LATER, EVEN_LATER, LATEST, LATEST + 1)
 EXPIRY_OPTION = one_of(
-    words(any_case("PXAT"), EXPIRY_MS),
-    words("EXAT", pick(1, 5_000_000_000, LATEST // 1000, LATEST // 1000 + 1)),
-    words(any_case("EX", "PX", "EXAT", "PXAT"), TTLS),
+    concat(any_case("PXAT"), EXPIRY_MS),
+    concat("EXAT", pick(1, 5_000_000_000, LATEST // 1000, LATEST // 1000 + 1)),
+    concat(any_case("EX", "PX", "EXAT", "PXAT"), TTLS),
 )
 CONDITION = several(any_case("NX", "XX", "GT", "LT", "BOGUS"), 1)
 FIELD_EXPIRY: list[Part] = [
-    words("HPEXPIREAT", KEY, EXPIRY_MS, CONDITION, FIELDS),
-    words("HEXPIREAT", KEY, pick(1, 5_000_000_000, LATEST // 1000 + 1), CONDITION, FIELDS),
-    words(any_case("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"), KEY, TTLS, CONDITION, FIELDS),
-    words("HPERSIST", KEY, FIELDS),
-    words(any_case("HPEXPIRETIME", "HEXPIRETIME", "HPTTL", "HTTL"), KEY, FIELDS),
-    words("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), EXPIRY_OPTION), 1), FIELDS),
-    words("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), EXPIRY_OPTION), 2), FIELDS),
-    words("HGETDEL", KEY, FIELDS),
-    words(
+    concat("HPEXPIREAT", KEY, EXPIRY_MS, CONDITION, FIELDS),
+    concat("HEXPIREAT", KEY, pick(1, 5_000_000_000, LATEST // 1000 + 1), CONDITION, FIELDS),
+    concat(any_case("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"), KEY, TTLS, CONDITION, FIELDS),
+    concat("HPERSIST", KEY, FIELDS),
+    concat(any_case("HPEXPIRETIME", "HEXPIRETIME", "HPTTL", "HTTL"), KEY, FIELDS),
+    concat("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), EXPIRY_OPTION), 1), FIELDS),
+    concat("HGETEX", KEY, several(one_of(any_case("PERSIST", "KEEPTTL"), EXPIRY_OPTION), 2), FIELDS),
+    concat("HGETDEL", KEY, FIELDS),
+    concat(
         "HSETEX",
         KEY,
         several(any_case("FNX", "FXX"), 1),
         several(one_of(any_case("KEEPTTL", "PERSIST"), EXPIRY_OPTION), 1),
         PAIRS,
     ),
-    words("HSETEX", KEY, several(one_of(any_case("FNX", "FXX", "KEEPTTL"), EXPIRY_OPTION), 3), PAIRS),
-    words("HSET", KEY, FIELD, TEXTS),
-    words("HSET", KEY, several(words(FIELD, TEXTS), 4, 1)),
-    words("HSETNX", KEY, FIELD, TEXTS),
-    words("HINCRBY", KEY, FIELD, INTEGERS),
-    words("HINCRBYFLOAT", KEY, FIELD, TEXTS),
-    words("HDEL", KEY, several(FIELD, 3, 1)),
-    words(any_case("HGET", "HEXISTS", "HSTRLEN"), KEY, FIELD),
-    words(any_case("HGETALL", "HKEYS", "HVALS", "HLEN"), KEY),
-    words("HMGET", KEY, several(FIELD, 3, 1)),
-    words(any_case("COPY", "RENAME", "RENAMENX"), KEY, KEY),
-    words("COPY", KEY, KEY, "REPLACE"),
-    words("OBJECT", "ENCODING", KEY),
-    words("SET", KEY, "text"),
-    words("DEL", KEY),
+    concat("HSETEX", KEY, several(one_of(any_case("FNX", "FXX", "KEEPTTL"), EXPIRY_OPTION), 3), PAIRS),
+    concat("HSET", KEY, FIELD, TEXTS),
+    concat("HSET", KEY, several(concat(FIELD, TEXTS), 4, 1)),
+    concat("HSETNX", KEY, FIELD, TEXTS),
+    concat("HINCRBY", KEY, FIELD, INTEGERS),
+    concat("HINCRBYFLOAT", KEY, FIELD, TEXTS),
+    concat("HDEL", KEY, several(FIELD, 3, 1)),
+    concat(any_case("HGET", "HEXISTS", "HSTRLEN"), KEY, FIELD),
+    concat(any_case("HGETALL", "HKEYS", "HVALS", "HLEN"), KEY),
+    concat("HMGET", KEY, several(FIELD, 3, 1)),
+    concat(any_case("COPY", "RENAME", "RENAMENX"), KEY, KEY),
+    concat("COPY", KEY, KEY, "REPLACE"),
+    concat("OBJECT", "ENCODING", KEY),
+    concat("SET", KEY, "text"),
+    concat("DEL", KEY),
 ]
 PROBES: list[Command] = [
     (b"HPEXPIRETIME", key, b"FIELDS", b"6", b"a", b"b", b"c", b"d", b"", b"\xff\x00")

@@ -115,7 +115,7 @@ COMMANDS: tuple[tuple[str, ...], ...] = (
 def test_functions_answer_as_in_redis(resp: int, redis8: RealServer) -> None:
     both = Both(redis8, resp)
     both.ask("FUNCTION", "FLUSH")
-    different = {words: answers for words in COMMANDS if len(set(answers := both.ask(*words))) > 1}
+    different = {args: answers for args in COMMANDS if len(set(answers := both.ask(*args))) > 1}
     both.ask("HELLO", "2")
     assert different == {}
 

@@ -15,12 +15,12 @@ from tests.differential.grammar import (
     ODD_NUMBERS,
     Part,
     any_case,
+    concat,
     floats,
     integers,
     one_of,
     pick,
     several,
-    words,
 )
 from tests.differential.twin import Twin, run_any
 from tests.peers import VALKEY8_SERVER, needs
@@ -37,44 +37,44 @@ LATITUDES = one_of(
     floats(37, 39),
     pick(85.05112878, -85.05112878, 85.05112879, 0, 38.115556, 86, *ODD_NUMBERS),
 )
-PLACE = words(LONGITUDES, LATITUDES)
+PLACE = concat(LONGITUDES, LATITUDES)
 UNITS = any_case("M", "KM", "FT", "MI")
 LENGTHS = one_of(
     pick("0", "1", "50", "200", "1000", "6000", "30000", "1e7", *ODD_NUMBERS),
     floats(0, 20000),
 )
 ANY_UNIT = one_of(UNITS, UNITS, UNITS, pick("furlong"))
-FROM = one_of(words(any_case("FROMMEMBER"), MEMBERS), words(any_case("FROMLONLAT"), PLACE))
+FROM = one_of(concat(any_case("FROMMEMBER"), MEMBERS), concat(any_case("FROMLONLAT"), PLACE))
 BY = one_of(
-    words(any_case("BYRADIUS"), LENGTHS, ANY_UNIT), words(any_case("BYBOX"), LENGTHS, LENGTHS, ANY_UNIT)
+    concat(any_case("BYRADIUS"), LENGTHS, ANY_UNIT), concat(any_case("BYBOX"), LENGTHS, LENGTHS, ANY_UNIT)
 )
 PARTS = one_of(
     any_case("WITHDIST", "WITHHASH", "WITHCOORD", "ASC", "DESC"),
-    words("COUNT", one_of(integers(0, 4), integers(1, 4), INTEGERS)),
+    concat("COUNT", one_of(integers(0, 4), integers(1, 4), INTEGERS)),
 )
 SORTED = any_case("ASC", "DESC")
-STORE = words(any_case("STORE"), KEYS)
+STORE = concat(any_case("STORE"), KEYS)
 
-ADD = words("GEOADD", KEYS, several(words(PLACE, MEMBERS), 4, 1))
+ADD = concat("GEOADD", KEYS, several(concat(PLACE, MEMBERS), 4, 1))
 COMMANDS: list[Part] = [
     ADD,
     ADD,
     ADD,
-    words("GEOADD", KEYS, several(any_case("NX", "XX", "CH"), 2), several(words(PLACE, MEMBERS), 2)),
-    words("ZADD", KEYS, integers(0, 1 << 52), MEMBERS),
-    words(any_case("GEOPOS", "GEOHASH"), KEYS, several(MEMBERS, 3)),
-    words("GEODIST", KEYS, MEMBERS, MEMBERS, several(ANY_UNIT, 1)),
-    words("GEOSEARCH", KEYS, FROM, BY, several(PARTS, 4)),
-    words("GEOSEARCH", KEYS, FROM, BY, several(PARTS, 4)),
-    words("GEOSEARCH", KEYS, FROM, BY, "COUNT", "1", "ANY"),
-    words("geosearch", KEYS, several(one_of(FROM, BY, PARTS, pick("ANY", "STOREDIST")), 4, 3)),
-    words("GEOSEARCHSTORE", KEYS, KEYS, FROM, BY, several(PARTS, 2)),
-    words("GEORADIUS", KEYS, PLACE, LENGTHS, ANY_UNIT, several(PARTS, 3), several(STORE, 1)),
-    words("GEORADIUSBYMEMBER", KEYS, MEMBERS, LENGTHS, ANY_UNIT, several(PARTS, 3), several(STORE, 1)),
-    words("GEORADIUS_RO", KEYS, PLACE, LENGTHS, UNITS, several(one_of(PARTS, STORE), 2)),
-    words("GEORADIUSBYMEMBER_RO", KEYS, MEMBERS, LENGTHS, UNITS, several(PARTS, 2)),
-    words("SET", "text", "x"),
-    words("DEL", KEYS),
+    concat("GEOADD", KEYS, several(any_case("NX", "XX", "CH"), 2), several(concat(PLACE, MEMBERS), 2)),
+    concat("ZADD", KEYS, integers(0, 1 << 52), MEMBERS),
+    concat(any_case("GEOPOS", "GEOHASH"), KEYS, several(MEMBERS, 3)),
+    concat("GEODIST", KEYS, MEMBERS, MEMBERS, several(ANY_UNIT, 1)),
+    concat("GEOSEARCH", KEYS, FROM, BY, several(PARTS, 4)),
+    concat("GEOSEARCH", KEYS, FROM, BY, several(PARTS, 4)),
+    concat("GEOSEARCH", KEYS, FROM, BY, "COUNT", "1", "ANY"),
+    concat("geosearch", KEYS, several(one_of(FROM, BY, PARTS, pick("ANY", "STOREDIST")), 4, 3)),
+    concat("GEOSEARCHSTORE", KEYS, KEYS, FROM, BY, several(PARTS, 2)),
+    concat("GEORADIUS", KEYS, PLACE, LENGTHS, ANY_UNIT, several(PARTS, 3), several(STORE, 1)),
+    concat("GEORADIUSBYMEMBER", KEYS, MEMBERS, LENGTHS, ANY_UNIT, several(PARTS, 3), several(STORE, 1)),
+    concat("GEORADIUS_RO", KEYS, PLACE, LENGTHS, UNITS, several(one_of(PARTS, STORE), 2)),
+    concat("GEORADIUSBYMEMBER_RO", KEYS, MEMBERS, LENGTHS, UNITS, several(PARTS, 2)),
+    concat("SET", "text", "x"),
+    concat("DEL", KEYS),
 ]
 
 

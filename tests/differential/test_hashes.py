@@ -4,7 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from tests.differential.grammar import INTEGERS, KEYS, ODD_COUNTS, TEXTS, Part, any_case, pick, several, words
+from tests.differential.grammar import (
+    INTEGERS,
+    KEYS,
+    ODD_COUNTS,
+    TEXTS,
+    Part,
+    any_case,
+    concat,
+    pick,
+    several,
+)
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
 
@@ -14,21 +24,21 @@ FIELDS = pick("f", "g", "h", "", b"\x00\xff\r\n")
 RANDOM_COUNTS = pick(0, 0, 100, *ODD_COUNTS)
 
 HASH_COMMANDS: list[Part] = [
-    words("HSET", KEYS, FIELDS, TEXTS),
-    words(any_case("HSET", "HMSET"), KEYS, several(words(FIELDS, TEXTS), 3, 1)),
-    words(any_case("HSET", "HMSET"), KEYS, FIELDS, TEXTS, FIELDS),
-    words("HSETNX", KEYS, FIELDS, TEXTS),
-    words("HDEL", KEYS, several(FIELDS, 3, 1)),
-    words(any_case("HGET", "HEXISTS", "HSTRLEN"), KEYS, FIELDS),
-    words("HMGET", KEYS, several(FIELDS, 3, 1)),
-    words(any_case("HGETALL", "HKEYS", "HVALS", "HLEN"), KEYS),
-    words("HINCRBY", KEYS, FIELDS, INTEGERS),
-    words("HINCRBYFLOAT", KEYS, FIELDS, TEXTS),
-    words("HRANDFIELD", KEYS, RANDOM_COUNTS, several(any_case("WITHVALUES", "BOGUS"), 2)),
-    words("HRANDFIELD", KEYS, pick((1 << 63) - 1, -(1 << 62) - 1), "WITHVALUES"),
-    words("SET", KEYS, "text"),
-    words("DEL", KEYS),
-    words("PEXPIREAT", KEYS, "4000000000000"),
+    concat("HSET", KEYS, FIELDS, TEXTS),
+    concat(any_case("HSET", "HMSET"), KEYS, several(concat(FIELDS, TEXTS), 3, 1)),
+    concat(any_case("HSET", "HMSET"), KEYS, FIELDS, TEXTS, FIELDS),
+    concat("HSETNX", KEYS, FIELDS, TEXTS),
+    concat("HDEL", KEYS, several(FIELDS, 3, 1)),
+    concat(any_case("HGET", "HEXISTS", "HSTRLEN"), KEYS, FIELDS),
+    concat("HMGET", KEYS, several(FIELDS, 3, 1)),
+    concat(any_case("HGETALL", "HKEYS", "HVALS", "HLEN"), KEYS),
+    concat("HINCRBY", KEYS, FIELDS, INTEGERS),
+    concat("HINCRBYFLOAT", KEYS, FIELDS, TEXTS),
+    concat("HRANDFIELD", KEYS, RANDOM_COUNTS, several(any_case("WITHVALUES", "BOGUS"), 2)),
+    concat("HRANDFIELD", KEYS, pick((1 << 63) - 1, -(1 << 62) - 1), "WITHVALUES"),
+    concat("SET", KEYS, "text"),
+    concat("DEL", KEYS),
+    concat("PEXPIREAT", KEYS, "4000000000000"),
 ]
 
 

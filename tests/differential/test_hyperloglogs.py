@@ -11,13 +11,13 @@ from tests.differential.executor import LocalServer, RealServer
 from tests.differential.grammar import (
     ODD_NUMBERS,
     Part,
+    concat,
     integers,
     joined,
     one_of,
     pick,
     several,
     texts,
-    words,
 )
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
@@ -37,20 +37,20 @@ DAMAGED = pick("d1", "d2")
 CORRUPT = joined(HEADER, texts(8))
 
 COMMANDS: list[Part] = [
-    words("PFADD", SKETCHES, several(ELEMENTS, 15)),
-    words("PFADD", SKETCHES, several(ELEMENTS, 3)),
-    words("PFCOUNT", several(SKETCHES, 3, 1)),
-    words("PFMERGE", SKETCHES, several(SKETCHES, 3)),
-    words("PFDEBUG", pick("ENCODING", "decode", "TODENSE", "what"), SKETCHES),
-    words("PFDEBUG", "GETREG", SKETCHES),
-    words("GET", SKETCHES),
-    words("SET", DAMAGED, CORRUPT),
-    words("PFCOUNT", several(DAMAGED, 2, 1)),
-    words("PFMERGE", SKETCHES, DAMAGED),
-    words("PFMERGE", DAMAGED, SKETCHES),
-    words("DEL", DAMAGED),
-    words("SET", "text", "HYLL"),
-    words("DEL", SKETCHES),
+    concat("PFADD", SKETCHES, several(ELEMENTS, 15)),
+    concat("PFADD", SKETCHES, several(ELEMENTS, 3)),
+    concat("PFCOUNT", several(SKETCHES, 3, 1)),
+    concat("PFMERGE", SKETCHES, several(SKETCHES, 3)),
+    concat("PFDEBUG", pick("ENCODING", "decode", "TODENSE", "what"), SKETCHES),
+    concat("PFDEBUG", "GETREG", SKETCHES),
+    concat("GET", SKETCHES),
+    concat("SET", DAMAGED, CORRUPT),
+    concat("PFCOUNT", several(DAMAGED, 2, 1)),
+    concat("PFMERGE", SKETCHES, DAMAGED),
+    concat("PFMERGE", DAMAGED, SKETCHES),
+    concat("DEL", DAMAGED),
+    concat("SET", "text", "HYLL"),
+    concat("DEL", SKETCHES),
 ]
 
 

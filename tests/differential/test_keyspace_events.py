@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from shoal.node.resp.writer import encode_command
 from tests.differential.executor import LocalServer, RealServer
-from tests.differential.grammar import KEYS, Part, any_case, drawn, integers, pick, several, words
+from tests.differential.grammar import KEYS, Part, any_case, concat, drawn, integers, pick, several
 from tests.differential.test_lists import SIDES
 from tests.differential.test_newer_strings import VALKEY_COMMANDS
 from tests.differential.test_sorted_sets import AGGREGATE, PAIRS, TWO_KEYS
@@ -29,34 +29,34 @@ SMALL = integers(-2, 2)
 EVENT_COMMANDS: list[
     Part
 ] = [  # ZREMRANGEBYLEX uses only the full range: with unequal scores, other ranges are undefined
-    words(any_case("LPUSH", "RPUSH", "LPUSHX", "RPUSHX"), KEYS, several(MEMBERS, 3, 1)),
-    words(any_case("LPOP", "RPOP"), KEYS, several(integers(0, 3), 1)),
-    words("LMPOP", TWO_KEYS, SIDES, "COUNT", "2"),
-    words("LMOVE", KEYS, KEYS, SIDES, SIDES),
-    words("RPOPLPUSH", KEYS, KEYS),
-    words("LSET", KEYS, SMALL, MEMBERS),
-    words("LINSERT", KEYS, any_case("BEFORE", "AFTER"), MEMBERS, MEMBERS),
-    words("LREM", KEYS, SMALL, MEMBERS),
-    words("LTRIM", KEYS, SMALL, SMALL),
-    words(any_case("SADD", "SREM"), KEYS, several(MEMBERS, 3, 1)),
-    words("SMOVE", KEYS, KEYS, MEMBERS),
-    words("SPOP", KEYS, pick(0, 9)),
-    words(any_case("SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE"), KEYS, several(KEYS, 3, 1)),
-    words(any_case("HSET", "HMSET"), KEYS, several(words(MEMBERS, "1"), 2, 1)),
-    words("HSETNX", KEYS, MEMBERS, "1"),
-    words("HDEL", KEYS, several(MEMBERS, 3, 1)),
-    words(any_case("HINCRBY", "HINCRBYFLOAT"), KEYS, MEMBERS, "1"),
-    words("ZADD", KEYS, PAIRS),
-    words("ZADD", KEYS, any_case("NX", "XX", "GT", "LT", "INCR"), "1", MEMBERS),
-    words("ZINCRBY", KEYS, SMALL, MEMBERS),
-    words("ZREM", KEYS, several(MEMBERS, 3, 1)),
-    words(any_case("ZPOPMIN", "ZPOPMAX"), KEYS, several(integers(0, 3), 1)),
-    words("ZMPOP", TWO_KEYS, any_case("MIN", "MAX"), "COUNT", "2"),
-    words(any_case("ZREMRANGEBYRANK", "ZREMRANGEBYSCORE"), KEYS, SMALL, SMALL),
-    words("ZREMRANGEBYLEX", KEYS, "-", "+"),
-    words("ZRANGESTORE", KEYS, KEYS, SMALL, SMALL),
-    words(any_case("ZUNIONSTORE", "ZINTERSTORE"), KEYS, TWO_KEYS, several(AGGREGATE, 1)),
-    words("ZDIFFSTORE", KEYS, TWO_KEYS),
+    concat(any_case("LPUSH", "RPUSH", "LPUSHX", "RPUSHX"), KEYS, several(MEMBERS, 3, 1)),
+    concat(any_case("LPOP", "RPOP"), KEYS, several(integers(0, 3), 1)),
+    concat("LMPOP", TWO_KEYS, SIDES, "COUNT", "2"),
+    concat("LMOVE", KEYS, KEYS, SIDES, SIDES),
+    concat("RPOPLPUSH", KEYS, KEYS),
+    concat("LSET", KEYS, SMALL, MEMBERS),
+    concat("LINSERT", KEYS, any_case("BEFORE", "AFTER"), MEMBERS, MEMBERS),
+    concat("LREM", KEYS, SMALL, MEMBERS),
+    concat("LTRIM", KEYS, SMALL, SMALL),
+    concat(any_case("SADD", "SREM"), KEYS, several(MEMBERS, 3, 1)),
+    concat("SMOVE", KEYS, KEYS, MEMBERS),
+    concat("SPOP", KEYS, pick(0, 9)),
+    concat(any_case("SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE"), KEYS, several(KEYS, 3, 1)),
+    concat(any_case("HSET", "HMSET"), KEYS, several(concat(MEMBERS, "1"), 2, 1)),
+    concat("HSETNX", KEYS, MEMBERS, "1"),
+    concat("HDEL", KEYS, several(MEMBERS, 3, 1)),
+    concat(any_case("HINCRBY", "HINCRBYFLOAT"), KEYS, MEMBERS, "1"),
+    concat("ZADD", KEYS, PAIRS),
+    concat("ZADD", KEYS, any_case("NX", "XX", "GT", "LT", "INCR"), "1", MEMBERS),
+    concat("ZINCRBY", KEYS, SMALL, MEMBERS),
+    concat("ZREM", KEYS, several(MEMBERS, 3, 1)),
+    concat(any_case("ZPOPMIN", "ZPOPMAX"), KEYS, several(integers(0, 3), 1)),
+    concat("ZMPOP", TWO_KEYS, any_case("MIN", "MAX"), "COUNT", "2"),
+    concat(any_case("ZREMRANGEBYRANK", "ZREMRANGEBYSCORE"), KEYS, SMALL, SMALL),
+    concat("ZREMRANGEBYLEX", KEYS, "-", "+"),
+    concat("ZRANGESTORE", KEYS, KEYS, SMALL, SMALL),
+    concat(any_case("ZUNIONSTORE", "ZINTERSTORE"), KEYS, TWO_KEYS, several(AGGREGATE, 1)),
+    concat("ZDIFFSTORE", KEYS, TWO_KEYS),
 ]
 
 

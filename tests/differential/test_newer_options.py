@@ -121,10 +121,10 @@ def test_newer_options_match_redis_8(both: Both) -> None:
 @pytest.mark.parametrize("line", ["XREADGROUP GROUP g c STREAMS x >", "XCLAIM x g c 0 1-1"])
 def test_a_consumer_becomes_active_with_its_first_delivery(both: Both, line: str) -> None:
     """`inactive` and `active-time` are -1 until then."""
-    for words in ("XADD x 1-1 a 1", "XGROUP CREATE x g 0", "XREADGROUP GROUP g other COUNT 1 STREAMS x >"):
-        both.ask(*words.split())
-    for words in ("XADD x 2-1 a 1", "XGROUP CREATECONSUMER x g c"):
-        both.ask(*words.split())
+    for args in ("XADD x 1-1 a 1", "XGROUP CREATE x g 0", "XREADGROUP GROUP g other COUNT 1 STREAMS x >"):
+        both.ask(*args.split())
+    for args in ("XADD x 2-1 a 1", "XGROUP CREATECONSUMER x g c"):
+        both.ask(*args.split())
     assert _inactive(both, b"c") == (True, True)
     both.ask(*line.split())
     assert _inactive(both, b"c") == (False, False)
@@ -141,8 +141,8 @@ def _inactive(both: Both, consumer: bytes) -> tuple[bool, bool]:
 
 
 def test_the_same_eval_scripts_are_evicted_as_in_redis_8(redis8: RealServer) -> None:
-    def ask(*words: str | int) -> object:
-        return redis8.run(*map(str, words)).value
+    def ask(*args: str | int) -> object:
+        return redis8.run(*map(str, args)).value
 
     ask("SCRIPT", "FLUSH")
     assert evict(ask)[:2] == evict(World().client())[:2]

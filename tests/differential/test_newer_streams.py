@@ -9,11 +9,11 @@ from tests.differential.grammar import (
     Command,
     Part,
     any_case,
+    concat,
     integers,
     one_of,
     pick,
     several,
-    words,
 )
 from tests.differential.test_streams import CONSUMERS, COUNT, GROUPS, IDS, compare_streams
 from tests.peers import REDIS82_SERVER, REDIS88_SERVER, needs
@@ -24,41 +24,43 @@ KEYS = pick("a", "a", "a", "b")
 ANY_KEYS = pick("a", "none", "text")
 ID = pick(*(f"1-{number}" for number in range(30)))
 POLICY = several(any_case("KEEPREF", "DELREF", "ACKED", "ACKED"), 1)
-SOME_IDS = one_of(*(words(any_case("IDS"), count, several(ID, count, count)) for count in (1, 2, 5)))
-WRONG_OPTIONS = several(one_of(POLICY, words("IDS", 1, IDS), words("IDS", INTEGERS), pick("IDS", 1)), 4, 1)
-TRIM = one_of(words("MAXLEN", integers(3, 20)), words("MINID", ID))
-ROUGH_TRIM = words(
-    one_of(words("MAXLEN", "~", integers(0, 20)), words("MINID", "~", ID)),
-    several(words("LIMIT", integers(0, 7)), 1),
+SOME_IDS = one_of(*(concat(any_case("IDS"), count, several(ID, count, count)) for count in (1, 2, 5)))
+WRONG_OPTIONS = several(one_of(POLICY, concat("IDS", 1, IDS), concat("IDS", INTEGERS), pick("IDS", 1)), 4, 1)
+TRIM = one_of(concat("MAXLEN", integers(3, 20)), concat("MINID", ID))
+ROUGH_TRIM = concat(
+    one_of(concat("MAXLEN", "~", integers(0, 20)), concat("MINID", "~", ID)),
+    several(concat("LIMIT", integers(0, 7)), 1),
 )
-READ = words("XREADGROUP", "GROUP", GROUPS, CONSUMERS)
-ADD = words("XADD", KEYS, "1-*", "f", "v")
+READ = concat("XREADGROUP", "GROUP", GROUPS, CONSUMERS)
+ADD = concat("XADD", KEYS, "1-*", "f", "v")
 
 TRAFFIC: list[Part] = [
     *(ADD, ADD, ADD),
-    words(READ, "COUNT", integers(1, 6), several(pick("NOACK"), 1), "STREAMS", KEYS, ">"),
-    words(READ, "STREAMS", KEYS, ">"),
-    words("XACK", KEYS, GROUPS, several(ID, 12, 1)),
-    words("XGROUP", "SETID", KEYS, GROUPS, ID),
-    words("XGROUP", "DELCONSUMER", KEYS, GROUPS, CONSUMERS),
-    words("XINFO", "STREAM", KEYS, "FULL", "COUNT", 0),
+    concat(READ, "COUNT", integers(1, 6), several(pick("NOACK"), 1), "STREAMS", KEYS, ">"),
+    concat(READ, "STREAMS", KEYS, ">"),
+    concat("XACK", KEYS, GROUPS, several(ID, 12, 1)),
+    concat("XGROUP", "SETID", KEYS, GROUPS, ID),
+    concat("XGROUP", "DELCONSUMER", KEYS, GROUPS, CONSUMERS),
+    concat("XINFO", "STREAM", KEYS, "FULL", "COUNT", 0),
 ]
 DELETIONS: list[Part] = [
-    words("XDELEX", KEYS, POLICY, SOME_IDS),
-    words("XACKDEL", KEYS, GROUPS, POLICY, SOME_IDS),
-    one_of(words("XDELEX", ANY_KEYS, WRONG_OPTIONS), words("XACKDEL", ANY_KEYS, GROUPS, WRONG_OPTIONS)),
-    words("XTRIM", KEYS, one_of(words(TRIM, POLICY), words(POLICY, TRIM, POLICY))),
-    words("XADD", KEYS, POLICY, several(TRIM, 1), POLICY, "1-*", "f", "v"),
+    concat("XDELEX", KEYS, POLICY, SOME_IDS),
+    concat("XACKDEL", KEYS, GROUPS, POLICY, SOME_IDS),
+    one_of(concat("XDELEX", ANY_KEYS, WRONG_OPTIONS), concat("XACKDEL", ANY_KEYS, GROUPS, WRONG_OPTIONS)),
+    concat("XTRIM", KEYS, one_of(concat(TRIM, POLICY), concat(POLICY, TRIM, POLICY))),
+    concat("XADD", KEYS, POLICY, several(TRIM, 1), POLICY, "1-*", "f", "v"),
 ]
 ROUGH_TRIMS: list[Part] = [
-    one_of(words("XTRIM", KEYS, ROUGH_TRIM, POLICY), words("XADD", KEYS, POLICY, ROUGH_TRIM, "1-*", "f", "v"))
+    one_of(
+        concat("XTRIM", KEYS, ROUGH_TRIM, POLICY), concat("XADD", KEYS, POLICY, ROUGH_TRIM, "1-*", "f", "v")
+    )
 ]
-CLAIM = words(any_case("CLAIM"), pick(0, 0, 0, 1_000_000, 1_000_000, (1 << 63) - 1, -1, "x"))
+CLAIM = concat(any_case("CLAIM"), pick(0, 0, 0, 1_000_000, 1_000_000, (1 << 63) - 1, -1, "x"))
 CLAIMS: list[Part] = [
-    words(READ, COUNT, CLAIM, several(pick("NOACK"), 1), "STREAMS", KEYS, ">"),
-    words(READ, CLAIM, "COUNT", integers(1, 4), "STREAMS", "a", "b", ">", ">"),
-    words("XCLAIM", KEYS, GROUPS, CONSUMERS, 0, ID, "TIME", integers(1, 1 << 40), "FORCE"),
-    words("XREAD", CLAIM, "STREAMS", KEYS, 0),
+    concat(READ, COUNT, CLAIM, several(pick("NOACK"), 1), "STREAMS", KEYS, ">"),
+    concat(READ, CLAIM, "COUNT", integers(1, 4), "STREAMS", "a", "b", ">", ">"),
+    concat("XCLAIM", KEYS, GROUPS, CONSUMERS, 0, ID, "TIME", integers(1, 1 << 40), "FORCE"),
+    concat("XREAD", CLAIM, "STREAMS", KEYS, 0),
 ]
 
 
@@ -86,6 +88,6 @@ def test_deletions_treat_references_as_redis_8_2_does(redis82) -> None:
 
 
 def test_claiming_reads_and_approximate_trims_match_redis_8_8(redis88) -> None:
-    history = words(READ, CLAIM, "STREAMS", KEYS, ID)
+    history = concat(READ, CLAIM, "STREAMS", KEYS, ID)
     first = [*GROUPS_EXIST, *SOMETHING_DELETED, *CLAIMED_BEFORE]
     compare_streams(redis88, [*TRAFFIC, *DELETIONS, *ROUGH_TRIMS, *CLAIMS, history], first)

@@ -52,7 +52,7 @@ class ShoalDebugger:
 
     def send(self, *argv: str) -> bytes:
         """Send a command, run the server until it is idle, and return its output."""
-        self.client.send(encode_command([word.encode() for word in argv]))
+        self.client.send(encode_command([arg.encode() for arg in argv]))
         while self.world.server.wants_turn:
             self.world.pass_time(0)
         out = self.client.session.out
@@ -75,7 +75,7 @@ class RedisDebugger:
 
     def send(self, *argv: str, length: int) -> bytes:
         """Send a command and read `length` bytes, or fewer if the connection closes."""
-        self.socket.sendall(encode_command([word.encode() for word in argv]))
+        self.socket.sendall(encode_command([arg.encode() for arg in argv]))
         data = b""
         while len(data) < length:
             part = self.socket.recv(length - len(data))

@@ -87,10 +87,10 @@ def test_cjson_decodes_valid_and_damaged_input_as_redis_does(both: Both, data: s
 @generated
 @given(given_values=st.lists(values, min_size=1, max_size=3))
 def test_cmsgpack_round_trip_matches_redis(both: Both, given_values: list[LuaValue]) -> None:
-    words = b",".join(map(literal, given_values))
-    check(both, b"return cmsgpack.pack(" + words + b")")
-    check(both, b"return all(cmsgpack.unpack(cmsgpack.pack(" + words + b")))")
-    check(both, b"return all(cmsgpack.unpack_limit(cmsgpack.pack(" + words + b"), 1, 0))")
+    args = b",".join(map(literal, given_values))
+    check(both, b"return cmsgpack.pack(" + args + b")")
+    check(both, b"return all(cmsgpack.unpack(cmsgpack.pack(" + args + b")))")
+    check(both, b"return all(cmsgpack.unpack_limit(cmsgpack.pack(" + args + b"), 1, 0))")
 
 
 @generated
@@ -116,8 +116,8 @@ formats = st.lists(
 @given(layout=formats, given_values=st.lists(st.one_of(numbers, strings), max_size=6))
 @example(layout=b"lll", given_values=[-9.223372036854778e18, 1e30, -1e30])
 def test_struct_pack_matches_redis(both: Both, layout: bytes, given_values: list[LuaValue]) -> None:
-    words = b"".join(b"," + literal(value) for value in given_values)
-    check(both, b'return struct.pack("%b"%b)' % (layout, words))
+    args = b"".join(b"," + literal(value) for value in given_values)
+    check(both, b'return struct.pack("%b"%b)' % (layout, args))
     check(both, b'return all(struct.size("%b"))' % layout)
 
 

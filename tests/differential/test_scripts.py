@@ -27,16 +27,16 @@ class Both:
     def __init__(self, real: RealServer, resp: int) -> None:
         self.real = real
         self.mine = World().client()
-        for words in (("FLUSHALL",), ("HELLO", str(resp))):
-            self.ask(*words)
+        for args in (("FLUSHALL",), ("HELLO", str(resp))):
+            self.ask(*args)
 
-    def ask(self, *words: str) -> tuple[bytes, bytes]:
+    def ask(self, *args: str) -> tuple[bytes, bytes]:
         """Return Shoal's raw reply and the real server's."""
-        return self.ask_bytes(*[word.encode() for word in words])
+        return self.ask_bytes(*[arg.encode() for arg in args])
 
-    def ask_bytes(self, *words: bytes) -> tuple[bytes, bytes]:
+    def ask_bytes(self, *args: bytes) -> tuple[bytes, bytes]:
         """Like `ask`, with binary arguments."""
-        command = encode_command(list(words))
+        command = encode_command(list(args))
         return _raw(self.mine, command), _real_raw(self.real, command)
 
 
@@ -69,7 +69,7 @@ def test_a_script_is_found_and_shown_as_valkey_does() -> None:
     digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
     with real_redis(VALKEY8_SERVER) as real:
         both = Both(real, 3)
-        for words in (
+        for args in (
             ("SCRIPT", "LOAD", "return 1"),
             ("SCRIPT", "SHOW", digest),
             ("SCRIPT", "SHOW", digest.upper()),
@@ -79,8 +79,8 @@ def test_a_script_is_found_and_shown_as_valkey_does() -> None:
             ("SCRIPT", "EXISTS", digest, digest.upper(), "none"),
             ("EVALSHA", digest.upper(), "0"),
         ):
-            mine, theirs = both.ask(*words)
-            assert mine == theirs, words
+            mine, theirs = both.ask(*args)
+            assert mine == theirs, args
 
 
 @pytest.mark.parametrize("table", TABLES)
@@ -111,9 +111,9 @@ def test_a_script_gets_replies_of_every_shape_through_valkeys_table(resp: int) -
     lines = [("EVAL", script, "0", *line.split()) for line in re.split(r"[|\n]", REPLIES.strip())]
     with real_redis(VALKEY8_SERVER) as real:
         both = Both(real, 3)
-        for words in (*lines, ("FUNCTION", "LOAD", library), ("FCALL", "f", "0")):
-            mine, theirs = both.ask(*words)
-            assert mine == theirs, words
+        for args in (*lines, ("FUNCTION", "LOAD", library), ("FCALL", "f", "0")):
+            mine, theirs = both.ask(*args)
+            assert mine == theirs, args
 
 
 MONITORED = (
@@ -139,8 +139,8 @@ def test_monitor_shows_what_a_script_calls_as_redis_does(redis8: RealServer) -> 
     real = RealServer(redis8.socket.getpeername())
     _raw(mine, encode_command([b"MONITOR"]))
     real.run("MONITOR")
-    for words in MONITORED:
-        both.ask(*words)
+    for args in MONITORED:
+        both.ask(*args)
     both.ask("ECHO", "the end")
     data = b""
     while b"the end" not in data:

@@ -11,10 +11,10 @@ from tests.differential.grammar import (
     ODD_NUMBERS,
     Part,
     any_case,
+    concat,
     one_of,
     pick,
     several,
-    words,
 )
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
@@ -22,25 +22,25 @@ from tests.peers import REDIS8_SERVER, needs
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER)]
 
 MEMBERS = pick("a", "b", "c", "1", "02", "", b"\x00\xff\r\n", *ODD_NUMBERS)
-LIMIT = one_of(words(any_case("LIMIT"), INTEGERS), pick("LIMIT"), pick("BOGUS"))
-COUNTED_KEYS = one_of(words("1", KEYS), words("2", KEYS, KEYS), words(INTEGERS, KEYS))
+LIMIT = one_of(concat(any_case("LIMIT"), INTEGERS), pick("LIMIT"), pick("BOGUS"))
+COUNTED_KEYS = one_of(concat("1", KEYS), concat("2", KEYS, KEYS), concat(INTEGERS, KEYS))
 
 SET_COMMANDS: list[Part] = [
-    words("SADD", KEYS, several(MEMBERS, 5, 1)),
-    words("SADD", KEYS, several(MEMBERS, 5, 1)),
-    words("SREM", KEYS, several(MEMBERS, 3, 1)),
-    words("SMOVE", KEYS, KEYS, MEMBERS),
-    words(any_case("SMEMBERS", "SCARD"), KEYS),
-    words("SISMEMBER", KEYS, MEMBERS),
-    words("SMISMEMBER", KEYS, several(MEMBERS, 3, 1)),
-    words(any_case("SUNION", "SINTER", "SDIFF"), several(KEYS, 4, 1)),
-    words(any_case("SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE"), KEYS, several(KEYS, 4, 1)),
-    words("SINTERCARD", COUNTED_KEYS, several(LIMIT, 2)),
-    words(any_case("SPOP", "SRANDMEMBER"), KEYS, pick(0, 0, 100, *ODD_COUNTS)),
-    words(any_case("SPOP", "SRANDMEMBER"), KEYS, "1", "2"),
-    words("SET", KEYS, "text"),
-    words("DEL", KEYS),
-    words("PEXPIREAT", KEYS, "4000000000000"),
+    concat("SADD", KEYS, several(MEMBERS, 5, 1)),
+    concat("SADD", KEYS, several(MEMBERS, 5, 1)),
+    concat("SREM", KEYS, several(MEMBERS, 3, 1)),
+    concat("SMOVE", KEYS, KEYS, MEMBERS),
+    concat(any_case("SMEMBERS", "SCARD"), KEYS),
+    concat("SISMEMBER", KEYS, MEMBERS),
+    concat("SMISMEMBER", KEYS, several(MEMBERS, 3, 1)),
+    concat(any_case("SUNION", "SINTER", "SDIFF"), several(KEYS, 4, 1)),
+    concat(any_case("SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE"), KEYS, several(KEYS, 4, 1)),
+    concat("SINTERCARD", COUNTED_KEYS, several(LIMIT, 2)),
+    concat(any_case("SPOP", "SRANDMEMBER"), KEYS, pick(0, 0, 100, *ODD_COUNTS)),
+    concat(any_case("SPOP", "SRANDMEMBER"), KEYS, "1", "2"),
+    concat("SET", KEYS, "text"),
+    concat("DEL", KEYS),
+    concat("PEXPIREAT", KEYS, "4000000000000"),
 ]
 
 

@@ -12,12 +12,12 @@ from tests.differential.grammar import (
     INTEGERS,
     Part,
     any_case,
+    concat,
     formatted,
     integers,
     one_of,
     pick,
     several,
-    words,
 )
 from tests.differential.twin import Twin, run_any
 from tests.peers import VALKEY8_SERVER, needs
@@ -34,36 +34,36 @@ PATTERNS = pick(
     "#", "w_*", "w_*", "h_*->f", "h_*->g", "h_*->", "*_tail", "nostar", "nostar->f", "*", "w_*->*", "##"
 )
 WEIGHTED = one_of(NUMBERS, ELEMENTS, ODD_NUMBERS)
-LIMIT = words(any_case("LIMIT"), integers(-2, 6), integers(-2, 6))
-BY = words(any_case("BY"), PATTERNS)
-GET = words(any_case("GET"), PATTERNS)
+LIMIT = concat(any_case("LIMIT"), integers(-2, 6), integers(-2, 6))
+BY = concat(any_case("BY"), PATTERNS)
+GET = concat(any_case("GET"), PATTERNS)
 ORDER = any_case("ASC", "DESC")
 ALPHA = any_case("ALPHA")
-STORE = words(any_case("STORE"), pick("stored", "list", "set", "text"))
-WRONG = one_of(pick("LIMIT", "GET", "STORE", "NOSUCH"), words("LIMIT", INTEGERS, INTEGERS))
+STORE = concat(any_case("STORE"), pick("stored", "list", "set", "text"))
+WRONG = one_of(pick("LIMIT", "GET", "STORE", "NOSUCH"), concat("LIMIT", INTEGERS, INTEGERS))
 
 SORTS: list[Part] = [
-    words("SORT", SOURCES, several(one_of(LIMIT, ORDER, GET), 3)),
-    words("SORT", SOURCES, ALPHA, several(one_of(LIMIT, ORDER, GET), 3)),
-    words("SORT", SOURCES, "BY", pick("w_*", "h_*->f"), several(one_of(LIMIT, ORDER, GET), 3)),
-    words("SORT", SOURCES, ALPHA, several(ORDER, 1), several(GET, 2), STORE),
-    words("SORT", pick("list", "zset"), "BY", "nostar", several(one_of(LIMIT, ORDER, GET), 3)),
-    words("SORT", SOURCES, "BY", "nostar", several(one_of(LIMIT, ORDER, ALPHA), 3), STORE),
-    words("SORT_RO", SOURCES, several(one_of(LIMIT, ORDER, GET, ALPHA, STORE), 3)),
-    words("SORT", SOURCES, "BY"),
-    words("SORT", one_of(SOURCES, pick("none", "text")), several(WRONG, 2)),
+    concat("SORT", SOURCES, several(one_of(LIMIT, ORDER, GET), 3)),
+    concat("SORT", SOURCES, ALPHA, several(one_of(LIMIT, ORDER, GET), 3)),
+    concat("SORT", SOURCES, "BY", pick("w_*", "h_*->f"), several(one_of(LIMIT, ORDER, GET), 3)),
+    concat("SORT", SOURCES, ALPHA, several(ORDER, 1), several(GET, 2), STORE),
+    concat("SORT", pick("list", "zset"), "BY", "nostar", several(one_of(LIMIT, ORDER, GET), 3)),
+    concat("SORT", SOURCES, "BY", "nostar", several(one_of(LIMIT, ORDER, ALPHA), 3), STORE),
+    concat("SORT_RO", SOURCES, several(one_of(LIMIT, ORDER, GET, ALPHA, STORE), 3)),
+    concat("SORT", SOURCES, "BY"),
+    concat("SORT", one_of(SOURCES, pick("none", "text")), several(WRONG, 2)),
 ]
 COMMANDS: list[Part] = [
-    words("RPUSH", "list", several(ELEMENTS, 6, 1)),
-    words("RPUSH", "list", several(NUMBERS, 6, 1)),
-    words("RPUSH", "list", several(one_of(integers(-12, 12), LARGE_INTEGERS), 6, 1)),
-    words("SADD", "set", several(NUMBERS, 6, 1)),
-    words("ZADD", "zset", integers(0, 3), ELEMENTS),
-    words("ZADD", "zset", integers(0, 3), NUMBERS),
-    words("SET", formatted("w_{}", ELEMENTS), WEIGHTED),
-    words("HSET", formatted("h_{}", ELEMENTS), pick("f", "g"), WEIGHTED),
-    words("SET", "text", "x"),
-    words("DEL", pick("list", "set", "zset")),
+    concat("RPUSH", "list", several(ELEMENTS, 6, 1)),
+    concat("RPUSH", "list", several(NUMBERS, 6, 1)),
+    concat("RPUSH", "list", several(one_of(integers(-12, 12), LARGE_INTEGERS), 6, 1)),
+    concat("SADD", "set", several(NUMBERS, 6, 1)),
+    concat("ZADD", "zset", integers(0, 3), ELEMENTS),
+    concat("ZADD", "zset", integers(0, 3), NUMBERS),
+    concat("SET", formatted("w_{}", ELEMENTS), WEIGHTED),
+    concat("HSET", formatted("h_{}", ELEMENTS), pick("f", "g"), WEIGHTED),
+    concat("SET", "text", "x"),
+    concat("DEL", pick("list", "set", "zset")),
     *SORTS,
     *SORTS,
 ]

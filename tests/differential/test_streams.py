@@ -14,13 +14,13 @@ from tests.differential.grammar import (
     Command,
     Part,
     any_case,
+    concat,
     formatted,
     integers,
     joined,
     one_of,
     pick,
     several,
-    words,
 )
 from tests.differential.twin import Twin, run_any
 from tests.peers import REDIS8_SERVER, needs
@@ -52,67 +52,67 @@ IDS = one_of(SMALL_IDS, SMALL_IDS, SMALL_IDS, SMALL_IDS, EDGE_IDS, WRONG_IDS)
 ENDS = one_of(SMALL_IDS, pick("-", "+"), formatted("({}", SMALL_IDS), EDGE_IDS, WRONG_IDS)
 TEXTS = pick("", "x", "0", "12", "-5", "127", "128", "-4097", "70000", 1 << 40, "012", "a" * 70, "b" * 5000)
 FIELDS = one_of(
-    words("f", TEXTS), words("f", TEXTS), words("f", TEXTS, "g", TEXTS), words(TEXTS, TEXTS), pick("f")
+    concat("f", TEXTS), concat("f", TEXTS), concat("f", TEXTS, "g", TEXTS), concat(TEXTS, TEXTS), pick("f")
 )
-COUNT = several(words(any_case("COUNT"), INTEGERS), 1)
+COUNT = several(concat(any_case("COUNT"), INTEGERS), 1)
 OPERATOR = several(pick("=", "~"), 1)
 TRIM = one_of(
-    words(any_case("MAXLEN"), OPERATOR, integers(0, 9)),
-    words(any_case("MINID"), OPERATOR, IDS),
-    words(any_case("MAXLEN", "MINID"), OPERATOR, INTEGERS, several(words("LIMIT", INTEGERS), 1)),
+    concat(any_case("MAXLEN"), OPERATOR, integers(0, 9)),
+    concat(any_case("MINID"), OPERATOR, IDS),
+    concat(any_case("MAXLEN", "MINID"), OPERATOR, INTEGERS, several(concat("LIMIT", INTEGERS), 1)),
 )
 
 ENTRIES: list[Part] = [
-    words("XADD", KEYS, SMALL_IDS, FIELDS),
-    words("XADD", KEYS, SMALL_IDS, FIELDS),
-    words("XADD", KEYS, formatted("{}-*", integers(0, 9)), FIELDS),
-    words("XADD", KEYS, several(any_case("NOMKSTREAM"), 1), several(TRIM, 1), IDS, FIELDS),
-    words("XADD", KEYS, several(TRIM, 2), IDS, FIELDS),
-    words("XDEL", KEYS, several(SMALL_IDS, 4, 1)),
-    words("XDEL", KEYS, IDS),
-    words("XTRIM", KEYS, TRIM),
-    words("XTRIM", KEYS, several(one_of(TRIM, any_case("MAXLEN", "NOMKSTREAM", "LIMIT")), 2, 1)),
-    words("XSETID", KEYS, IDS),
-    words(
+    concat("XADD", KEYS, SMALL_IDS, FIELDS),
+    concat("XADD", KEYS, SMALL_IDS, FIELDS),
+    concat("XADD", KEYS, formatted("{}-*", integers(0, 9)), FIELDS),
+    concat("XADD", KEYS, several(any_case("NOMKSTREAM"), 1), several(TRIM, 1), IDS, FIELDS),
+    concat("XADD", KEYS, several(TRIM, 2), IDS, FIELDS),
+    concat("XDEL", KEYS, several(SMALL_IDS, 4, 1)),
+    concat("XDEL", KEYS, IDS),
+    concat("XTRIM", KEYS, TRIM),
+    concat("XTRIM", KEYS, several(one_of(TRIM, any_case("MAXLEN", "NOMKSTREAM", "LIMIT")), 2, 1)),
+    concat("XSETID", KEYS, IDS),
+    concat(
         "XSETID",
         KEYS,
         IDS,
-        several(one_of(words("ENTRIESADDED", INTEGERS), words("MAXDELETEDID", IDS)), 2),
+        several(one_of(concat("ENTRIESADDED", INTEGERS), concat("MAXDELETEDID", IDS)), 2),
     ),
 ]
 READS: list[Part] = [
-    words("XLEN", KEYS),
-    words(any_case("XRANGE", "XREVRANGE"), KEYS, ENDS, ENDS, COUNT),
-    words("XRANGE", KEYS, "-", "+"),
-    words("XREVRANGE", KEYS, "+", "-"),
-    words("XREAD", COUNT, "STREAMS", KEYS, IDS),
-    words("XREAD", "STREAMS", KEYS, KEYS, IDS, pick("$", "0", ">")),
-    words("XREAD", several(any_case("NOACK", "COUNT", "STREAMS", "BOGUS"), 3, 2)),
-    words("XINFO", "STREAM", KEYS),
-    words("XINFO", "STREAM", KEYS, any_case("FULL"), COUNT),
-    words("TYPE", KEYS),
-    words("OBJECT", "ENCODING", KEYS),
-    words("SET", KEYS, "text"),
-    words("COPY", KEYS, KEYS, "REPLACE"),
-    words("RENAME", KEYS, KEYS),
-    words("DEL", KEYS),
+    concat("XLEN", KEYS),
+    concat(any_case("XRANGE", "XREVRANGE"), KEYS, ENDS, ENDS, COUNT),
+    concat("XRANGE", KEYS, "-", "+"),
+    concat("XREVRANGE", KEYS, "+", "-"),
+    concat("XREAD", COUNT, "STREAMS", KEYS, IDS),
+    concat("XREAD", "STREAMS", KEYS, KEYS, IDS, pick("$", "0", ">")),
+    concat("XREAD", several(any_case("NOACK", "COUNT", "STREAMS", "BOGUS"), 3, 2)),
+    concat("XINFO", "STREAM", KEYS),
+    concat("XINFO", "STREAM", KEYS, any_case("FULL"), COUNT),
+    concat("TYPE", KEYS),
+    concat("OBJECT", "ENCODING", KEYS),
+    concat("SET", KEYS, "text"),
+    concat("COPY", KEYS, KEYS, "REPLACE"),
+    concat("RENAME", KEYS, KEYS),
+    concat("DEL", KEYS),
 ]
 CLAIM_OPTIONS = several(
     one_of(
         any_case("FORCE", "JUSTID"),
-        words("IDLE", integers(-5, 5)),
-        words("TIME", one_of(INTEGERS, pick(LONG_AGO_MS))),
-        words("RETRYCOUNT", integers(-2, 9)),
-        words("LASTID", IDS),
+        concat("IDLE", integers(-5, 5)),
+        concat("TIME", one_of(INTEGERS, pick(LONG_AGO_MS))),
+        concat("RETRYCOUNT", integers(-2, 9)),
+        concat("LASTID", IDS),
         any_case("BOGUS", "TIME"),
     ),
     3,
 )
-SETID_OPTIONS = several(words("ENTRIESREAD", INTEGERS), 1)
-PENDING_RANGE = words(several(words("IDLE", pick(0, -1, 1 << 40, "x")), 1), ENDS, ENDS, INTEGERS)
+SETID_OPTIONS = several(concat("ENTRIESREAD", INTEGERS), 1)
+PENDING_RANGE = concat(several(concat("IDLE", pick(0, -1, 1 << 40, "x")), 1), ENDS, ENDS, INTEGERS)
 AUTOCLAIM_OPTIONS = several(one_of(COUNT, any_case("JUSTID", "COUNT")), 2)
 MIN_IDLE = pick(0, 0, 0, -1, 1 << 40, "x")
-READ_FOR_GROUP = words(
+READ_FOR_GROUP = concat(
     pick("XREADGROUP"),
     pick("GROUP"),
     GROUPS,
@@ -122,31 +122,31 @@ READ_FOR_GROUP = words(
     pick("STREAMS"),
 )
 GROUP_COMMANDS: list[Part] = [
-    words("XADD", KEYS, SMALL_IDS, FIELDS),
-    words("XADD", KEYS, SMALL_IDS, FIELDS),
-    words("XADD", KEYS, formatted("{}-*", integers(0, 9)), FIELDS),
-    words("XDEL", KEYS, several(SMALL_IDS, 4, 1)),
-    words("XTRIM", KEYS, TRIM),
-    words("XSETID", KEYS, IDS),
-    words("XGROUP", "CREATE", KEYS, GROUPS, one_of(IDS, pick("$")), any_case("MKSTREAM")),
-    words("XGROUP", "CREATE", KEYS, GROUPS, "0", "MKSTREAM", "ENTRIESREAD", INTEGERS),
-    words("XGROUP", "SETID", KEYS, GROUPS, one_of(IDS, pick("$")), SETID_OPTIONS),
-    words("XGROUP", pick("CREATECONSUMER", "DELCONSUMER"), KEYS, GROUPS, CONSUMERS),
-    words("XGROUP", pick("DESTROY", "CREATE"), KEYS, GROUPS),
-    words(READ_FOR_GROUP, KEYS, ">"),
-    words(READ_FOR_GROUP, KEYS, ">"),
-    words(READ_FOR_GROUP, KEYS, KEYS, ">", one_of(IDS, pick("$", ">"))),
-    words("XACK", KEYS, GROUPS, several(SMALL_IDS, 4, 1)),
-    words("XACK", KEYS, GROUPS, IDS),
-    words("XPENDING", KEYS, GROUPS, several(PENDING_RANGE, 1)),
-    words("XPENDING", KEYS, GROUPS, "-", "+", "10", several(CONSUMERS, 2)),
-    words("XCLAIM", KEYS, GROUPS, CONSUMERS, MIN_IDLE, several(SMALL_IDS, 3, 1), CLAIM_OPTIONS),
-    words("XAUTOCLAIM", KEYS, GROUPS, CONSUMERS, MIN_IDLE, ENDS, AUTOCLAIM_OPTIONS),
-    words("XINFO", pick("GROUPS", "STREAM"), KEYS),
-    words("XINFO", "CONSUMERS", KEYS, GROUPS),
-    words("XINFO", "STREAM", KEYS, "FULL", COUNT),
-    words("COPY", KEYS, KEYS, "REPLACE"),
-    words("DEL", KEYS),
+    concat("XADD", KEYS, SMALL_IDS, FIELDS),
+    concat("XADD", KEYS, SMALL_IDS, FIELDS),
+    concat("XADD", KEYS, formatted("{}-*", integers(0, 9)), FIELDS),
+    concat("XDEL", KEYS, several(SMALL_IDS, 4, 1)),
+    concat("XTRIM", KEYS, TRIM),
+    concat("XSETID", KEYS, IDS),
+    concat("XGROUP", "CREATE", KEYS, GROUPS, one_of(IDS, pick("$")), any_case("MKSTREAM")),
+    concat("XGROUP", "CREATE", KEYS, GROUPS, "0", "MKSTREAM", "ENTRIESREAD", INTEGERS),
+    concat("XGROUP", "SETID", KEYS, GROUPS, one_of(IDS, pick("$")), SETID_OPTIONS),
+    concat("XGROUP", pick("CREATECONSUMER", "DELCONSUMER"), KEYS, GROUPS, CONSUMERS),
+    concat("XGROUP", pick("DESTROY", "CREATE"), KEYS, GROUPS),
+    concat(READ_FOR_GROUP, KEYS, ">"),
+    concat(READ_FOR_GROUP, KEYS, ">"),
+    concat(READ_FOR_GROUP, KEYS, KEYS, ">", one_of(IDS, pick("$", ">"))),
+    concat("XACK", KEYS, GROUPS, several(SMALL_IDS, 4, 1)),
+    concat("XACK", KEYS, GROUPS, IDS),
+    concat("XPENDING", KEYS, GROUPS, several(PENDING_RANGE, 1)),
+    concat("XPENDING", KEYS, GROUPS, "-", "+", "10", several(CONSUMERS, 2)),
+    concat("XCLAIM", KEYS, GROUPS, CONSUMERS, MIN_IDLE, several(SMALL_IDS, 3, 1), CLAIM_OPTIONS),
+    concat("XAUTOCLAIM", KEYS, GROUPS, CONSUMERS, MIN_IDLE, ENDS, AUTOCLAIM_OPTIONS),
+    concat("XINFO", pick("GROUPS", "STREAM"), KEYS),
+    concat("XINFO", "CONSUMERS", KEYS, GROUPS),
+    concat("XINFO", "STREAM", KEYS, "FULL", COUNT),
+    concat("COPY", KEYS, KEYS, "REPLACE"),
+    concat("DEL", KEYS),
 ]
 A_GROUP: list[Command] = [
     (b"XADD", b"a", b"1-0", b"f", b"x"),

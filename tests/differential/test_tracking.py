@@ -358,8 +358,8 @@ PROTOCOLS = {
 
 
 def parse(script: str) -> list[Line]:
-    words = [shlex.split(line) for line in script.strip().splitlines()]
-    return [(client, rest) for client, *rest in words]
+    args = [shlex.split(line) for line in script.strip().splitlines()]
+    return [(client, rest) for client, *rest in args]
 
 
 @pytest.fixture

@@ -181,7 +181,7 @@ def payloads_of(server: Ours | Theirs) -> list[Command]:
         assert isinstance(keys, list)
         names = sorted(name for _, name in keys)
         if names:
-            asked = [(word, name) for name in names for word in (b"DUMP", b"PEXPIRETIME")]
+            asked = [(arg, name) for name in names for arg in (b"DUMP", b"PEXPIRETIME")]
             answers = [value for _, value in parse_all(server.ask(encoded([select, *asked])))][1:]
             found += [select, *map(_restore, names, answers[::2], answers[1::2])]
     return found

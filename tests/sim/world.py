@@ -12,7 +12,7 @@ from functools import partial
 from hashlib import blake2b
 from random import Random
 
-from shoal.cluster.effects import Effect, Note
+from shoal.cluster.effects import Effect, LogLine
 from shoal.cluster.events import Event, MessageReceived
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import Message, NodeFlag
@@ -189,7 +189,7 @@ class World:
         done = ",".join([type(effect).__name__ for effect in effects])
         self._digest.update(f"{self.scheduler.now} {process.number} {what} {done};".encode())
         for effect in effects:
-            if isinstance(effect, Note):
+            if isinstance(effect, LogLine):
                 self.lines.append(f"{self.scheduler.now:>6} node {process.number}: {effect.text}")
 
     # Initial state

@@ -16,8 +16,6 @@ from shoal.node.resp.replies import OK, CommandError, Reply, Status
 NO_SKETCH = "WRONGTYPE Key is not a valid HyperLogLog string value."
 CORRUPT = "INVALIDOBJ Corrupted HLL object detected"
 
-_INTERNAL = frozenset({"hyperloglog"})
-
 
 @command(
     "PFADD",

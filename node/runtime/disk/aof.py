@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.runtime.disk.aof_appender import AofAppender, Clock, Increment, StartSoon
+from shoal.node.runtime.disk.aof_appender import AofAppender, Clock, IncrementalFile, StartSoon
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.aof_rewrite import AofRewrite
 from shoal.node.runtime.disk.disk import Disk
@@ -49,7 +49,7 @@ class AppendOnlyFile:
     def open_at_start(self) -> None:
         """Open the last increment, or create an empty AOF. Call this after loading. Raises OSError."""
         server, directory = self.server, self.directory
-        directory.make_folder()
+        directory.make_directory()
         server.aof.record(AofMode.ON, recording=True)
         if directory.manifest.is_empty:
             server.aof.state = AofMode.WAITING
@@ -67,7 +67,7 @@ class AppendOnlyFile:
         fd = directory.disk.open_to_append(directory.path(name))
         if manifest is not directory.manifest:
             directory.save(manifest)
-        self.appender.switch(Increment(directory.disk, fd, directory.disk.size(directory.path(name))))
+        self.appender.switch(IncrementalFile(directory.disk, fd, directory.disk.size(directory.path(name))))
         self.log.notice(f"{verb} AOF incr file {name} on server start")
         self.delete_history()
 
@@ -170,7 +170,7 @@ class AppendOnlyFile:
         try:
             if aof.unwritten_bytes:  # they would be in both the base and the new increment
                 raise OSError(0, f"{aof.unwritten_bytes} bytes could not be appended yet")
-            self.directory.make_folder()
+            self.directory.make_directory()
             rewrite = AofRewrite(self.server, self.directory, self.appender)
             process = rewrite.start()
         except OSError as error:

@@ -31,7 +31,7 @@ class CannotPersist(Exception):  # noqa: N818
     """With `appendfsync always`, a write is not durable. The process exits without acknowledging it."""
 
 
-class Increment:
+class IncrementalFile:
     """An incremental file of the AOF, open for appending."""
 
     def __init__(self, disk: Disk, fd: int, size: int = 0) -> None:
@@ -92,7 +92,7 @@ class AofAppender:
         self.server = server
         self.log = log
         self.disk = disk
-        self.increment: Increment | None = None
+        self.increment: IncrementalFile | None = None
         self.start_soon: StartSoon = lambda task: None
         """Starts a task. The node sets it once trio is running."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
@@ -194,7 +194,7 @@ class AofAppender:
         threshold_ms = self.server.config.latency_monitor_threshold
         milliseconds = int((self._clock() - started) * 1000)
         if 0 < threshold_ms <= milliseconds:
-            self.server.latency.note(event, self.server.keyspace.now_ms // 1000, milliseconds)
+            self.server.latency.record(event, self.server.keyspace.now_ms // 1000, milliseconds)
 
     def _skips_fsync(self) -> bool:
         """Whether `no-appendfsync-on-rewrite` applies now."""
@@ -214,7 +214,7 @@ class AofAppender:
             self._synced_at = now
             self.start_soon(lambda: self._sync_in_background(increment))
 
-    async def _sync_in_background(self, increment: Increment) -> None:
+    async def _sync_in_background(self, increment: IncrementalFile) -> None:
         """Fsync in a thread.
 
         A failed fsync may have lost data even if the next one succeeds. So when the disk recovers, a rewrite
@@ -269,7 +269,7 @@ class AofAppender:
 
     # --- switching files -----------------------------------------------------------------------------
 
-    def switch(self, increment: Increment | None) -> None:
+    def switch(self, increment: IncrementalFile | None) -> None:
         """Append to another file from now on. The old one is fsynced and closed in the background."""
         old, self.increment = self.increment, increment
         self._synced_at = self._clock()
@@ -277,7 +277,7 @@ class AofAppender:
             self._retiring += 1
             self.start_soon(lambda: self._retire(old))
 
-    async def _retire(self, old: Increment) -> None:
+    async def _retire(self, old: IncrementalFile) -> None:
         try:
             await old.sync_in_thread()
         except OSError as error:

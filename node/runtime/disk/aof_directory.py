@@ -22,15 +22,15 @@ class AofDirectory:
         self.manifest = Manifest()
 
     @property
-    def folder(self) -> Path:
+    def root(self) -> Path:
         return Path(self._config.dir) / self._config.appenddirname
 
     def path(self, name: str) -> Path:
-        return self.folder / name
+        return self.root / name
 
     @property
     def manifest_path(self) -> Path:
-        return self.folder / f"{self._config.appendfilename}.manifest"
+        return self.root / f"{self._config.appendfilename}.manifest"
 
     @property
     def filename(self) -> str:
@@ -39,15 +39,15 @@ class AofDirectory:
 
     def temporary_base(self, writer_pid: int) -> Path:
         """The path of a base while it is being written."""
-        return self.folder / f"temp-rewriteaof-bg-{writer_pid}.aof"
+        return self.root / f"temp-rewriteaof-bg-{writer_pid}.aof"
 
     @property
     def temporary_increment(self) -> Path:
         """The path of the increment during the first rewrite, while there is no base."""
-        return self.folder / f"temp-{self._config.appendfilename}.incr"
+        return self.root / f"temp-{self._config.appendfilename}.incr"
 
-    def make_folder(self) -> None:
-        self.disk.make_folder(self.folder)
+    def make_directory(self) -> None:
+        self.disk.make_directory(self.root)
 
     def load(self) -> None:
         """Read the manifest if it exists. Raises ManifestError or OSError."""
@@ -56,7 +56,7 @@ class AofDirectory:
 
     def save(self, manifest: Manifest) -> None:
         """Replace the manifest durably. On OSError, `self.manifest` is unchanged."""
-        temporary = self.folder / f"temp-{self._config.appendfilename}.manifest"
+        temporary = self.root / f"temp-{self._config.appendfilename}.manifest"
         self.disk.replace(self.manifest_path, [manifest.format()], temporary=temporary)
         self.manifest = manifest
 
@@ -76,8 +76,8 @@ class AofDirectory:
         was_interrupted = manifest == Manifest().adopting(name) and not self.disk.exists(inside)
         if not self.disk.exists(outside) or not (manifest.is_empty or was_interrupted):
             return False
-        self.make_folder()
+        self.make_directory()
         self.save(Manifest().adopting(name))
         self.disk.rename(outside, inside)
-        self.disk.sync_folder(self.folder)
+        self.disk.sync_directory(self.root)
         return True

@@ -19,7 +19,7 @@ import os
 from shoal.node.persistence.aof_manifest import ManifestEntry
 from shoal.node.persistence.aof_writer import AofWriter
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
-from shoal.node.runtime.disk.aof_appender import AofAppender, Increment
+from shoal.node.runtime.disk.aof_appender import AofAppender, IncrementalFile
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.file_writer import Writer
 from shoal.node.runtime.disk.slices import SLICE_BYTES
@@ -121,7 +121,7 @@ class AofRewrite:
             except OSError:
                 disk.close(fd)
                 raise
-        self._appender.switch(Increment(disk, fd))
+        self._appender.switch(IncrementalFile(disk, fd))
         self._server.aof.record(state, recording=True)
 
     def _replace_manifest(self) -> None:

@@ -28,14 +28,14 @@ class Disk:
         mode: int = 0o644,
         prepare: Callable[[int], None] | None = None,
     ) -> None:
-        """Replace a file atomically and durably: write `temporary`, fsync, rename, fsync the folder.
+        """Replace a file atomically and durably: write `temporary`, fsync, rename, fsync the directory.
 
         After a failure or a crash, `path` is either the complete old file or the complete new one.
         """
         fd = self.create(temporary, mode)
         self.write_and_rename(fd, temporary, path, chunks, prepare=prepare)
         self.close(fd)
-        self.sync_folder(path.parent)
+        self.sync_directory(path.parent)
 
     def write_and_rename(
         self,
@@ -47,7 +47,7 @@ class Disk:
         fsync: bool = True,
         prepare: Callable[[int], None] | None = None,
     ) -> None:
-        """The core of `replace`, for callers that keep the file open or fsync the folder later.
+        """The core of `replace`, for callers that keep the file open or fsync the directory later.
 
         `fd` is the open file `temporary`. It is passed to `prepare` before the first write, which can lock
         it or set its permissions. On failure, the file is closed and removed.
@@ -79,8 +79,8 @@ class Disk:
 
     # --- single operations, which tests override ---------------------------------------------------
 
-    def make_folder(self, path: Path) -> None:
-        """Create a folder unless it exists."""
+    def make_directory(self, path: Path) -> None:
+        """Create a directory unless it exists."""
         path.mkdir(mode=0o755, exist_ok=True)
 
     def exists(self, path: Path) -> bool:
@@ -140,11 +140,11 @@ class Disk:
         """Delete a file if it exists."""
         path.unlink(missing_ok=True)
 
-    def sync_folder(self, path: Path) -> None:
-        """Wait until the names in a folder are durable.
+    def sync_directory(self, path: Path) -> None:
+        """Wait until the names in a directory are durable.
 
-        Some file systems (SMB, 9p, folders shared with a virtual machine) cannot sync a folder. Nothing more
-        can be done there, so that is no failure.
+        Some file systems (SMB, 9p, directories shared with a virtual machine) cannot sync a directory.
+        Nothing more can be done there, so that is no failure.
         """
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
         try:

@@ -70,7 +70,7 @@ class NodesFile:
             if error.errno not in FULL or not self._use_reserve(data, fsync=fsync):
                 raise
         if fsync:
-            self._disk.sync_folder(self.path.parent)
+            self._disk.sync_directory(self.path.parent)
         self._is_durable = fsync
         if 2 * len(data) > self._reserved:
             self._reserve_space(len(data))
@@ -84,7 +84,7 @@ class NodesFile:
         def sync() -> None:
             try:
                 self._disk.sync(fd)
-                self._disk.sync_folder(self.path.parent)
+                self._disk.sync_directory(self.path.parent)
             except OSError:
                 self._is_durable = False  # retry before the next data is saved
                 raise

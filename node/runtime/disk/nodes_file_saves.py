@@ -10,7 +10,7 @@ from shoal.cluster.effects import (
     CloseLink,
     ClusterStateChanged,
     Connect,
-    Note,
+    LogLine,
     PersistConfig,
     TopologyChanged,
 )
@@ -33,7 +33,7 @@ INDEPENDENT = (
     CloseLink,
     ClusterStateChanged,
     Connect,
-    Note,
+    LogLine,
     PersistConfig,
     FsyncAof,
     TopologyChanged,

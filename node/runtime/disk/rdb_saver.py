@@ -99,7 +99,7 @@ class RdbSaver:
                     await trio.to_thread.run_sync(first)
             if self._running is save:
                 save.rename(self.target)
-                await trio.to_thread.run_sync(self._disk.sync_folder, self.target.parent)
+                await trio.to_thread.run_sync(self._disk.sync_directory, self.target.parent)
             if self._running is save:
                 self._running, reply = None, OK
                 self._succeeded(self._changes_at_start, save.encoder.copied)

@@ -53,7 +53,7 @@ class SnapshotFile:
                 self._close()
 
     def rename(self, path: Path) -> None:
-        """Give the complete file its final name. The caller must fsync the folder."""
+        """Give the complete file its final name. The caller must fsync the directory."""
         with self._abandon_on_error():
             self._disk.rename(self.temporary, path)
 

@@ -72,7 +72,7 @@ async def _readable_or_writable(connection: Connection) -> int:
     """Wait until the socket is readable or writable, and return the event bits."""
     events = 0
 
-    async def note(wait: Callable[[socket.socket], Awaitable[None]], event: int) -> None:
+    async def watch(wait: Callable[[socket.socket], Awaitable[None]], event: int) -> None:
         nonlocal events
         with suppress(trio.ClosedResourceError):
             await wait(connection.socket)
@@ -80,6 +80,6 @@ async def _readable_or_writable(connection: Connection) -> int:
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(note, trio.lowlevel.wait_readable, READABLE)
-        nursery.start_soon(note, trio.lowlevel.wait_writable, WRITABLE)
+        nursery.start_soon(watch, trio.lowlevel.wait_readable, READABLE)
+        nursery.start_soon(watch, trio.lowlevel.wait_writable, WRITABLE)
     return events

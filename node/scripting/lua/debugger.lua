@@ -62,7 +62,7 @@ local function print_variable(name)
         end
         while found do
             if found == name then
-                return host.debug_note("<value> " .. show(value, 0))
+                return host.debug_print("<value> " .. show(value, 0))
             end
             position = position + 1
             found, value = getlocal(level, position)
@@ -70,9 +70,9 @@ local function print_variable(name)
         level = level + 1
     end
     if name == "ARGV" or name == "KEYS" then
-        return host.debug_note("<value> " .. show(compiling.global(name), 0))
+        return host.debug_print("<value> " .. show(compiling.global(name), 0))
     end
-    host.debug_note("No such variable.")
+    host.debug_print("No such variable.")
 end
 
 -- Prints all local variables of the stopped function.
@@ -81,14 +81,14 @@ local function print_variables()
     local name, value = getlocal(3, position)
     while name do
         if name ~= "(*temporary)" then
-            host.debug_note("<value> " .. name .. " = " .. show(value, 0))
+            host.debug_print("<value> " .. name .. " = " .. show(value, 0))
             count = count + 1
         end
         position = position + 1
         name, value = getlocal(3, position)
     end
     if count == 0 then
-        host.debug_note("No local variables in the current context.")
+        host.debug_print("No local variables in the current context.")
     end
 end
 
@@ -114,7 +114,7 @@ local function evaluate(code)
         chunk, message = compile(code, SNIPPET)
     end
     if not chunk then
-        return host.debug_note("<error> " .. tostring(message))
+        return host.debug_print("<error> " .. tostring(message))
     end
     local thread = create(function()
         return xpcall(chunk, plain_error)
@@ -122,7 +122,7 @@ local function evaluate(code)
     watch.watch(thread)
     local _, ok, value = resume(thread)
     watch.unwatch(thread)
-    host.debug_note(ok and "<retval> " .. show(value, 0) or "<error> " .. tostring(value))
+    host.debug_print(ok and "<retval> " .. show(value, 0) or "<error> " .. tostring(value))
 end
 
 local lines_left = LINES_PER_POLL

@@ -1,7 +1,7 @@
 -- Assembles the environment of scripts and returns the entry points for the host.
 --
 -- The environment is built from an allow-list, never by removing known dangers. Each other file in this
--- folder provides one library or a shared utility.
+-- directory provides one library or a shared utility.
 
 local host, files = ...
 

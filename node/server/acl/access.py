@@ -12,7 +12,7 @@ from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.description import describe_line
 from shoal.node.server.acl.lines import AclError, configured_users, read_acl_file
 from shoal.node.server.acl.log import AclLog
-from shoal.node.server.acl.permissions import Denial, Reason, Request, denial, may_read_every_key
+from shoal.node.server.acl.permissions import AccessRequest, Denial, Reason, denial, may_read_every_key
 from shoal.node.server.acl.revoking import has_forbidden_subscription
 from shoal.node.server.acl.selectors import RuleError, has_spaces
 from shoal.node.server.acl.users import (
@@ -127,11 +127,11 @@ class AccessControl:
 
     def denial(self, user: User, spec: CommandSpec, argv: Sequence[bytes]) -> Denial | None:
         """Return why a user may not run a command, or None. Nothing is logged or counted."""
-        return denial(user, Request(spec, argv, self.catalogue))
+        return denial(user, AccessRequest(spec, argv, self.catalogue))
 
     def may_read_every_key(self, user: User, spec: CommandSpec, argv: Sequence[bytes]) -> bool:
         """Whether the command may read keys that are not among its arguments."""
-        return may_read_every_key(user, Request(spec, argv, self.catalogue))
+        return may_read_every_key(user, AccessRequest(spec, argv, self.catalogue))
 
     def _check_and_record(
         self, session: Session, spec: CommandSpec, argv: Sequence[bytes], where: bytes

@@ -43,7 +43,7 @@ class Denial(NamedTuple):
         return b"No permissions to access a " + kind
 
 
-class Request:
+class AccessRequest:
     """A command with its arguments, and the permissions that it needs."""
 
     def __init__(self, spec: CommandSpec, argv: Sequence[bytes], catalogue: Catalogue) -> None:
@@ -78,7 +78,7 @@ class Request:
         return len(self.argv) > 1 and self.argv[1].lower() in [arg.lower() for arg in allowed]
 
 
-def denial(user: User, request: Request) -> Denial | None:
+def denial(user: User, request: AccessRequest) -> Denial | None:
     """Return why a user may not run a request, or None if any selector allows it.
 
     The reported denial comes from the selector that passed the most checks.
@@ -92,7 +92,7 @@ def denial(user: User, request: Request) -> Denial | None:
     return worst
 
 
-def may_read_every_key(user: User, request: Request) -> bool:
+def may_read_every_key(user: User, request: AccessRequest) -> bool:
     """Whether a single selector allows both the request and reading all keys."""
     return any(
         request.denied_by(selector) is None

@@ -51,7 +51,7 @@ class Replies:
         if reply is not NO_REPLY and (mode is ReplyMode.ON or type(reply) is Pushes):
             before = session.out_bytes
             session.send(reply)
-            self.command_logs.note_reply(session, argv, session.out_bytes - before)
+            self.command_logs.record_reply(session, argv, session.out_bytes - before)
         if mode is ReplyMode.SKIP_NEXT:
             session.reply_mode = ReplyMode.SKIP
         elif mode is ReplyMode.SKIP:

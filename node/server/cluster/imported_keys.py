@@ -46,9 +46,9 @@ class ImportedKeys:
         self._context = context
         self._by_key: dict[bytes, _Arrival] = {}
         if self._context.config.cluster_enabled:
-            self._context.keyspace.on_restored = lambda key, value: self.note(key_slot(key), {key: value})
+            self._context.keyspace.on_restored = lambda key, value: self.record(key_slot(key), {key: value})
 
-    def note(self, slot: int, values: Mapping[bytes, Value]) -> None:
+    def record(self, slot: int, values: Mapping[bytes, Value]) -> None:
         """Record keys that were just stored.
 
         Streams are skipped: watchers miss changes to consumer groups.

@@ -25,7 +25,7 @@ REMEMBERED_SLOTS = 256
 _SAMPLES = 5
 
 
-def note_listed(session: Session, slot: int, keys: list[bytes]) -> None:
+def record_listed(session: Session, slot: int, keys: list[bytes]) -> None:
     """Remember a reply to CLUSTER GETKEYSINSLOT."""
     if session.listed is None or len(session.listed) >= REMEMBERED_SLOTS:
         session.listed = {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag
@@ -257,7 +257,7 @@ def acl_save(session: ServerSession) -> Reply:
     try:
         server.acl.save()
     except OSError as error:
-        server.effects.append(Note(Level.WARNING, f"Writing ACL file for ACL SAVE: {error.strerror}"))
+        server.effects.append(LogLine(Level.WARNING, f"Writing ACL file for ACL SAVE: {error.strerror}"))
         raise CommandError(_CANNOT_SAVE) from None
     return OK
 

@@ -23,7 +23,6 @@ UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 COMMON = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _ADMIN = Flag.ADMIN | COMMON
-_YES_OR_NO = (token("YES"), token("NO"))
 _ON_OFF = one_of("enabled", token("ON"), token("OFF"))
 
 container(

@@ -11,7 +11,7 @@ from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.cluster.cluster_mode import ClusterMode
-from shoal.node.server.cluster.migrate_ahead import note_listed
+from shoal.node.server.cluster.migrate_ahead import record_listed
 from shoal.node.server.server_session import ServerSession
 
 DISABLED = "ERR This instance has cluster support disabled"
@@ -256,7 +256,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     _cursor, keys = session.keyspace.databases[0].tables[number].scan(0, limit)
     del keys[limit:]
     if number in cluster.view.migrating:
-        note_listed(session, number, keys)
+        record_listed(session, number, keys)
     return keys
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, block
@@ -156,7 +156,7 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
     except OSError as error:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}") from None
     for hint in hints_about(text):
-        server.effects.append(Note(Level.NOTICE, f"{config.file} has {hint}."))
+        server.effects.append(LogLine(Level.NOTICE, f"{config.file} has {hint}."))
     if users:
         server.acl.log_newer_rules(config.file)
     return OK

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag
@@ -163,7 +163,7 @@ def _positive(text: bytes) -> int:
 
 def _log(session: ServerSession, message: bytes) -> Reply:
     text = f"DEBUG LOG: {message.decode('utf-8', 'replace')}"
-    session.server.effects.append(Note(Level.WARNING, text))
+    session.server.effects.append(LogLine(Level.WARNING, text))
     return OK
 
 
@@ -301,7 +301,7 @@ _MANY = 1 << 31
 _SUBCOMMANDS: dict[bytes, tuple[Subcommand, int, int, str]] = {
     b"aof-flush-sleep": (_aof_flush_sleep, 1, 1, " <microseconds>"),
     b"change-repl-id": (_change_replication_id, 0, 0, ""),
-    b"check-dataset": (_check_dataset, 0, 0, " (an error if any data are corrupted in memory)"),
+    b"check-dataset": (_check_dataset, 0, 0, " (fails if the dataset is corrupt)"),
     b"config-rewrite-force-all": (_rewrite_whole_config, 0, 0, ""),
     b"digest": (_digest, 0, 0, ""),
     b"digest-value": (_digest_value, 0, _MANY, " [<key> ...]"),

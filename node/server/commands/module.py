@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import PLUG_INS, command, container
 from shoal.node.commands.spec import Arg, Flag
@@ -107,5 +107,5 @@ def _refuse_to_load(session: ServerSession, path: bytes) -> Reply:
     session.require_permission("MODULE", session.server.config.enable_module_command)
     name = path.decode("utf-8", "backslashreplace")
     why = f"Module {name} is not loaded: name a Python module by the directive load-commands instead"
-    session.server.effects.append(Note(Level.WARNING, why))
+    session.server.effects.append(LogLine(Level.WARNING, why))
     raise CommandError(_NOT_LOADED)

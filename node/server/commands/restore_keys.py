@@ -58,7 +58,7 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
         database.set_expiry(key, min(session.now_ms + ttl_ms, INT64_MAX))
     for key in values:
         database.changed(key, "restore")
-    arrivals.note(slot, values)
+    arrivals.record(slot, values)
     if session.server.propagation.is_wanted:
         _propagate(session, values)
     return OK

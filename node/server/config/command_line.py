@@ -154,7 +154,7 @@ def load_config(command_line: CommandLine, files: Files) -> Config:
     return config
 
 
-def _included(pattern: str, folder: str, files: Files) -> list[ConfigText]:
+def _included(pattern: str, directory: str, files: Files) -> list[ConfigText]:
     """Read the files that match. A relative pattern starts from the current value of `dir`."""
-    paths = files.matching(posixpath.join(folder, pattern).removeprefix("./"))
+    paths = files.matching(posixpath.join(directory, pattern).removeprefix("./"))
     return [ConfigText(f"the configuration file '{path}'", files.read(path)) for path in paths]

@@ -88,8 +88,8 @@ class Config(
         """Yield each directive that was set but has no effect, with the reason."""
         for name, directive in DIRECTIVES.items():
             is_set = name == directive.name and self.value(directive) != directive.default
-            if is_set and directive.effect.startswith(NO_EFFECT):
-                yield name, directive.effect.removeprefix(NO_EFFECT)
+            if is_set and directive.caveat.startswith(NO_EFFECT):
+                yield name, directive.caveat.removeprefix(NO_EFFECT)
 
     def on_change(self, names: Iterable[str], hook: Hook) -> None:
         """Call `hook` once after every CONFIG SET that changed any of these directives."""

@@ -52,7 +52,7 @@ class Traits(TypedDict, total=False):
     """Its hooks run even if the value is the same, because the file that it names may have changed."""
     cluster_field: str
     """The field of `ClusterSettings` that receives the value, at startup and after CONFIG SET."""
-    effect: str
+    caveat: str
     """How the directive differs from Redis's, if it does.
 
     A text that starts with NO_EFFECT explains why it does nothing. It is logged if the directive is set.
@@ -75,7 +75,7 @@ class Directive(Generic[T]):
         self.sensitive = traits.get("sensitive", False)
         self.volatile = traits.get("volatile", False)
         self.cluster_field = traits.get("cluster_field", "")
-        self.effect = traits.get("effect", "")
+        self.caveat = traits.get("caveat", "")
         self.attribute = ""
 
     def __set_name__(self, owner: type, attribute: str) -> None:

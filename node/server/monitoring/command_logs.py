@@ -48,19 +48,19 @@ class CommandLogs:
         self.large_requests.resize(config.commandlog_large_request_max_len)
         self.large_replies.resize(config.commandlog_large_reply_max_len)
 
-    def note_requests(self, session: Session, commands: Iterable[Arguments]) -> None:
+    def record_requests(self, session: Session, commands: Iterable[Arguments]) -> None:
         """Log the large requests among the commands of a large read."""
         for argv in commands:
             size = request_size(argv)
             if size >= self.request_bytes:
                 entry = self._table.entries.get(argv[0])
                 if entry is None or not entry.spec.flags & Flag.SKIP_SLOWLOG:
-                    self.large_requests.note(session, argv, size)
+                    self.large_requests.record(session, argv, size)
 
-    def note_reply(self, session: Session, argv: Arguments, size: int) -> None:
+    def record_reply(self, session: Session, argv: Arguments, size: int) -> None:
         """Log a command if its reply is large. A transaction's replies count for EXEC."""
         if size >= self.reply_bytes and argv:
-            self.large_replies.note(session, argv, size)
+            self.large_replies.record(session, argv, size)
 
 
 def _threshold(directive: int) -> int:

@@ -82,7 +82,7 @@ class CommandTimer:
         if elapsed >= self.slow_after_ns:
             session, argv = self.latest
             if session is not None and session.blocked is None:
-                self.note_slow(session, entry, list(argv), elapsed // 1000)
+                self.record_slow(session, entry, list(argv), elapsed // 1000)
 
     def is_share_over(self, began_ns: int) -> bool:
         """End the batch and return whether a client that started at `began_ns` has used up its share."""
@@ -90,20 +90,20 @@ class CommandTimer:
         self.flush_at(clock_ns())
         return self.started_ns - began_ns > SHARE_NS
 
-    def note_slow(self, session: Session, entry: CommandEntry, argv: Arguments, microseconds: int) -> None:
+    def record_slow(self, session: Session, entry: CommandEntry, argv: Arguments, microseconds: int) -> None:
         """Report a call to the slow log and the latency monitor, if it reaches their thresholds."""
         flags = entry.spec.flags
         threshold_us = self._context.config.slowlog_log_slower_than
         if 0 <= threshold_us <= microseconds and not flags & Flag.SKIP_SLOWLOG:
-            self._command_logs.slow.note(session, argv, microseconds)
+            self._command_logs.slow.record(session, argv, microseconds)
         threshold_ms = self._context.config.latency_monitor_threshold
         if 0 < threshold_ms <= microseconds // 1000:
             event = "fast-command" if flags & Flag.FAST else "command"
-            self._latency.note(event, session.now_ms // 1000, microseconds // 1000)
+            self._latency.record(event, session.now_ms // 1000, microseconds // 1000)
 
-    def note_spike(self, event: str, began_ns: int) -> None:
+    def record_spike(self, event: str, began_ns: int) -> None:
         """Report an event that ends now to the latency monitor, if it reaches the threshold."""
         threshold_ms = self._context.config.latency_monitor_threshold
         spent_ms = (self.clock_ns() - began_ns) // 1_000_000
         if 0 < threshold_ms <= spent_ms:
-            self._latency.note(event, self._context.keyspace.now_ms // 1000, spent_ms)
+            self._latency.record(event, self._context.keyspace.now_ms // 1000, spent_ms)

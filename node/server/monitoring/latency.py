@@ -20,7 +20,7 @@ class LatencyEvent:
     samples: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=SAMPLES_KEPT))
     worst_ms: int = 0
 
-    def note(self, now: int, milliseconds: int) -> None:
+    def record(self, now: int, milliseconds: int) -> None:
         """Record a spike. Only the worst of each second is kept."""
         self.worst_ms = max(self.worst_ms, milliseconds)
         if self.samples and self.samples[-1][0] == now:
@@ -34,8 +34,8 @@ class LatencyMonitor:
     def __init__(self) -> None:
         self.events: dict[str, LatencyEvent] = {}
 
-    def note(self, event: str, now: int, milliseconds: int) -> None:
-        self.events.setdefault(event, LatencyEvent()).note(now, milliseconds)
+    def record(self, event: str, now: int, milliseconds: int) -> None:
+        self.events.setdefault(event, LatencyEvent()).record(now, milliseconds)
 
     def reset(self, events: Sequence[str]) -> int:
         """Reset these events, or all if none is given. Returns how many existed."""

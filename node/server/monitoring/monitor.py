@@ -36,5 +36,5 @@ class Monitors:
 def monitor_line(session: Session, argv: Arguments) -> bytes:
     """A command as MONITOR shows it: `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`."""
     seconds, microseconds = divmod(session.keyspace.unix_us(), 1_000_000)
-    words = " ".join(in_quotes(word.decode("utf-8", "surrogateescape")) for word in redacted(argv))
-    return f"{seconds}.{microseconds:06d} [{session.db.index} {session.address}] {words}".encode()
+    args = " ".join(in_quotes(arg.decode("utf-8", "surrogateescape")) for arg in redacted(argv))
+    return f"{seconds}.{microseconds:06d} [{session.db.index} {session.address}] {args}".encode()

@@ -37,7 +37,7 @@ class Slowlog:
         """Change the maximum length, keeping the newest entries."""
         self.entries = deque(list(self.entries)[:max_length], maxlen=max_length)
 
-    def note(self, session: Session, argv: Arguments, measure: int) -> None:
+    def record(self, session: Session, argv: Arguments, measure: int) -> None:
         """Log a command, with its arguments redacted and truncated."""
         shown = [_shorten(argument) for argument in redacted(argv)[:MAX_SHOWN_ARGUMENTS]]
         if len(argv) > MAX_SHOWN_ARGUMENTS:

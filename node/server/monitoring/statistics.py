@@ -26,7 +26,7 @@ class Rate:
         self._last = 0
         self._last_ms = 0
 
-    def note(self, steady_ms: int, count: int) -> None:
+    def record(self, steady_ms: int, count: int) -> None:
         """Sample the counter. An interval in which it was reset is skipped."""
         elapsed_ms = steady_ms - self._last_ms
         if self._last_ms and elapsed_ms > 0 and count >= self._last:
@@ -83,7 +83,7 @@ class Statistics:
     def sample(self, steady_ms: int, commands: int) -> None:
         """Update the rates. Called on every tick."""
         self.next_sample_ms = steady_ms + SAMPLE_INTERVAL_MS
-        self.commands_rate.note(steady_ms, commands)
-        self.input_rate.note(steady_ms, self.input_bytes)
-        self.output_rate.note(steady_ms, self.output_bytes)
-        self.turns_rate.note(steady_ms, self.turns)
+        self.commands_rate.record(steady_ms, commands)
+        self.input_rate.record(steady_ms, self.input_bytes)
+        self.output_rate.record(steady_ms, self.output_bytes)
+        self.turns_rate.record(steady_ms, self.turns)

@@ -96,7 +96,7 @@ class ScriptDebugger:
 
     def _flush(self) -> None:
         if not self.session.closing:
-            self.session.send([Status(note.translate(_ONE_LINE)) for note in self._output])
+            self.session.send([Status(line.translate(_ONE_LINE)) for line in self._output])
         self._output = []
 
     def end(self, reply: Reply) -> None:
@@ -151,7 +151,7 @@ class ScriptDebugger:
         run.started_ns, run.is_busy = self._clock_ns(), False
         return None
 
-    def note(self, text: bytes) -> None:
+    def print_line(self, text: bytes) -> None:
         if self.max_bytes and len(text) > self.max_bytes:
             self._output.append(text[: self.max_bytes] + b" ...")
             if not self.hinted:
@@ -162,7 +162,7 @@ class ScriptDebugger:
         else:
             self._output.append(text)
 
-    def note_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
+    def print_frame(self, is_innermost: bool, name: bytes, line: int) -> None:
         self._output.append(b"%b %b:" % (b"In" if is_innermost else b"From", name))
         self._show_line(line)
 
@@ -186,7 +186,7 @@ class ScriptDebugger:
         if self.steps:
             if isinstance(reply, CommandError):
                 self._output.append(b"<error> -" + reply.text)
-            self.note(b"<reply> " + human(reply, self._calls.session.resp))
+            self.print_line(b"<reply> " + human(reply, self._calls.session.resp))
 
     # --- debugger commands -------------------------------------------------------------------------
 

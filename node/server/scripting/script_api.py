@@ -50,8 +50,8 @@ class ScriptApi:
     def debugger(self) -> ScriptDebugger | None:
         return self._calls.debugger
 
-    def may_run(self, words: Sequence[bytes]) -> bool | bytes:
-        return self._calls.may_run(words)
+    def may_run(self, args: Sequence[bytes]) -> bool | bytes:
+        return self._calls.may_run(args)
 
     @property
     def resp(self) -> int:

@@ -21,7 +21,7 @@ from tests import peers
 from tests.differential import test_newer_streams as streams
 from tests.differential.comparison import READERS, ask
 from tests.differential.executor import RealServer
-from tests.differential.grammar import BYTES_PER_COMMAND, KEYS, Part, integers, pick, read_commands, words
+from tests.differential.grammar import BYTES_PER_COMMAND, KEYS, Part, concat, integers, pick, read_commands
 from tests.differential.test_field_expiry import FIELD_EXPIRY
 from tests.differential.test_hashes import HASH_COMMANDS
 from tests.differential.test_lists import LIST_COMMANDS
@@ -36,12 +36,12 @@ pytestmark = [pytest.mark.peers, pytest.mark.processes, peers.needs(*REAL.values
 
 COMMANDS_PER_FAMILY = 300
 OTHER_TYPES: list[Part] = [
-    words("SETBIT", KEYS, integers(0, 200), 1),
-    words("BITOP", pick("OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"), KEYS, KEYS, KEYS),
-    words("PFADD", "sketch", integers(0, 999)),
-    words("GEOADD", "places", integers(-90, 90), integers(-80, 80), KEYS),
-    words("HSETEX", "hash", pick("FNX", "FXX", "KEEPTTL"), "FIELDS", 1, KEYS, integers(0, 9)),
-    words("HGETDEL", "hash", "FIELDS", 1, KEYS),
+    concat("SETBIT", KEYS, integers(0, 200), 1),
+    concat("BITOP", pick("OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"), KEYS, KEYS, KEYS),
+    concat("PFADD", "sketch", integers(0, 999)),
+    concat("GEOADD", "places", integers(-90, 90), integers(-80, 80), KEYS),
+    concat("HSETEX", "hash", pick("FNX", "FXX", "KEEPTTL"), "FIELDS", 1, KEYS, integers(0, 9)),
+    concat("HGETDEL", "hash", "FIELDS", 1, KEYS),
 ]
 FAMILIES = [
     [*streams.TRAFFIC, *streams.DELETIONS, *streams.CLAIMS],
@@ -186,7 +186,7 @@ def test_replication_and_the_aof_carry_the_same_data(tmp_path: Path, writer: str
     rng, families, hidden = Random(writer + reader), list(FAMILIES), not_sent_by(writer)
     with two_nodes(tmp_path, writer, reader) as (source, target):
         if {writer, reader} <= FIELD_FORMATS.keys():
-            families.append([*FIELD_EXPIRY, words("HSETEX", "kept", "EX", 9000, "FIELDS", 1, KEYS, "v")])
+            families.append([*FIELD_EXPIRY, concat("HSETEX", "kept", "EX", 9000, "FIELDS", 1, KEYS, "v")])
         if writer == "shoal":
             source.ask("CONFIG", "SET", "rdb-field-expiry-format", FIELD_FORMATS.get(reader, "redis"))
             families[0] = [*families[0], *streams.ROUGH_TRIMS]

@@ -138,7 +138,7 @@ def test_clients_find_every_key_when_an_end_of_the_move_dies(half_moved: HalfMov
 
 @pytest.mark.parametrize("half_moved", KINDS, indirect=True)
 def test_no_key_is_lost_when_the_target_fails_over_and_restarts(half_moved: HalfMoved) -> None:
-    """A planned failover and a clean restart, while the keys are in a slot that another node owns."""
+    """A manual failover and a clean restart, while the keys are in a slot that another node owns."""
     target, successor = half_moved.target, half_moved.successors[half_moved.target.port]
     successor.ask("CLUSTER", "FAILOVER")
     wait_until(partial(leads, successor), "the replica has taken over")

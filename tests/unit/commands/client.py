@@ -18,4 +18,4 @@ class Client(LocalServer):
     @property
     def sent(self) -> list[str]:
         """The commands that the last one propagated, as lines."""
-        return [b" ".join(words).decode() for words in self.propagated]
+        return [b" ".join(args).decode() for args in self.propagated]

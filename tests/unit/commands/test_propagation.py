@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tests.differential.comparison import Command, dump
 from tests.differential.executor import LocalServer, real_redis
-from tests.differential.grammar import KEYS, Part, any_case, drawn, integers, several, words
+from tests.differential.grammar import KEYS, Part, any_case, concat, drawn, integers, several
 from tests.differential.test_keys import KEY_COMMANDS
 from tests.differential.test_newer_strings import VALKEY_COMMANDS
 from tests.differential.test_strings import STRING_COMMANDS
@@ -21,11 +21,11 @@ from tests.peers import REDIS7_SERVER, REDIS8_SERVER, needs
 NOW = 1_700_000_000_000
 
 SHORT_LIVES: list[Part] = [
-    words("SET", KEYS, "x", any_case("EX", "PX"), integers(1, 5), several(any_case("NX", "XX", "GET"))),
-    words(any_case("SETEX", "PSETEX"), KEYS, integers(1, 5), "1"),
-    words("GETEX", KEYS, any_case("EX", "PX", "EXAT", "PXAT"), integers(1, 5)),
-    words("EXPIRE", KEYS, integers(-2, 5), several(any_case("NX", "XX", "GT", "LT"), 1)),
-    words("SET", KEYS, "1.5", "KEEPTTL"),
+    concat("SET", KEYS, "x", any_case("EX", "PX"), integers(1, 5), several(any_case("NX", "XX", "GET"))),
+    concat(any_case("SETEX", "PSETEX"), KEYS, integers(1, 5), "1"),
+    concat("GETEX", KEYS, any_case("EX", "PX", "EXAT", "PXAT"), integers(1, 5)),
+    concat("EXPIRE", KEYS, integers(-2, 5), several(any_case("NX", "XX", "GT", "LT"), 1)),
+    concat("SET", KEYS, "1.5", "KEEPTTL"),
 ]
 
 

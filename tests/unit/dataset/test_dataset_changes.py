@@ -71,7 +71,7 @@ def command(kind: str, key: bytes, elements: list[bytes], *, adds: bool) -> list
                 else [b"HDEL", key, *elements]
             )
         case "zset":
-            scored = [word for one in elements for word in (b"%d" % (int(one) % 7), one)]
+            scored = [arg for one in elements for arg in (b"%d" % (int(one) % 7), one)]
             return [b"ZADD", key, *scored] if adds else [b"ZREM", key, *elements]
     return [b"RPUSH", key, *elements] if adds else [b"LPOP", key, b"%d" % len(elements)]
 
@@ -91,9 +91,9 @@ class DatasetChanges(RuleBasedStateMachine):
     def begin(self, secret: bytes) -> None:
         HASHING.secret = secret
 
-    def run(self, index: int, *words: bytes) -> object:
+    def run(self, index: int, *args: bytes) -> object:
         self.server.run("SELECT", index)
-        return self.server.run(*words).value
+        return self.server.run(*args).value
 
     def forget(self, at: tuple[int, bytes]) -> None:
         self.model.pop(at, None)

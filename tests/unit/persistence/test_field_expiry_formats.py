@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from shoal.cluster.effects import Note
+from shoal.cluster.effects import LogLine
 from shoal.node import builtin_commands
 from shoal.node.persistence.dump_payload import dump, restore
 from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader
@@ -97,8 +97,8 @@ def test_valkey_8_is_refused_with_the_reason_if_fields_expire() -> None:
     reason = "fields of hashes expire here, which Valkey 8.1.1 does not know (9.0 does)"
     replica = primary.attach(*VALKEY_8)
     assert b"".join(replica.out) == f"-NOMASTERLINK Can't SYNC: {reason}\r\n".encode()
-    notes = [effect.text for effect in primary.server.effects if isinstance(effect, Note)]
-    assert [note for note in notes if note.endswith(reason)] != []
+    log_lines = [effect.text for effect in primary.server.effects if isinstance(effect, LogLine)]
+    assert [line for line in log_lines if line.endswith(reason)] != []
     assert primary.server.replication.stream.attached == []
 
 

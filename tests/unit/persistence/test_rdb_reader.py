@@ -11,7 +11,14 @@ from shoal.node.dataset.structures.listpack import assemble, encode_text
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_primitives import encode_string
-from shoal.node.persistence.rdb_reader import Auxiliary, EmptyKey, ExpectedSize, Function, RdbEntry, RdbReader
+from shoal.node.persistence.rdb_reader import (
+    Auxiliary,
+    EmptyKey,
+    ExpectedSize,
+    FunctionLibrary,
+    RdbEntry,
+    RdbReader,
+)
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, ROOT, VALKEY8_SERVER, needs
 from tests.unit.real_server import fill, real_server
 from tests.unit.samples import load, plain, plain_keyspace
@@ -84,7 +91,7 @@ def test_functions_auxiliary_fields_and_idle_times_are_read(tmp_path):
         )
         client.save()
     events = events_of((tmp_path / "dump.rdb").read_bytes())
-    assert Function(code) in events
+    assert FunctionLibrary(code) in events
     assert Auxiliary(b"redis-ver", b"7.0.15") in events
     assert ExpectedSize(0, 1, 0) in events
     (entry,) = (event for event in events if isinstance(event, RdbEntry))

@@ -94,7 +94,7 @@ def test_a_command_with_one_wrong_byte_matches_the_reference_parser(count, befor
 
 @given(commands=st.lists(st.lists(arguments, min_size=1, max_size=6), max_size=5))
 def test_encoded_commands_round_trip(commands):
-    stream = b"".join(encode_command(words) for words in commands)
+    stream = b"".join(encode_command(args) for args in commands)
     assert parsed([stream] if stream else []) == (commands, None)
 
 

@@ -29,13 +29,13 @@ from shoal.node.resp.replies import (
 from shoal.node.resp.writer import encode, encode_command
 
 FORGERY = b"x\r\n+OK\r\n$3\r\nfoo\r\n"
-words = st.binary(max_size=20) | st.just(FORGERY)
+args = st.binary(max_size=20) | st.just(FORGERY)
 leaves = st.one_of(
-    words,
-    words.map(bytearray),
-    words.map(Status),
-    words.map(CommandError),
-    words.map(Verbatim),
+    args,
+    args.map(bytearray),
+    args.map(Status),
+    args.map(CommandError),
+    args.map(Verbatim),
     st.integers(-(1 << 63), (1 << 63) - 1),
     st.integers().map(lambda number: BigNumber(b"%d" % number)),
     st.floats(),
@@ -43,7 +43,7 @@ leaves = st.one_of(
     st.none(),
     st.just(NULL_ARRAY),
 )
-keys = words | st.integers(-9, 9)
+keys = args | st.integers(-9, 9)
 
 
 def pair_list(pairs: list[tuple[bytes, Reply]]) -> PairList:
@@ -57,9 +57,9 @@ def grown(inner: st.SearchStrategy[Reply]) -> st.SearchStrategy[Reply]:
         lists.map(tuple),
         lists.map(SetReply),
         lists.map(Push),
-        st.dictionaries(words, inner, max_size=4),
+        st.dictionaries(args, inner, max_size=4),
         st.lists(st.tuples(keys, inner), max_size=4).map(Pairs),
-        st.lists(st.tuples(words, inner), max_size=4).map(pair_list),
+        st.lists(st.tuples(args, inner), max_size=4).map(pair_list),
     )
 
 
@@ -127,7 +127,7 @@ def test_each_type_in_both_protocols(reply, resp2, resp3):
     assert (encode(reply, 2), encode(reply, 3)) == (resp2, resp3)
 
 
-@given(st.sampled_from([2, 3]), st.lists(words | st.integers(500, 520).map(bytes), max_size=20))
+@given(st.sampled_from([2, 3]), st.lists(args | st.integers(500, 520).map(bytes), max_size=20))
 @example(2, [b"xx"] * 20)
 @example(2, [b"a", *[b"bb"] * 20, b"c"])
 def test_bulk_strings_encode_like_a_list(resp, texts):
@@ -135,7 +135,7 @@ def test_bulk_strings_encode_like_a_list(resp, texts):
     assert encode(BulkStrings(texts), resp) == encode(texts, resp) == b"*%d\r\n" % len(texts) + one_by_one
 
 
-@given(st.sampled_from([2, 3]), st.lists(words | st.integers(500, 520).map(bytes), min_size=1, max_size=20))
+@given(st.sampled_from([2, 3]), st.lists(args | st.integers(500, 520).map(bytes), min_size=1, max_size=20))
 def test_framed_bulk_strings_are_sent_as_they_are_and_can_be_read(resp, texts):
     half = len(texts) // 2
     reply = FramedBulkStrings(len(texts), [frame(part) for part in (texts[:half], texts[half:]) if part])
@@ -143,7 +143,7 @@ def test_framed_bulk_strings_are_sent_as_they_are_and_can_be_read(resp, texts):
     assert [*reply] == texts
 
 
-scored = st.lists(st.tuples(words | st.just(b"a" * 600), st.floats()), max_size=20)
+scored = st.lists(st.tuples(args | st.just(b"a" * 600), st.floats()), max_size=20)
 
 
 @given(st.sampled_from([2, 3]), scored)
@@ -167,6 +167,6 @@ def test_a_long_array_is_encoded_correctly_across_batches(resp, count):
     assert encode(scores, resp) == encode(as_lists if resp == 3 else flat, resp)
 
 
-@given(st.lists(words, max_size=5))
+@given(st.lists(args, max_size=5))
 def test_a_command_is_read_back(arguments):
     assert read_back(encode_command(arguments)) == [arguments]

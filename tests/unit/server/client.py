@@ -53,11 +53,11 @@ class Client:
         self.session = server.connect(address, "127.0.0.1:6379")
         self.reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")
 
-    def __call__(self, *words: str | int | bytes) -> Any:
+    def __call__(self, *args: str | int | bytes) -> Any:
         """Run one command; an error comes back as its text."""
         self.server.receive(
             self.session,
-            encode_command([w if isinstance(w, bytes) else str(w).encode() for w in words]),
+            encode_command([w if isinstance(w, bytes) else str(w).encode() for w in args]),
         )
         replies = self.received()
         assert len(replies) == 1, replies

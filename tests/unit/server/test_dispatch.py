@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.registry import COMMANDS, PLUG_INS, command
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply, SetReply
@@ -31,7 +31,7 @@ def client(world):
 
 
 @pytest.mark.parametrize(
-    ("words", "error"),
+    ("argv", "error"),
     [
         (("NOSUCH",), "ERR unknown command 'NOSUCH', with args beginning with: "),
         (("NOSUCH", "a", "b"), "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' "),
@@ -44,8 +44,8 @@ def client(world):
         (("CONFIG", "GET"), "ERR wrong number of arguments for 'config|get' command"),
     ],
 )
-def test_unknown_commands_and_wrong_arities_are_refused(client, words, error):
-    assert client(*words) == error
+def test_unknown_commands_and_wrong_arities_are_refused(client, argv, error):
+    assert client(*argv) == error
 
 
 def test_names_are_case_insensitive_and_cached_spellings_are_bounded(world, client):
@@ -150,19 +150,19 @@ def toys() -> Iterator[None]:
         )
 
     @toy("TOYFAIL")
-    def fail(session: Session, *words: bytes) -> Reply:
+    def fail(session: Session, *argv: bytes) -> Reply:
         raise RuntimeError("the toy broke")
 
     @toy("TOYREFUSE")
-    def refuse(session: Session, *words: bytes) -> Reply:
+    def refuse(session: Session, *argv: bytes) -> Reply:
         raise CommandError("TOY says no")
 
     @toy("TOYODD")
-    def odd(session: Session, *words: bytes) -> Reply:
+    def odd(session: Session, *argv: bytes) -> Reply:
         return object()  # type: ignore[return-value]
 
     @toy("TOYNEST")
-    def nest(session: Session, *words: bytes) -> Reply:
+    def nest(session: Session, *argv: bytes) -> Reply:
         return [b"one", SetReply([object()])]  # type: ignore[list-item]
 
     yield
@@ -173,7 +173,7 @@ def toys() -> Iterator[None]:
 
 
 def warnings_of(world: World) -> list[str]:
-    return [e.text for e in world.server.effects if isinstance(e, Note) and e.level is Level.WARNING]
+    return [e.text for e in world.server.effects if isinstance(e, LogLine) and e.level is Level.WARNING]
 
 
 def test_a_handler_exception_is_logged_and_affects_only_its_command(toys):

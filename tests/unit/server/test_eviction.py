@@ -56,7 +56,7 @@ def client(world: World) -> Client:
 
 def limit(world: World, policy: str, extra_bytes: int, **directives: int) -> None:
     """Set `maxmemory` to the current usage plus `extra_bytes`."""
-    options = [word for name, value in directives.items() for word in (name.replace("_", "-"), value)]
+    options = [arg for name, value in directives.items() for arg in (name.replace("_", "-"), value)]
     allowed = max(world.server.memory.used_bytes() + extra_bytes, 1)
     assert world.client()("CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", allowed, *options) == "OK"
 
@@ -141,7 +141,7 @@ def test_evictions_are_propagated_counted_and_notified(world: World, client: Cli
     tracker("MGET", *keys)
     propagated: list[tuple[bytes, ...]] = []
     aof = world.server.aof
-    aof.append = lambda operations, rendered: propagated.extend(tuple(words) for _, words in operations)  # type: ignore[method-assign]
+    aof.append = lambda operations, rendered: propagated.extend(tuple(args) for _, args in operations)  # type: ignore[method-assign]
     aof.record(AofMode.ON, recording=True)
     limit(world, "allkeys-random", -1_000_000)
     world.pass_time(1)

@@ -33,13 +33,13 @@ def propagated(world: World) -> list[tuple[bytes, ...]]:
     """Collects the propagated commands."""
     stream: list[tuple[bytes, ...]] = []
     aof = world.server.aof
-    aof.append = lambda operations, rendered: stream.extend(tuple(words) for _, words in operations)  # type: ignore[method-assign]
+    aof.append = lambda operations, rendered: stream.extend(tuple(args) for _, args in operations)  # type: ignore[method-assign]
     aof.record(AofMode.ON, recording=True)
     return stream
 
 
 def take_lines(propagated: list[tuple[bytes, ...]]) -> list[str]:
-    found = [b" ".join(words).decode() for words in propagated]
+    found = [b" ".join(args).decode() for args in propagated]
     propagated.clear()
     return found
 

@@ -81,12 +81,12 @@ def test_replies_do_not_depend_on_how_input_is_split_into_reads(
     assert replies(World(), cut(), iter(turns)) == replies(World(), iter([stream]), iter(()))
 
 
-@pytest.mark.parametrize("words", [("LRANGE", "l", "0", "-1"), ("SMEMBERS", "s"), ("EVAL", "return 1", "0")])
-def test_slow_commands_yield_to_other_clients(words: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("args", [("LRANGE", "l", "0", "-1"), ("SMEMBERS", "s"), ("EVAL", "return 1", "0")])
+def test_slow_commands_yield_to_other_clients(args: tuple[str, ...]) -> None:
     world = World()
     client, other = world.client(), world.client()
     world.timer.step_us = SHARE_NS // 1000 // 4
-    client.send(encode_command([word.encode() for word in words]) * 100)
+    client.send(encode_command([arg.encode() for arg in args]) * 100)
     assert 1 <= len(client.received()) <= 5
     assert other("PING") == "PONG"
     answered = 0

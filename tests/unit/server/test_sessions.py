@@ -22,7 +22,7 @@ def client(world):
 
 
 def pipeline(*commands: tuple[str, ...]) -> bytes:
-    return b"".join(encode_command([word.encode() for word in words]) for words in commands)
+    return b"".join(encode_command([arg.encode() for arg in args]) for args in commands)
 
 
 # --- CLIENT REPLY --------------------------------------------------------------------------------------
@@ -150,7 +150,7 @@ def test_the_end_of_one_pause_leaves_the_other_in_force(world, client):
 
 
 @pytest.mark.parametrize(
-    ("words", "error"),
+    ("args", "error"),
     [
         (("-1",), "ERR timeout is negative"),
         (("x",), "ERR timeout is not an integer or out of range"),
@@ -158,8 +158,8 @@ def test_the_end_of_one_pause_leaves_the_other_in_force(world, client):
         (("1", "SOME"), "ERR CLIENT PAUSE mode must be WRITE or ALL"),
     ],
 )
-def test_an_invalid_pause_is_refused(client, words, error):
-    assert client("CLIENT", "PAUSE", *words) == error
+def test_an_invalid_pause_is_refused(client, args, error):
+    assert client("CLIENT", "PAUSE", *args) == error
     assert client("SET", "k", 1) == "OK"
 
 
@@ -236,14 +236,14 @@ def test_nothing_runs_after_quit(client):
 
 def test_client_info_shows_the_running_command(client) -> None:
     client("PING")
-    for words in (
+    for args in (
         ("CLIENT", "INFO"),
         ("CLIENT", "LIST"),
         ("CLIENT", "LIST", "ID", str(client("CLIENT", "ID"))),
     ):
-        shown = dict(pair.split("=", 1) for pair in client(*words).split())
-        assert shown["cmd"] == "|".join(words[:2]).lower()
-        assert int(shown["qbuf"]) == len(encode_command([word.encode() for word in words]))
+        shown = dict(pair.split("=", 1) for pair in client(*args).split())
+        assert shown["cmd"] == "|".join(args[:2]).lower()
+        assert int(shown["qbuf"]) == len(encode_command([arg.encode() for arg in args]))
 
 
 def test_qbuf_excludes_the_parsed_arguments_of_an_incomplete_command(world, client) -> None:

@@ -53,17 +53,17 @@ class ClusterDirectives:
     cluster_config_file = Text("nodes.conf", mutable=False)
     cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
     cluster_port = Integer(0, 0, 65535, mutable=False)
-    cluster_databases = _OneDatabase(1, 1, mutable=False, effect="always 1: SELECT 0 is all there is")
+    cluster_databases = _OneDatabase(1, 1, mutable=False, caveat="always 1: a cluster has only database 0")
     cluster_announce_ip = Text(cluster_field="announce_ip")
     cluster_announce_port = Integer(0, 0, 65535)
-    cluster_announce_tls_port = Integer(0, 0, 65535, effect=NO_TLS)
+    cluster_announce_tls_port = Integer(0, 0, 65535, caveat=NO_TLS)
     cluster_announce_bus_port = Integer(0, 0, 65535)
     cluster_announce_hostname = Text("", _hostname, cluster_field="announce_hostname")
     cluster_announce_human_nodename = Text("", _human_name, cluster_field="announce_human_name")
-    cluster_announce_client_ipv4 = Text(effect=_ONE_ADDRESS)
-    cluster_announce_client_ipv6 = Text(effect=_ONE_ADDRESS)
-    cluster_announce_client_port = Integer(0, 0, 65535, effect=_ONE_PORT)
-    cluster_announce_client_tls_port = Integer(0, 0, 65535, effect=NO_TLS)
+    cluster_announce_client_ipv4 = Text(caveat=_ONE_ADDRESS)
+    cluster_announce_client_ipv6 = Text(caveat=_ONE_ADDRESS)
+    cluster_announce_client_port = Integer(0, 0, 65535, caveat=_ONE_PORT)
+    cluster_announce_client_tls_port = Integer(0, 0, 65535, caveat=NO_TLS)
     cluster_preferred_endpoint_type = Choice(
         "ip", ("ip", "hostname", "unknown-endpoint"), cluster_field="preferred_endpoint_type"
     )
@@ -86,18 +86,18 @@ class ClusterDirectives:
     cluster_config_save_behavior = Choice(
         "sync",
         ("sync", "best-effort"),
-        effect="none: a node that cannot save nodes.conf goes on, but does not vote",
+        caveat="none: a node that cannot save nodes.conf goes on, but does not vote",
     )
-    cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX, effect=_KEY_BY_KEY)
-    slot_migration_max_failover_repl_bytes = SignedMemory(0, -1, LONG_MAX, effect=_KEY_BY_KEY)
+    cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX, caveat=_KEY_BY_KEY)
+    slot_migration_max_failover_repl_bytes = SignedMemory(0, -1, LONG_MAX, caveat=_KEY_BY_KEY)
     cluster_blacklist_ttl = Integer(
-        60, effect="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s"
+        60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s"
     )
-    cluster_slot_stats_enabled = YesNo(False, effect="none: nothing is counted by slot but its keys")
-    availability_zone = Text(effect="none: clients are not told of it")
+    cluster_slot_stats_enabled = YesNo(False, caveat="none: nothing is counted by slot but its keys")
+    availability_zone = Text(caveat="none: clients are not told of it")
     cluster_bus_port_protected_mode = YesNo(
-        False, effect="none: the bus listens where the clients' port does"
+        False, caveat="none: the bus listens where the clients' port does"
     )
     cluster_compatibility_sample_ratio = Integer(
-        0, 0, 100, effect="none: commands are not sampled for what a cluster would refuse"
+        0, 0, 100, caveat="none: commands are not sampled for what a cluster would refuse"
     )

@@ -30,7 +30,7 @@ def _dbfilename(name: str) -> None:
         raise DirectiveError("dbfilename can't be a path, just a filename")
 
 
-class Directory(Text):
+class WorkingDirectory(Text):
     """A directory. Each line acts like `cd`: a relative path starts from the previous value."""
 
     def joined(self, earlier: str, later: str) -> str:
@@ -38,15 +38,15 @@ class Directory(Text):
 
 
 class PersistenceDirectives:
-    dir = Directory(".", protected=True, refused_while_loading=True)
+    dir = WorkingDirectory(".", protected=True, refused_while_loading=True)
     dbfilename = Text("dump.rdb", _dbfilename, protected=True)
     save = SavePoints(((3600, 1), (300, 100), (60, 10000)))
     rdbchecksum = YesNo(True, mutable=False)
-    rdbcompression = YesNo(True, effect="for files, and where python-lzf is installed: `shoal[compression]`")
+    rdbcompression = YesNo(True, caveat="for files, and where python-lzf is installed: `shoal[compression]`")
     rdb_version_check = Choice(
         "strict",
         ("strict", "relaxed"),
-        effect="none: a snapshot of an unknown version is refused, for its contents may be unknown too",
+        caveat="none: a snapshot of an unknown version is refused, for its contents may be unknown too",
     )
     rdb_field_expiry_format = Choice("redis", ("redis", "valkey"))
     rdb_del_sync_files = YesNo(False)
@@ -55,7 +55,7 @@ class PersistenceDirectives:
     sanitize_dump_payload = Choice(
         "no",
         ("no", "yes", "clients"),
-        effect="none: what RESTORE and a snapshot hold is always checked in full",
+        caveat="none: what RESTORE and a snapshot hold is always checked in full",
     )
     rdb_key_save_delay = Integer(0, -INT_MAX - 1, INT_MAX, hidden=True)
     key_load_delay = Integer(0, -INT_MAX - 1, INT_MAX, hidden=True)
@@ -64,7 +64,7 @@ class PersistenceDirectives:
         1024,
         INT_MAX,
         hidden=True,
-        effect="differs: others have their turn after 64 KiB at most",
+        caveat="differs: clients are served at least every 64 KiB",
     )
 
     appendonly = YesNo(False, refused_while_loading=True)

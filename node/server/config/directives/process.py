@@ -53,34 +53,34 @@ class ProcessDirectives:
     supervised = Choice("no", ("upstart", "systemd", "auto", "no"), mutable=False)
     pidfile = Text(mutable=False)
     hz = Integer(10, 0)
-    dynamic_hz = YesNo(True, effect="none: timers do not become dearer with more clients")
+    dynamic_hz = YesNo(True, caveat="none: timers do not become dearer with more clients")
     set_proc_title = YesNo(True, mutable=False)
     proc_title_template = Text("{title} {listen-addr} {server-mode}", _title_template)
     always_show_logo = YesNo(
-        False, mutable=False, effect="differs: there is no logo, but its facts (mode, port, PID) are logged"
+        False, mutable=False, caveat="differs: there is no logo, but its facts (mode, port, PID) are logged"
     )
-    disable_thp = YesNo(True, mutable=False, effect="none: nothing here forks and copies pages")
+    disable_thp = YesNo(True, mutable=False, caveat="none: nothing here forks and copies pages")
     oom_score_adj = Choice("no", ("no", "yes", "relative", "absolute"))
     oom_score_adj_values = OomScores((0, 200, 800))
-    server_cpulist = Text(alias="server_cpulist", effect=_ONE_THREAD)
-    bio_cpulist = Text(alias="bio_cpulist", effect=_ONE_THREAD)
-    aof_rewrite_cpulist = Text(alias="aof_rewrite_cpulist", effect=_ONE_THREAD)
-    bgsave_cpulist = Text(alias="bgsave_cpulist", effect=_ONE_THREAD)
+    server_cpulist = Text(alias="server_cpulist", caveat=_ONE_THREAD)
+    bio_cpulist = Text(alias="bio_cpulist", caveat=_ONE_THREAD)
+    aof_rewrite_cpulist = Text(alias="aof_rewrite_cpulist", caveat=_ONE_THREAD)
+    bgsave_cpulist = Text(alias="bgsave_cpulist", caveat=_ONE_THREAD)
     shutdown_on_sigint = ShutdownOptions((), _SHUTDOWN_CHOICES)
     shutdown_on_sigterm = ShutdownOptions((), _SHUTDOWN_CHOICES)
     crash_log_enabled = YesNo(True)
-    crash_memcheck_enabled = YesNo(True, effect=_NO_CRASH_TEST)
-    use_exit_on_panic = YesNo(False, hidden=True, effect=_NO_CRASH_TEST)
-    watchdog_period = Integer(0, hidden=True, effect="none: see latency-monitor-threshold instead")
+    crash_memcheck_enabled = YesNo(True, caveat=_NO_CRASH_TEST)
+    use_exit_on_panic = YesNo(False, hidden=True, caveat=_NO_CRASH_TEST)
+    watchdog_period = Integer(0, hidden=True, caveat="none: see latency-monitor-threshold instead")
 
-    hide_user_data_from_log = YesNo(False, effect="none: what clients store is not logged")
+    hide_user_data_from_log = YesNo(False, caveat="none: what clients store is not logged")
     loglevel = Choice("notice", ("debug", "verbose", "notice", "warning", "nothing"))
     logfile = Text(mutable=False)
     log_format = Choice("legacy", ("legacy", "logfmt", "json"))
     log_timestamp_format = Choice("legacy", ("legacy", "iso8601", "milliseconds"))
-    syslog_enabled = YesNo(False, mutable=False, effect=_NO_SYSLOG)
-    syslog_ident = Text("shoal", mutable=False, effect=_NO_SYSLOG)
-    syslog_facility = Choice("local0", _FACILITIES, mutable=False, effect=_NO_SYSLOG)
+    syslog_enabled = YesNo(False, mutable=False, caveat=_NO_SYSLOG)
+    syslog_ident = Text("shoal", mutable=False, caveat=_NO_SYSLOG)
+    syslog_facility = Choice("local0", _FACILITIES, mutable=False, caveat=_NO_SYSLOG)
 
     slowlog_log_slower_than = Integer(10000, -1, LONG_MAX, alias="commandlog-execution-slower-than")
     slowlog_max_len = Integer(128, 0, LONG_MAX, alias="commandlog-slow-execution-max-len")
@@ -92,11 +92,11 @@ class ProcessDirectives:
     latency_tracking = YesNo(True)
     latency_tracking_info_percentiles = Percentiles((50.0, 99.0, 99.9))
     busy_reply_threshold = Integer(5000, 0, LONG_MAX, alias="lua-time-limit")
-    extended_redis_compatibility = YesNo(False, effect="none: clients always see Redis's name and version")
+    extended_redis_compatibility = YesNo(False, caveat="none: clients always see Redis's name and version")
     lua_enable_deprecated_api = YesNo(
         False,
         alias="lua-enable-insecure-api",
         mutable=False,
         hidden=True,
-        effect="differs: only scripts' own functions have an environment; no proxy has a finalizer",
+        caveat="differs: only scripts' own functions have an environment; no proxy has a finalizer",
     )

@@ -21,10 +21,10 @@ class ReplicationDirectives:
     replica_announce_port = Integer(0, 0, 65535, alias="slave-announce-port")
     replica_ignore_maxmemory = YesNo(True, alias="slave-ignore-maxmemory")
     replica_ignore_disk_write_errors = YesNo(
-        False, effect="none: a replica whose disk fails says so, and goes on as its primary does"
+        False, caveat="none: a replica whose disk fails says so, and goes on as its primary does"
     )
     replica_lazy_flush = YesNo(
-        False, alias="slave-lazy-flush", effect="none: a flush drops whole tables at once"
+        False, alias="slave-lazy-flush", caveat="none: a flush drops whole tables at once"
     )
     min_replicas_to_write = Integer(0, alias="min-slaves-to-write")
     min_replicas_max_lag = Integer(10, alias="min-slaves-max-lag")
@@ -35,14 +35,14 @@ class ReplicationDirectives:
     )
     repl_backlog_size = Memory(1 << 20, 1, LONG_MAX)
     repl_backlog_ttl = Integer(3600, 0, LONG_MAX)
-    repl_disable_tcp_nodelay = YesNo(False, effect="none: what a replica is to get is sent at once")
-    repl_mptcp = YesNo(False, mutable=False, effect="none: connections use plain TCP")
+    repl_disable_tcp_nodelay = YesNo(False, caveat="none: what a replica is to get is sent at once")
+    repl_mptcp = YesNo(False, mutable=False, caveat="none: connections use plain TCP")
     repl_diskless_sync = YesNo(True)
     dual_channel_replication_enabled = YesNo(
-        False, effect="none: the stream waits in the primary's backlog while the snapshot is sent"
+        False, caveat="none: the stream waits in the primary's backlog while the snapshot is sent"
     )
     replica_full_sync_buffer_limit = Memory(
-        0, 0, LONG_MAX, effect="none: the stream waits in the primary's backlog until the snapshot is there"
+        0, 0, LONG_MAX, caveat="none: the stream waits in the primary's backlog until the snapshot is there"
     )
     repl_diskless_sync_delay = Integer(5)
     repl_diskless_sync_max_replicas = Integer(0)
@@ -50,10 +50,10 @@ class ReplicationDirectives:
         "disabled",
         ("disabled", "on-empty-db", "swapdb", "flush-before-load"),
         refused_while_loading=True,
-        effect="differs: a snapshot always gathers in memory, and replaces the data when it is complete",
+        caveat="differs: a snapshot is always loaded in memory, and replaces the dataset when complete",
     )
     propagation_error_behavior = Choice(
         "ignore",
         ("ignore", "panic", "panic-on-replicas"),
-        effect="differs: a replica stops in front of a command it does not know",
+        caveat="differs: a replica stops before an unknown command",
     )

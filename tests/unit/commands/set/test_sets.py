@@ -84,8 +84,8 @@ def test_a_large_spop_is_propagated_in_batches(client: Client) -> None:
     client("SADD s " + " ".join(map(str, range(3000))))
     popped = members(client, "SPOP s 2500")
     sent = [line.split() for line in client.sent]
-    assert [len(words) - 2 for words in sent] == [1024, 1024, 452]
-    assert {word.encode() for words in sent for word in words[2:]} == popped
+    assert [len(args) - 2 for args in sent] == [1024, 1024, 452]
+    assert {arg.encode() for args in sent for arg in args[2:]} == popped
 
 
 def test_a_store_may_overwrite_its_own_source(client: Client) -> None:

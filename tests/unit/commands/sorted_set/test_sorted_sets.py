@@ -162,8 +162,8 @@ def test_the_fast_paths_for_ranges_match_the_general_path(
     client = Client()
     for member, score in scores.items():
         client(f"ZADD z {score} {member}")
-    words = plain[0].format(*plain[1:])
-    assert client(words) == client(f"{words} LIMIT 0 -1")
+    args = plain[0].format(*plain[1:])
+    assert client(args) == client(f"{args} LIMIT 0 -1")
 
 
 @given(

@@ -57,10 +57,10 @@ def _do(value: HashValue, model: dict[bytes, bytes], step: tuple[Any, ...]) -> N
             model[field] = content
         case ("discard", field):
             assert value.discard(field) == (model.pop(field, None) is not None)
-        case (_, words):
+        case (_, args):
             before = len(model)
-            model.update(zip(words[::2], words[1::2], strict=True))
-            assert value.put_pairs(words) == len(model) - before
+            model.update(zip(args[::2], args[1::2], strict=True))
+            assert value.put_pairs(args) == len(model) - before
 
 
 def _assert_same(value: HashValue, model: dict[bytes, bytes]) -> None:
@@ -123,10 +123,10 @@ def test_enabling_field_expiry_keeps_the_object_and_its_fields(
     assert type_name(value) == b"hash"
 
 
-def packed_hash(words: Sequence[bytes]) -> HashValue:
+def packed_hash(args: Sequence[bytes]) -> HashValue:
     """Create a hash twice, so that the second is packed."""
-    hash_of(words)
-    value = hash_of(words)
+    hash_of(args)
+    value = hash_of(args)
     assert type(value) is PackedHash
     assert type_name(value) == b"hash"
     return value

@@ -18,7 +18,7 @@ from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_loader import AofLoader
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.slices import Slices
-from shoal.node.runtime.node import Node
+from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
@@ -40,7 +40,7 @@ class AofNode:
         self.now = 0.0
         """The AOF's clock, in seconds."""
         self.append_only = AppendOnlyFile(self.server, log, disk, lambda: self.now)
-        self.node = Node(self.server, log, None, self.append_only)
+        self.node = NodeRuntime(self.server, log, None, self.append_only)
         self.server.config.on_change(["appendonly"], self.append_only.apply_config)
         self.session = self.server.connect("127.0.0.1:1", "127.0.0.1:2")
         self.reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")

@@ -74,8 +74,8 @@ class FaultyDisk(Disk):
 
     # --- the calls ---------------------------------------------------------------------------------
 
-    def make_folder(self, path: Path) -> None:
-        self._call("make_folder", lambda: super(FaultyDisk, self).make_folder(path))
+    def make_directory(self, path: Path) -> None:
+        self._call("make_directory", lambda: super(FaultyDisk, self).make_directory(path))
 
     def open_to_read(self, path: Path) -> BinaryIO:
         return self._call("open_to_read", lambda: super(FaultyDisk, self).open_to_read(path))
@@ -140,9 +140,9 @@ class FaultyDisk(Disk):
     def remove(self, path: Path) -> None:
         self._call("remove", lambda: super(FaultyDisk, self).remove(path))
 
-    def sync_folder(self, path: Path) -> None:
+    def sync_directory(self, path: Path) -> None:
         with self._lock:
-            self._call("sync_folder", lambda: None)
+            self._call("sync_directory", lambda: None)
             self._unsynced_renames = [rename for rename in self._unsynced_renames if rename[1].parent != path]
 
     def close(self, fd: int) -> None:

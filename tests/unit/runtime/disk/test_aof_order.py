@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from shoal.cluster.effects import Level, Note
+from shoal.cluster.effects import Level, LogLine
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.network.reactor import Reactor
@@ -27,10 +27,10 @@ from tests.unit.server.replication.fake_replica import FakeReplica
 def test_aof_effects_come_first_in_a_turn(tmp_path: Path, policy: str, first: list[type]) -> None:
     node = AofNode(tmp_path, appendfsync=policy)
     node.start()
-    node.server.effects.append(Note(Level.NOTICE, "asked for before the write"))
+    node.server.effects.append(LogLine(Level.NOTICE, "asked for before the write"))
     node.server.receive(node.session, encode_command([b"SET", b"a", b"1"]))
     effects = node.server.take_effects()
-    assert [type(effect) for effect in effects] == [*first, Note]
+    assert [type(effect) for effect in effects] == [*first, LogLine]
     assert not node.server.aof.pending
     assert not node.server.take_effects()
 

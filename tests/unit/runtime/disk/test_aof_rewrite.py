@@ -29,7 +29,7 @@ async def node(tmp_path: Path) -> AsyncIterator[AofNode]:
 
 def names(node: AofNode) -> list[str]:
     """The files in the folder."""
-    return sorted(path.name for path in node.append_only.directory.folder.iterdir())
+    return sorted(path.name for path in node.append_only.directory.root.iterdir())
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])

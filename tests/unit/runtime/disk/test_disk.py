@@ -12,7 +12,7 @@ from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.server.config.config import Config
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 
-CALLS = ["create", "write", "sync", "rename", "sync_folder"]
+CALLS = ["create", "write", "sync", "rename", "sync_directory"]
 
 
 def test_replace_prepares_the_file_before_writing_and_survives_a_power_loss(tmp_path: Path) -> None:
@@ -29,11 +29,11 @@ def test_replace_prepares_the_file_before_writing_and_survives_a_power_loss(tmp_
 def test_a_failed_manifest_save_leaves_only_the_old_manifest(tmp_path: Path, call: str) -> None:
     disk = FaultyDisk(fault="ENOSPC")
     files = AofDirectory(Config(dir=str(tmp_path)), disk)
-    files.make_folder()
+    files.make_directory()
     old = Manifest().with_increment(files.filename)
     files.save(old)
     disk.at = len(disk.calls) + CALLS.index(call)
     with pytest.raises(OSError, match="No space left"):
         files.save(old.with_increment(files.filename))
-    assert list(files.folder.iterdir()) == [files.manifest_path]
+    assert list(files.root.iterdir()) == [files.manifest_path]
     assert files.manifest_path.read_bytes() == old.format()

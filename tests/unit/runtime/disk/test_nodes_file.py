@@ -44,7 +44,7 @@ def calls_of_a_save(folder: Path) -> list[str]:
 @pytest.mark.parametrize("fault", ["crash", "EIO", "ENOSPC", "short"])
 def test_a_fault_at_any_call_leaves_a_complete_file(tmp_path: Path, fault: str) -> None:
     calls = calls_of_a_save(tmp_path)
-    assert calls == ["create", "write", "sync", "rename", "sync_folder"]
+    assert calls == ["create", "write", "sync", "rename", "sync_directory"]
     for at, call in enumerate(calls):
         if fault == "short" and call != "write":
             continue
@@ -58,7 +58,7 @@ def test_a_fault_at_any_call_leaves_a_complete_file(tmp_path: Path, fault: str) 
         with pytest.raises((Crash, OSError)):
             file.save(state(2), fsync=True)
         disk.close_all()
-        kept = (1, 2) if call == "sync_folder" and fault != "crash" else (1,)
+        kept = (1, 2) if call == "sync_directory" and fault != "crash" else (1,)
         assert saved_epoch(path) in kept, call
 
 

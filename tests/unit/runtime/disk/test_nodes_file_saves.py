@@ -23,7 +23,7 @@ from shoal.cluster.settings import ClusterSettings
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-from shoal.node.runtime.node import Node
+from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
@@ -60,7 +60,7 @@ class NodeOnStage:
         log = Log(str(self.logfile), "notice")
         file = NodesFile(folder / "nodes.conf", self.disk)
         file.load()
-        self.node = Node(self.server, log, file, AppendOnlyFile(self.server, log))
+        self.node = NodeRuntime(self.server, log, file, AppendOnlyFile(self.server, log))
         self.bus = self.node.bus = Recorder(self.disk)  # type: ignore[assignment]
         cluster = self.server.join_cluster(ClusterSettings(), Random(7), None, START_MS)
         cluster.machine = stage.machine
@@ -103,7 +103,7 @@ def test_a_vote_is_on_disk_before_it_is_sent(tmp_path: Path) -> None:
     stage.fails(A, by=C)
     node.perform(stage.request(D, epoch=6))
     at = [calls for message, calls in node.bus.sent if isinstance(message, FailoverAuthAck)]
-    assert at and "sync_folder" in node.disk.calls[: at[0]]
+    assert at and "sync_directory" in node.disk.calls[: at[0]]
 
 
 def test_on_a_full_disk_a_node_does_not_vote_and_announces_its_saved_state(tmp_path: Path) -> None:

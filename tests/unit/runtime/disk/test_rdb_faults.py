@@ -16,7 +16,7 @@ from tests.unit.runtime.disk.aof_node import load_at_once
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 from tests.unit.server.client import Client, World
 
-CALLS = ["create", "write", "sync", "rename", "sync_folder"]
+CALLS = ["create", "write", "sync", "rename", "sync_directory"]
 
 
 class SavingServer:
@@ -63,7 +63,7 @@ def test_a_failed_save_keeps_the_old_file_and_stops_writes_until_one_succeeds(
         saving = SavingServer(folder)
         saving.fail(at, fault)
         assert not saving.save(how)
-        assert saved_value(folder) in (("second", "first") if call == "sync_folder" else ("first",))
+        assert saved_value(folder) in (("second", "first") if call == "sync_directory" else ("first",))
         assert os.listdir(folder) == ["dump.rdb"]
         assert saving.client("SET", "key", "third").startswith("MISCONF Redis is configured to save RDB")
         assert saving.client("GET", "key") == "second"

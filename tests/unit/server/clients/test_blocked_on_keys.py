@@ -21,15 +21,15 @@ def writer(world):
     return world.client()
 
 
-def say(client: Client, *words: str | int) -> None:
+def say(client: Client, *args: str | int) -> None:
     """Send a command without reading its reply."""
-    client.send(" ".join(map(str, words)).encode() + b"\r\n")
+    client.send(" ".join(map(str, args)).encode() + b"\r\n")
 
 
-def waiting(world: World, *words: str | int) -> Client:
+def waiting(world: World, *args: str | int) -> Client:
     """A new client that is blocked in this command."""
     client = world.client()
-    say(client, *words)
+    say(client, *args)
     assert client.received() == []
     assert flags_of(client.session) == "b"
     return client
@@ -130,7 +130,7 @@ def test_a_move_onto_a_key_of_another_type_is_an_error_and_takes_nothing(world, 
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ("RENAME", "source", "k"),
         ("COPY", "source", "k"),
@@ -138,10 +138,10 @@ def test_a_move_onto_a_key_of_another_type_is_an_error_and_takes_nothing(world, 
         ("RPUSH", "k", "1"),
     ],
 )
-def test_any_write_that_makes_a_list_wakes(world, writer, words):
+def test_any_write_that_makes_a_list_wakes(world, writer, args):
     writer("RPUSH", "source", 1)
     client = waiting(world, "BLPOP", "k", 0)
-    writer(*words)
+    writer(*args)
     assert client.received() == [["k", "1"]]
 
 
@@ -207,8 +207,8 @@ def test_commands_after_a_blocked_one_run_once_it_is_served(world, writer):
 
 def test_a_transaction_never_blocks(writer):
     writer("MULTI")
-    for words in (("BLPOP", "k", 0), ("BLMOVE", "k", "l", "LEFT", "LEFT", 0), ("BLMPOP", 0, 1, "k", "LEFT")):
-        writer(*words)
+    for args in (("BLPOP", "k", 0), ("BLMOVE", "k", "l", "LEFT", "LEFT", 0), ("BLMPOP", 0, 1, "k", "LEFT")):
+        writer(*args)
     assert writer("EXEC") == [None, None, None]
 
 
@@ -296,8 +296,8 @@ def test_served_commands_are_propagated_after_the_write_that_woke_them(world, wr
     say(first, "BRPOPLPUSH", "b", "c", 0)
     assert history.backlog is not None
     commands = [
-        b" ".join(words).decode()
-        for words in CommandParser().feed(history.backlog.read_from(history.backlog.first_offset, 1 << 20))
+        b" ".join(args).decode()
+        for args in CommandParser().feed(history.backlog.read_from(history.backlog.first_offset, 1 << 20))
     ]
     assert commands == [
         "SELECT 0",

@@ -74,7 +74,7 @@ def test_xread_stays_blocked_when_its_key_is_deleted(world, writer):
 
 def test_each_entry_goes_to_one_consumer_in_the_order_they_came(world, writer, group):
     commands = [("XREADGROUP", "GROUP", "g", name, "BLOCK", 0, "STREAMS", "s", ">") for name in ("a", "b")]
-    first, second = (waiting(world, *words) for words in commands)
+    first, second = (waiting(world, *args) for args in commands)
     add(writer, "s", 2)
     assert (first.received(), second.received()) == ([entries("s", 2)], [])
     add(writer, "s", 3)

@@ -18,8 +18,8 @@ def world() -> World:
 
 def limited(world: World, kibibytes: int | str, **directives: str) -> None:
     value = kibibytes if isinstance(kibibytes, str) else kibibytes * KIB
-    words = [word for name, text in directives.items() for word in (name, text)]
-    assert world.client()("CONFIG", "SET", "maxmemory-clients", value, *words) == "OK"
+    args = [arg for name, text in directives.items() for arg in (name, text)]
+    assert world.client()("CONFIG", "SET", "maxmemory-clients", value, *args) == "OK"
 
 
 def unfinished(client: Client, kibibytes: int) -> None:

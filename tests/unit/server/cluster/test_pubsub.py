@@ -81,14 +81,14 @@ def primary() -> Member:
 
 
 @pytest.mark.parametrize("me", [A, D], ids=["primary", "replica"])
-@pytest.mark.parametrize("words", [("SSUBSCRIBE",), ("SUNSUBSCRIBE",), ("SPUBLISH", "m")])
-def test_the_nodes_of_the_shard_serve_its_channels_and_others_redirect(me: str, words: tuple[str]) -> None:
+@pytest.mark.parametrize("args", [("SSUBSCRIBE",), ("SUNSUBSCRIBE",), ("SPUBLISH", "m")])
+def test_the_nodes_of_the_shard_serve_its_channels_and_others_redirect(me: str, args: tuple[str]) -> None:
     member = Member(me)
-    word, *rest = words
+    arg, *rest = args
     client = member.client()
     mine, other = channel_of(member, A), channel_of(member, B)
-    assert client(word, other, *rest) == f"MOVED {key_slot(other.encode())} 10.0.0.2:7000"
-    assert client(word, mine, *rest) == (0 if rest else [word.lower(), mine, 1 if word[1] == "S" else 0])
+    assert client(arg, other, *rest) == f"MOVED {key_slot(other.encode())} 10.0.0.2:7000"
+    assert client(arg, mine, *rest) == (0 if rest else [arg.lower(), mine, 1 if arg[1] == "S" else 0])
 
 
 def test_channels_of_one_call_are_of_one_slot(primary: Member) -> None:
@@ -199,14 +199,14 @@ def test_clients_are_unsubscribed_when_their_slot_moves(primary: Member) -> None
     assert admin("SPUBLISH", staying, "m") == 1
 
 
-@pytest.mark.parametrize("words", [("DELSLOTS",), ("RESET", "HARD")])
-def test_clients_are_unsubscribed_when_their_slot_is_deleted(primary: Member, words: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("args", [("DELSLOTS",), ("RESET", "HARD")])
+def test_clients_are_unsubscribed_when_their_slot_is_deleted(primary: Member, args: tuple[str, ...]) -> None:
     channel = channel_of(primary, A)
     client, admin = primary.client(), primary.client()
     primary.server.keyspace.flush()
     client("SSUBSCRIBE", channel)
-    numbers = [key_slot(channel.encode())] if words == ("DELSLOTS",) else []
-    assert admin("CLUSTER", *words, *numbers) == "OK"
+    numbers = [key_slot(channel.encode())] if args == ("DELSLOTS",) else []
+    assert admin("CLUSTER", *args, *numbers) == "OK"
     primary.topology_changes()
     assert client.received() == [["sunsubscribe", channel, 0]]
 

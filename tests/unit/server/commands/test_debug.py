@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.cluster.effects import Note
+from shoal.cluster.effects import LogLine
 from shoal.node.resp.replies import Push
 from shoal.node.resp.writer import encode
 from tests.unit.server.client import World
@@ -90,7 +90,7 @@ def test_small_debug_subcommands_reply_and_take_effect() -> None:
     client = world.client()
     assert client("DEBUG", "ERROR", "MYCODE some words") == "MYCODE some words"
     client("DEBUG", "LOG", "hello")
-    assert any(isinstance(effect, Note) and "hello" in effect.text for effect in world.server.effects)
+    assert any(isinstance(effect, LogLine) and "hello" in effect.text for effect in world.server.effects)
     client("SET", "k", 12)
     assert " encoding:int " in client("DEBUG", "OBJECT", "k")
     assert client("DEBUG", "OBJECT", "none") == "ERR no such key"

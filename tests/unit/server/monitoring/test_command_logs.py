@@ -42,8 +42,8 @@ def test_large_replies_of_commands_transactions_and_blocked_pops_are_logged() ->
     client("GET", "k")
     client("APPEND", "k", "x")
     client("GET", "k")
-    for words in (("MULTI",), ("GET", "k"), ("EXEC",)):
-        client(*words)
+    for args in (("MULTI",), ("GET", "k"), ("EXEC",)):
+        client(*args)
     waiting.send(encode_command([b"BLPOP", b"list", b"0"]))
     client("RPUSH", "list", "x" * MEGABYTE)
     assert [name for _, name in logged(client, "large-reply")] == ["GET", "EXEC", "BLPOP"]
@@ -95,12 +95,12 @@ def test_logged_sizes_match_valkey() -> None:
         logs = [ask("COMMANDLOG", "GET", -1, log) for log in ("large-request", "large-reply")]
         return [[entry[2:4] for entry in log if entry[3][0] not in (b"CONFIG", "CONFIG")] for log in logs]
 
-    def ask_real(*words: str | int) -> Any:
-        return real.run(*words).value
+    def ask_real(*args: str | int) -> Any:
+        return real.run(*args).value
 
     real: RealServer
     with real_redis(VALKEY9_SERVER) as real:
         theirs = entries(ask_real)
     mine = entries(World().client())
     assert [len(log) for log in mine] == [len(LINES), len(LINES)]
-    assert mine == [[[size, [word.decode() for word in argv]] for size, argv in log] for log in theirs]
+    assert mine == [[[size, [arg.decode() for arg in argv]] for size, argv in log] for log in theirs]

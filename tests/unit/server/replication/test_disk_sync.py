@@ -9,7 +9,7 @@ from typing import TypeVar
 import pytest
 import trio
 
-from shoal.cluster.effects import Note
+from shoal.cluster.effects import LogLine
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
@@ -89,7 +89,7 @@ class Primary:
                         self.save()
                     case CloseSession(session):
                         self.server.disconnect(session)
-                    case Note(_, text):
+                    case LogLine(_, text):
                         self.logged.append(text)
 
     def save(self) -> None:
@@ -220,7 +220,7 @@ async def test_a_save_without_replicas_is_aborted_unless_there_are_save_points(
     await primary.turns_until(lambda: primary.names() == (["dump.rdb"] if is_kept else []))
 
 
-SAVING, SENDING = ["create", "write", "sync", "rename", "sync_folder"], ["open_to_read", "read_at"]
+SAVING, SENDING = ["create", "write", "sync", "rename", "sync_directory"], ["open_to_read", "read_at"]
 
 
 @pytest.mark.parametrize("call", SAVING + SENDING)

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from shoal.cluster.effects import Note
+from shoal.cluster.effects import LogLine
 from shoal.node import builtin_commands
 from shoal.node.replication.psync_client import (
     SnapshotBegins,
@@ -94,7 +94,7 @@ def test_replicas_that_arrive_within_the_delay_share_a_snapshot() -> None:
         replica.acknowledge()
         replica.take()
         assert replica.stream.count(b"while it is made") == 1
-    seen = [effect.text for effect in primary.server.effects if isinstance(effect, Note)]
+    seen = [effect.text for effect in primary.server.effects if isinstance(effect, LogLine)]
     assert sum(text.startswith("Synchronization with replica") for text in seen) == 2
     assert primary.server.statistics.snapshots_begun == 1
     assert "rdb_bgsave_in_progress:0" in primary.info()

@@ -22,9 +22,9 @@ class Debugging:
         assert self.client("SCRIPT", "DEBUG", "SYNC") == "OK"
         assert self("EVAL", script, "0")[0][0] == "* Stopped at 1, stop reason = step over"
 
-    def __call__(self, *words: str) -> list[Any]:
+    def __call__(self, *args: str) -> list[Any]:
         """Send a command and return all output until the script stops again or ends."""
-        self.client.send(encode_command([word.encode() for word in words]))
+        self.client.send(encode_command([arg.encode() for arg in args]))
         self.run_turns()
         return self.client.received()
 
@@ -84,7 +84,7 @@ def test_an_endless_loop_in_the_debugger_can_be_killed(command: tuple[str, ...])
     debugging = Debugging(SPINS, busy_reply_threshold=1)
     world = debugging.world
     world.timer.step_us = 1000
-    debugging.client.send(encode_command([word.encode() for word in command]))
+    debugging.client.send(encode_command([arg.encode() for arg in command]))
     world.pass_time(0)
     assert world.client()("PING").startswith("BUSY")
     assert world.client()("SCRIPT", "KILL") == "OK"
@@ -102,8 +102,8 @@ def test_a_script_in_the_debugger_has_the_rights_of_its_user() -> None:
     client.send(encode_command([b"EVAL", b"return 1", b"0"]))
     world.pass_time(0)
     client.received()
-    for words in ([b"r", b"set", b"a", b"1"], [b"e", b"redis.call('set','a',1)"]):
-        client.send(encode_command(words))
+    for args in ([b"r", b"set", b"a", b"1"], [b"e", b"redis.call('set','a',1)"]):
+        client.send(encode_command(args))
         world.pass_time(0)
         assert "User ann has no permissions to run" in str(client.received())
 

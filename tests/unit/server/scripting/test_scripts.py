@@ -31,8 +31,8 @@ def spin(world: World, client: Client, script: str = ENDLESS) -> None:
     world.timer.step_us = 0
 
 
-def command(*words: str) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w.encode()) for w in words)
+def command(*args: str) -> bytes:
+    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w.encode()) for w in args)
 
 
 def test_a_script_is_kept_under_its_digest_until_it_is_flushed(client: Client) -> None:
@@ -127,13 +127,13 @@ def test_a_script_that_has_written_cannot_be_killed(world: World, client: Client
 
 
 def test_a_transaction_resumes_after_its_suspended_script(world: World, client: Client) -> None:
-    for words in (
+    for args in (
         ("MULTI",),
         ("SET", "a", "1"),
         ("EVAL", "for i = 1, 3000000 do end return 7", "0"),
         ("GET", "a"),
     ):
-        client(*words)
+        client(*args)
     world.timer.step_us = 6_000_000
     client.send(command("EXEC"))
     world.timer.step_us = 0
