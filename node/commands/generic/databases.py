@@ -11,7 +11,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply
 DANGEROUS = frozenset({"keyspace", "dangerous"})
 EVERY_SHARD = ("request_policy:all_shards", "response_policy:all_succeeded")
 FLUSH_MODE = one_of("async", token("ASYNC", since="4.0.0"), token("SYNC", since="6.2.0"), optional=True)
-FLUSH_HISTORY = (("4.0.0", "The mode `ASYNC`."), ("6.2.0", "The mode `SYNC`."))
+FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
 
 
 @command(

@@ -16,7 +16,7 @@ UPDATED = one_key(KeyUse.RW | KeyUse.UPDATE)
 ACCESSED = one_key(KeyUse.RO | KeyUse.ACCESS)
 WRITES = Flag.WRITE | Flag.FAST
 READS = Flag.READONLY | Flag.FAST
-CONDITIONS_CAME = (("7.0.0", "The options `NX`, `XX`, `GT` and `LT`."),)
+CONDITIONS_CAME = (("7.0.0", "Accepts `NX`, `XX`, `GT` and `LT`."),)
 
 NO_KEY = -2
 NO_EXPIRY = -1
@@ -158,7 +158,7 @@ def persist(call: Call, key: bytes) -> Reply:
     keys=ACCESSED,
     arguments=(key_arg(),),
     tips=("nondeterministic_output",),
-    history=(("2.8.0", "Replies -2 if there is no such key."),),
+    history=(("2.8.0", "Returns -2 for a missing key."),),
 )
 def ttl(call: Call, key: bytes) -> Reply:
     left = _milliseconds_left(call, key)
@@ -176,7 +176,7 @@ def ttl(call: Call, key: bytes) -> Reply:
     keys=ACCESSED,
     arguments=(key_arg(),),
     tips=("nondeterministic_output",),
-    history=(("2.8.0", "Replies -2 if there is no such key."),),
+    history=(("2.8.0", "Returns -2 for a missing key."),),
 )
 def pttl(call: Call, key: bytes) -> Reply:
     return _milliseconds_left(call, key)

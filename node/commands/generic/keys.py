@@ -76,7 +76,7 @@ def unlink(call: Call, *keys: bytes) -> Reply:
     keys=all_keys(KeyUse.RO),
     arguments=SOME_KEYS,
     tips=SUM_OF_SHARDS,
-    history=(("3.0.3", "Takes more than one `key`."),),
+    history=(("3.0.3", "Accepts more than one `key`."),),
 )
 def exists(call: Call, *keys: bytes) -> Reply:
     return sum(call.db.read_no_touch(key) is not None for key in keys)
@@ -147,7 +147,7 @@ def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
     summary="Changes a key's name unless the new name is taken.",
     keys=(key_at(1, KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE), key_at(2, KeyUse.OW | KeyUse.INSERT)),
     arguments=(key_arg(), key_arg("newkey", spec=1)),
-    history=(("3.2.0", "A key renamed to its own name is no error."),),
+    history=(("3.2.0", "Allows renaming a key to its own name."),),
 )
 def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
     table = call.db.table_for_change(key)

@@ -141,9 +141,9 @@ RESTORE_ARGS = (
     Arg("frequency", "integer", token="FREQ", optional=True, since="5.0.0"),
 )
 RESTORE_HISTORY = (
-    ("3.0.0", "The option `REPLACE`."),
-    ("5.0.0", "The option `ABSTTL`."),
-    ("5.0.0", "The options `IDLETIME` and `FREQ`."),
+    ("3.0.0", "Accepts `REPLACE`."),
+    ("5.0.0", "Accepts `ABSTTL`."),
+    ("5.0.0", "Accepts `IDLETIME` and `FREQ`."),
 )
 
 

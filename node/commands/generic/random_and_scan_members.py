@@ -38,7 +38,7 @@ def _count_with(pairs_token: str) -> Arg:
     keys=_READ,
     arguments=(key_arg(), Arg("count", "integer", optional=True, since="2.6.0")),
     tips=_UNPREDICTABLE,
-    history=(("2.6.0", "Takes a `count`."),),
+    history=(("2.6.0", "Accepts a `count`."),),
 )
 def srandmember(call: Call, key: bytes, *count: bytes) -> Reply:
     if len(count) > 1:

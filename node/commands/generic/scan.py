@@ -25,7 +25,7 @@ RANDOM_KEY_ATTEMPTS = 100
     summary="Returns the next cursor and a batch of keys.",
     arguments=(*SCAN_ARGS, Arg("type", token="TYPE", optional=True, since="6.0.0")),
     tips=("nondeterministic_output", "request_policy:special", "response_policy:special"),
-    history=(("6.0.0", "The option `TYPE`."),),
+    history=(("6.0.0", "Accepts `TYPE`."),),
 )
 def scan(call: Call, cursor: bytes, *args: bytes) -> Reply:
     start = parse_cursor(cursor)

@@ -36,7 +36,7 @@ _FIELD_VALUES = (key_arg(), block("field_value", Arg("field"), Arg("value"), mul
     summary="Sets hash fields and returns how many are new.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=_FIELD_VALUES,
-    history=(("4.0.0", "Takes more than one `field` and `value`."),),
+    history=(("4.0.0", "Accepts more than one `field` and `value`."),),
 )
 def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
     return _set_fields(call, "hset", key, pairs)
@@ -110,7 +110,7 @@ def hsetnx(call: Call, key: bytes, field: bytes, content: bytes) -> Reply:
     summary="Removes hash fields and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), Arg("field", multiple=True)),
-    history=(("2.4.0", "Takes more than one `field`."),),
+    history=(("2.4.0", "Accepts more than one `field`."),),
 )
 def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
     value = call.db.change_hash(key)

@@ -52,7 +52,7 @@ def parse_side(word: bytes) -> bool:
     summary="Adds elements at the head of a list, creating it if needed.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
-    history=(("2.4.0", "Takes more than one `element`."),),
+    history=(("2.4.0", "Accepts more than one `element`."),),
 )
 def lpush(call: Call, key: bytes, *elements: bytes) -> Reply:
     value = call.db.change_as(key, ListValue)
@@ -73,7 +73,7 @@ def lpush(call: Call, key: bytes, *elements: bytes) -> Reply:
     summary="Adds elements at the tail of a list, creating it if needed.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
-    history=(("2.4.0", "Takes more than one `element`."),),
+    history=(("2.4.0", "Accepts more than one `element`."),),
 )
 def rpush(call: Call, key: bytes, *elements: bytes) -> Reply:
     value = call.db.change_as(key, ListValue)
@@ -94,7 +94,7 @@ def rpush(call: Call, key: bytes, *elements: bytes) -> Reply:
     summary="Adds elements at the head of an existing list.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
-    history=(("4.0.0", "Takes more than one `element`."),),
+    history=(("4.0.0", "Accepts more than one `element`."),),
 )
 def lpushx(call: Call, key: bytes, *elements: bytes) -> Reply:
     return 0 if call.db.peek(key) is None else lpush(call, key, *elements)
@@ -110,7 +110,7 @@ def lpushx(call: Call, key: bytes, *elements: bytes) -> Reply:
     summary="Adds elements at the tail of an existing list.",
     keys=one_key(_PUSH),
     arguments=_ELEMENTS,
-    history=(("4.0.0", "Takes more than one `element`."),),
+    history=(("4.0.0", "Accepts more than one `element`."),),
 )
 def rpushx(call: Call, key: bytes, *elements: bytes) -> Reply:
     return 0 if call.db.peek(key) is None else rpush(call, key, *elements)
@@ -135,7 +135,7 @@ def _new_list(call: Call, key: bytes) -> ListValue:
     summary="Removes and returns elements from the head of a list.",
     keys=one_key(POP),
     arguments=(key_arg(), Arg("count", "integer", optional=True, since="6.2.0")),
-    history=(("6.2.0", "Takes a `count`."),),
+    history=(("6.2.0", "Accepts a `count`."),),
 )
 def lpop(call: Call, key: bytes, *count: bytes) -> Reply:
     return _pop(call, "lpop", key, count, left=True)
@@ -151,7 +151,7 @@ def lpop(call: Call, key: bytes, *count: bytes) -> Reply:
     summary="Removes and returns elements from the tail of a list.",
     keys=one_key(POP),
     arguments=(key_arg(), Arg("count", "integer", optional=True, since="6.2.0")),
-    history=(("6.2.0", "Takes a `count`."),),
+    history=(("6.2.0", "Accepts a `count`."),),
 )
 def rpop(call: Call, key: bytes, *count: bytes) -> Reply:
     return _pop(call, "rpop", key, count, left=False)

@@ -27,7 +27,7 @@ _MEMBERS_PER_SREM = 1024
     summary="Adds members to a set and returns how many are new.",
     keys=one_key(KeyUse.RW | KeyUse.INSERT),
     arguments=_MEMBERS,
-    history=(("2.4.0", "Takes more than one `member`."),),
+    history=(("2.4.0", "Accepts more than one `member`."),),
 )
 def sadd(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.db.change_as(key, SetValue)
@@ -52,7 +52,7 @@ def sadd(call: Call, key: bytes, *members: bytes) -> Reply:
     summary="Removes members from a set and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=_MEMBERS,
-    history=(("2.4.0", "Takes more than one `member`."),),
+    history=(("2.4.0", "Accepts more than one `member`."),),
 )
 def srem(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.db.change_as(key, SetValue)
@@ -107,7 +107,7 @@ def smove(call: Call, source: bytes, destination: bytes, member: bytes) -> Reply
     keys=one_key(_TAKE),
     arguments=(key_arg(), Arg("count", "integer", optional=True, since="3.2.0")),
     tips=("nondeterministic_output",),
-    history=(("3.2.0", "Takes a `count`."),),
+    history=(("3.2.0", "Accepts a `count`."),),
 )
 def spop(call: Call, key: bytes, *count: bytes) -> Reply:
     if len(count) > 1:

@@ -15,7 +15,7 @@ from shoal.node.resp.replies import Reply
 _FLAGS = Flag.WRITE | Flag.FAST | Flag.BLOCKING
 _KEYS_AND_TIMEOUT = (KeySpec(POP, 1, last=-2),)
 _TIMEOUT = Arg("timeout", "double")
-_DOUBLE_SINCE_6_0 = (("6.0.0", "Takes a `timeout` with a fraction."),)
+_DOUBLE_SINCE_6_0 = (("6.0.0", "Accepts a fractional `timeout`."),)
 
 
 @command(

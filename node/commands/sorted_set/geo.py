@@ -79,7 +79,7 @@ def show_place(place: Place) -> Reply:
             multiple=True,
         ),
     ),
-    history=(("6.2.0", "Knows `CH`, `NX` and `XX`."),),
+    history=(("6.2.0", "Accepts `CH`, `NX` and `XX`."),),
 )
 def geoadd(call: Call, key: bytes, *args: bytes) -> Reply:
     """Propagated as ZADD."""

@@ -30,8 +30,8 @@ from shoal.node.resp.replies import CommandError, Reply
 _READ = KeyUse.RO | KeyUse.ACCESS
 _STORE = KeyUse.OW | KeyUse.UPDATE
 _COMPLEXITY = "O(N+log(M)) for N members in the cells around the area and M in the sorted set."
-_UNITS_SINCE = ("7.0.0", "Units may be in upper case.")
-_ANY_SINCE = ("6.2.0", "Knows `ANY` with `COUNT`.")
+_UNITS_SINCE = ("7.0.0", "Accepts units in upper case.")
+_ANY_SINCE = ("6.2.0", "Accepts `ANY` with `COUNT`.")
 _ORDER = one_of("order", token("ASC"), token("DESC"), optional=True)
 _PARTS = tuple(token(name, optional=True) for name in ("WITHCOORD", "WITHDIST", "WITHHASH"))
 

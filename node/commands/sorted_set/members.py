@@ -15,7 +15,7 @@ from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
 _WITH_SCORE = token("WITHSCORE", optional=True)
-_WITH_SCORE_HISTORY = (("7.2.0", "Knows `WITHSCORE`."),)
+_WITH_SCORE_HISTORY = (("7.2.0", "Accepts `WITHSCORE`."),)
 NOT_A_NUMBER = "ERR resulting score is not a number (NaN)"
 _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
 
@@ -41,9 +41,9 @@ _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
         block("score_member", Arg("score", "double"), Arg("member"), multiple=True),
     ),
     history=(
-        ("2.4.0", "Takes more than one member."),
-        ("3.0.2", "Knows `XX`, `NX`, `CH` and `INCR`."),
-        ("6.2.0", "Knows `GT` and `LT`."),
+        ("2.4.0", "Accepts more than one member."),
+        ("3.0.2", "Accepts `XX`, `NX`, `CH` and `INCR`."),
+        ("6.2.0", "Accepts `GT` and `LT`."),
     ),
 )
 def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> Reply:
@@ -176,7 +176,7 @@ def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
     summary="Removes members from a sorted set and returns how many existed.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), Arg("member", multiple=True)),
-    history=(("2.4.0", "Takes more than one member."),),
+    history=(("2.4.0", "Accepts more than one member."),),
 )
 def zrem(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.db.change_as(key, SortedSet)

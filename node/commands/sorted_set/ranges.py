@@ -79,7 +79,7 @@ def _read_by_score(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
         _limit(since="6.2.0"),
         _token("WITHSCORES"),
     ),
-    history=(("6.2.0", "Knows `REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),),
+    history=(("6.2.0", "Accepts `REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),),
 )
 def zrange(call: Call, key: bytes, start: bytes, stop: bytes, *options: bytes) -> Reply:
     if not options:
@@ -124,7 +124,7 @@ def zrevrange(call: Call, key: bytes, start: bytes, stop: bytes, *options: bytes
         _token("WITHSCORES", since="2.0.0"),
         _limit(),
     ),
-    history=(("2.0.0", "Knows `WITHSCORES`."),),
+    history=(("2.0.0", "Accepts `WITHSCORES`."),),
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `BYSCORE` argument",
 )
@@ -150,7 +150,7 @@ def zrangebyscore(call: Call, key: bytes, low: bytes, high: bytes, *options: byt
         _token("WITHSCORES"),
         _limit(),
     ),
-    history=(("2.1.6", "Either end can be left out of the range."),),
+    history=(("2.1.6", "Accepts exclusive bounds."),),
     deprecated_since="6.2.0",
     replaced_by="`ZRANGE` with the `REV` and `BYSCORE` arguments",
 )

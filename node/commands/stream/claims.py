@@ -207,7 +207,7 @@ _OPTIONS_WITH_VALUE = frozenset({b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"})
         _JUST_IDS,
     ),
     tips=("nondeterministic_output",),
-    history=(("7.0.0", "Also returns what it found pending and gone from the stream."),),
+    history=(("7.0.0", "Also returns the pending ids whose entries were deleted."),),
 )
 def xautoclaim(
     call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, start: bytes, *args: bytes

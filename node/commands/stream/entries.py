@@ -43,9 +43,9 @@ _ZERO = NewId(0, 0)
     ),
     tips=("nondeterministic_output",),
     history=(
-        ("6.2.0", "Knows `NOMKSTREAM`, `MINID` and `LIMIT`."),
-        ("7.0.0", "Takes ids such as `ms-*`."),
-        ("8.2.0", "Knows `KEEPREF`, `DELREF` and `ACKED`."),
+        ("6.2.0", "Accepts `NOMKSTREAM`, `MINID` and `LIMIT`."),
+        ("7.0.0", "Accepts ids such as `ms-*`."),
+        ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`."),
     ),
 )
 def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
@@ -150,7 +150,10 @@ def xdel(call: Call, key: bytes, *ids: bytes) -> Reply:
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
     arguments=(key_arg(), trim_args(policy_arg(), optional=False)),
     tips=("nondeterministic_output",),
-    history=(("6.2.0", "Knows `MINID` and `LIMIT`."), ("8.2.0", "Knows `KEEPREF`, `DELREF` and `ACKED`.")),
+    history=(
+        ("6.2.0", "Accepts `MINID` and `LIMIT`."),
+        ("8.2.0", "Accepts `KEEPREF`, `DELREF` and `ACKED`."),
+    ),
 )
 def xtrim(call: Call, key: bytes, *args: bytes) -> Reply:
     options = parse_trim_options(args, for_xadd=False)
@@ -184,7 +187,7 @@ def xtrim(call: Call, key: bytes, *args: bytes) -> Reply:
         Arg("entries_added", "integer", token="ENTRIESADDED", optional=True, since="7.0.0"),
         Arg("max_deleted_entry_id", token="MAXDELETEDID", optional=True, since="7.0.0"),
     ),
-    history=(("7.0.0", "Knows `ENTRIESADDED` and `MAXDELETEDID`."),),
+    history=(("7.0.0", "Accepts `ENTRIESADDED` and `MAXDELETEDID`."),),
 )
 def xsetid(call: Call, key: bytes, last_id: bytes, *args: bytes) -> Reply:
     new_id = parse_strict_id(last_id)

@@ -40,7 +40,7 @@ help_command("XGROUP", since="5.0.0")
     summary="Adds a consumer group that starts reading after an id.",
     keys=_INSERT,
     arguments=(*_GROUP, _ID, Arg("mkstream", "pure-token", token="MKSTREAM", optional=True), _ENTRIES_READ),
-    history=(("7.0.0", "Knows `ENTRIESREAD`."),),
+    history=(("7.0.0", "Accepts `ENTRIESREAD`."),),
 )
 def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
     options = _parse_options(args, "CREATE")
@@ -73,7 +73,7 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: by
     summary="Moves a consumer group's read position to an id.",
     keys=(key_at(2, KeyUse.RW | KeyUse.UPDATE),),
     arguments=(*_GROUP, _ID, _ENTRIES_READ),
-    history=(("7.0.0", "Knows `ENTRIESREAD`."),),
+    history=(("7.0.0", "Accepts `ENTRIESREAD`."),),
 )
 def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
     options = _parse_options(args, "SETID")

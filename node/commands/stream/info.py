@@ -42,12 +42,12 @@ help_command("XINFO", since="5.0.0")
         ),
     ),
     history=(
-        ("6.0.0", "Knows `FULL`."),
+        ("6.0.0", "Accepts `FULL`."),
         (
             "7.0.0",
-            "Tells what was added and deleted, the first id, and how far groups are.",
+            "Returns the counters of added and deleted entries, the first id, and each group's progress.",
         ),
-        ("7.2.0", "Tells `active-time`."),
+        ("7.2.0", "Returns `active-time`."),
     ),
 )
 def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
@@ -127,7 +127,7 @@ def _full_consumer(consumer: Consumer, count: int | None) -> Reply:
     summary="Returns the position and lag of each group of a stream.",
     keys=_KEY,
     arguments=(key_arg(),),
-    history=(("7.0.0", "Tells `entries-read` and `lag`."),),
+    history=(("7.0.0", "Returns `entries-read` and `lag`."),),
 )
 def xinfo_groups(call: Call, key: bytes) -> Reply:
     stream = _existing_stream(call, key)
@@ -155,7 +155,7 @@ def xinfo_groups(call: Call, key: bytes) -> Reply:
     keys=_KEY,
     arguments=(key_arg(), Arg("group")),
     tips=("nondeterministic_output",),
-    history=(("7.2.0", "Tells `inactive`."),),
+    history=(("7.2.0", "Returns `inactive`."),),
 )
 def xinfo_consumers(call: Call, key: bytes, name: bytes) -> Reply:
     group = _existing_stream(call, key).groups.get(name)

@@ -62,7 +62,7 @@ def xack(call: Call, key: bytes, name: bytes, *ids: bytes) -> Reply:
         ),
     ),
     tips=("nondeterministic_output",),
-    history=(("6.2.0", "Knows `IDLE`, and ranges may leave out their ends."),),
+    history=(("6.2.0", "Accepts `IDLE` and exclusive bounds."),),
 )
 def xpending(call: Call, key: bytes, name: bytes, *args: bytes) -> Reply:
     filters = _parse_filters(args) if args else None

@@ -15,7 +15,7 @@ from shoal.node.dataset.types.streams import Entry, Stream
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 _COUNT = Arg("count", "integer", token="COUNT", optional=True)
-_HISTORY = (("6.2.0", "Ranges may leave out their ends: `(id`."),)
+_HISTORY = (("6.2.0", "Accepts exclusive bounds: `(id`."),)
 
 
 @command(

@@ -22,7 +22,7 @@ READ = one_key(KeyUse.RO | KeyUse.ACCESS)
 START = Arg("start", "integer")
 END = Arg("end", "integer")
 UNIT = one_of("index_unit", token("BYTE"), token("BIT"), optional=True, since="7.0.0")
-UNIT_HISTORY = (("7.0.0", "The option `BYTE|BIT`."),)
+UNIT_HISTORY = (("7.0.0", "Accepts `BYTE|BIT`."),)
 
 
 def require_bit_offset(text: bytes, scale: int = 1) -> int:

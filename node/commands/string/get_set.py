@@ -98,11 +98,11 @@ def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
         expiration_args(token("KEEPTTL", since="6.0.0"), relative_since="2.6.12", absolute_since="6.2.0"),
     ),
     history=(
-        ("2.6.12", "The options `EX`, `PX`, `NX` and `XX`."),
-        ("6.0.0", "The option `KEEPTTL`."),
-        ("6.2.0", "The options `GET`, `EXAT` and `PXAT`."),
-        ("7.0.0", "`NX` and `GET` may be given together."),
-        ("8.4.0", "The options `IFEQ`, `IFNE`, `IFDEQ` and `IFDNE`."),
+        ("2.6.12", "Accepts `EX`, `PX`, `NX` and `XX`."),
+        ("6.0.0", "Accepts `KEEPTTL`."),
+        ("6.2.0", "Accepts `GET`, `EXAT` and `PXAT`."),
+        ("7.0.0", "Accepts `NX` together with `GET`."),
+        ("8.4.0", "Accepts `IFEQ`, `IFNE`, `IFDEQ` and `IFDNE`."),
     ),
 )
 def set_(call: Call, key: bytes, value: bytes, *options: bytes) -> Reply:

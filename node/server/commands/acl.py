@@ -26,7 +26,7 @@ _NO_FILE = (
 _CANNOT_SAVE = (
     "ERR There was an error trying to save the ACLs. Please check the server logs for more information"
 )
-_PER_USER = "O(N). Where N is the number of configured users."
+_PER_USER = "O(N) for N users."
 
 container(
     "ACL",
@@ -45,9 +45,12 @@ help_command("ACL", since="6.0.0")
     flags=_ADMIN,
     group="server",
     since="6.0.0",
-    complexity="O(N). Where N is the number of rules provided.",
+    complexity="O(N) for N given rules.",
     summary="Applies rules to a user, creating the user if necessary.",
-    history=(("6.2.0", "Rules about channels."), ("7.0.0", "Selectors, and reading apart from writing.")),
+    history=(
+        ("6.2.0", "Accepts channel rules."),
+        ("7.0.0", "Accepts selectors, and separate read and write permissions for keys."),
+    ),
     arguments=(Arg("username"), Arg("rule", optional=True, multiple=True)),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )
@@ -62,7 +65,7 @@ def acl_setuser(session: ServerSession, name: bytes, *rules: bytes) -> Reply:
     flags=_ADMIN,
     group="server",
     since="6.0.0",
-    complexity="O(1) amortized time considering the typical user.",
+    complexity="O(1) for a typical user, amortised.",
     summary="Deletes users and disconnects their clients.",
     arguments=(Arg("username", multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
@@ -79,11 +82,11 @@ def acl_deluser(session: ServerSession, *names: bytes) -> Reply:
     flags=_ADMIN,
     group="server",
     since="6.0.0",
-    complexity="O(N). Where N is the number of password, command and pattern rules that the user has.",
+    complexity="O(N) for a user with N rules.",
     summary="Returns a user's flags, password hashes and permissions.",
     history=(
-        ("6.2.0", "Shows channels."),
-        ("7.0.0", "Shows selectors, and keys and channels as the rules about them."),
+        ("6.2.0", "Returns channels."),
+        ("7.0.0", "Returns selectors, and formats keys and channels as rules."),
     ),
     arguments=(Arg("username"),),
 )
@@ -178,7 +181,7 @@ def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     flags=_COMMON,
     group="server",
     since="6.0.0",
-    complexity="O(1) since the categories and commands are a fixed set.",
+    complexity="O(1): the command table has a fixed size.",
     summary="Returns all command categories, or the commands in one.",
     arguments=(Arg("categoryname", optional=True),),
 )

@@ -19,7 +19,7 @@ DEFAULT_COUNT = 10
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     group="server",
     since="6.0.0",
-    complexity="O(N) with N being the number of entries shown.",
+    complexity="O(N) for N entries returned.",
     summary="Returns or clears the log of denied commands and failed logins.",
     arguments=(one_of("operation", Arg("count", "integer"), token("RESET"), optional=True),),
 )

@@ -67,7 +67,7 @@ def client_info(session: ServerSession) -> Reply:
     flags=_ADMIN,
     group="connection",
     since="2.4.0",
-    complexity="O(N) where N is the number of client connections",
+    complexity="O(N) for N clients.",
     summary="Returns one line per client, optionally filtered by type or ID.",
     arguments=(
         Arg(
@@ -81,15 +81,15 @@ def client_info(session: ServerSession) -> Reply:
         Arg("client-id", "integer", token="ID", optional=True, multiple=True, since="6.2.0"),
     ),
     history=(
-        ("2.8.12", "Shows an id that no other connection has."),
-        ("5.0.0", "Added the `TYPE` option."),
-        ("6.0.0", "Shows the user."),
-        ("6.2.0", "Shows the local address; added the `ID` option."),
-        ("7.0.0", "Shows the RESP version and the sizes of buffers."),
-        ("7.0.3", "Shows which connection is redirected to."),
-        ("7.2.0", "Shows the client library."),
-        ("7.4.0", "Shows how many keys are watched."),
-        ("8.0.0", "Shows the I/O thread."),
+        ("2.8.12", "Returns each client's unique id."),
+        ("5.0.0", "Accepts `TYPE`."),
+        ("6.0.0", "Returns the user."),
+        ("6.2.0", "Returns the local address, and accepts `ID`."),
+        ("7.0.0", "Returns the RESP version and the sizes of buffers."),
+        ("7.0.3", "Returns the target of tracking redirection."),
+        ("7.2.0", "Returns the client library."),
+        ("7.4.0", "Returns the number of watched keys."),
+        ("8.0.0", "Returns the I/O thread."),
     ),
     tips=("nondeterministic_output",),
 )
@@ -124,7 +124,7 @@ def _client_id(text: bytes) -> int:
     flags=_ADMIN,
     group="connection",
     since="2.4.0",
-    complexity="O(N) where N is the number of client connections",
+    complexity="O(N) for N clients.",
     summary="Closes the connections that match an address or a set of filters.",
     arguments=(
         one_of(
@@ -166,12 +166,12 @@ def _client_id(text: bytes) -> int:
         ),
     ),
     history=(
-        ("2.8.12", "Added filters other than the address."),
-        ("2.8.12", "Added the `ID` filter."),
-        ("3.2.0", "Added `master` to the types."),
-        ("5.0.0", "Added `replica` to the types."),
-        ("6.2.0", "Added the `LADDR` filter."),
-        ("7.4.0", "Added the `MAXAGE` filter."),
+        ("2.8.12", "Accepts filters other than the address."),
+        ("2.8.12", "Accepts `ID`."),
+        ("3.2.0", "Accepts the type `master`."),
+        ("5.0.0", "Accepts the type `replica`."),
+        ("6.2.0", "Accepts `LADDR`."),
+        ("7.4.0", "Accepts `MAXAGE`."),
     ),
 )
 def client_kill(session: ServerSession, *args: bytes) -> Reply:
@@ -285,7 +285,7 @@ def client_reply(session: ServerSession, mode: bytes) -> Reply:
         Arg("timeout", "integer"),
         one_of("mode", token("WRITE"), token("ALL"), optional=True, since="6.2.0"),
     ),
-    history=(("6.2.0", "`CLIENT PAUSE WRITE` mode added along with the `mode` option."),),
+    history=(("6.2.0", "Accepts the modes `WRITE` and `ALL`."),),
 )
 def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     keyword = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
@@ -305,7 +305,7 @@ def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     flags=_ADMIN,
     group="connection",
     since="6.2.0",
-    complexity="O(N) Where N is the number of paused clients",
+    complexity="O(N) for N paused clients.",
     summary="Ends a pause that CLIENT PAUSE started.",
 )
 def client_unpause(session: ServerSession) -> Reply:
@@ -357,7 +357,7 @@ def _is_on(switch: bytes) -> bool:
     flags=_ADMIN,
     group="connection",
     since="5.0.0",
-    complexity="O(log N) where N is the number of client connections",
+    complexity="O(log(N)) for N clients.",
     summary="Ends another client's blocking command with a timeout or an error.",
     arguments=(
         Arg("client-id", "integer"),

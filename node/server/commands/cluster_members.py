@@ -35,7 +35,7 @@ _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
         Arg("port", "integer"),
         Arg("cluster_bus_port", "integer", optional=True, since="4.0.0"),
     ),
-    history=(("4.0.0", "Added the optional `cluster_bus_port` argument."),),
+    history=(("4.0.0", "Accepts a cluster bus port."),),
 )
 def cluster_meet(session: ServerSession, ip: bytes, port: bytes, *bus_port: bytes) -> Reply:
     cluster = cluster_of(session)
@@ -103,8 +103,7 @@ def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     flags=Flag.ADMIN | Flag.STALE | Flag.NOSCRIPT,
     group="cluster",
     since="3.0.0",
-    complexity="O(N) where N is the number of known nodes. The command may execute a FLUSHALL "
-    "as a side effect.",
+    complexity="O(N) for N nodes, plus the time to flush a replica's dataset.",
     summary="Makes this node forget its cluster and, with HARD, take a new ID.",
     arguments=(one_of("hard_soft", token("HARD"), token("SOFT"), optional=True),),
 )

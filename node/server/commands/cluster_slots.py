@@ -33,7 +33,7 @@ _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slo
     flags=_ADMIN,
     group="cluster",
     since="3.0.0",
-    complexity="O(N) where N is the total number of hash slot arguments",
+    complexity="O(N) for N given slots.",
     summary="Assigns unowned slots to this node.",
     arguments=(Arg("slot", "integer", multiple=True),),
 )
@@ -47,7 +47,7 @@ def cluster_addslots(session: ServerSession, *slots: bytes) -> Reply:
     flags=_ADMIN,
     group="cluster",
     since="7.0.0",
-    complexity="O(N) where N is the total number of the slots between the start slot and end slot arguments.",
+    complexity="O(N) for N slots in the given ranges.",
     summary="Assigns ranges of unowned slots to this node.",
     arguments=(_RANGE,),
 )
@@ -62,7 +62,7 @@ def cluster_addslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
     flags=_ADMIN,
     group="cluster",
     since="3.0.0",
-    complexity="O(N) where N is the total number of hash slot arguments",
+    complexity="O(N) for N given slots.",
     summary="Marks slots as unowned in this node's view.",
     arguments=(Arg("slot", "integer", multiple=True),),
 )
@@ -76,7 +76,7 @@ def cluster_delslots(session: ServerSession, *slots: bytes) -> Reply:
     flags=_ADMIN,
     group="cluster",
     since="7.0.0",
-    complexity="O(N) where N is the total number of the slots between the start slot and end slot arguments.",
+    complexity="O(N) for N slots in the given ranges.",
     summary="Marks ranges of slots as unowned in this node's view.",
     arguments=(_RANGE,),
 )

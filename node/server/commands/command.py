@@ -14,9 +14,9 @@ from shoal.node.server.server_session import ServerSession
 
 _ALWAYS = Flag.LOADING | Flag.STALE
 _UNORDERED = ("nondeterministic_output_order",)
-_PER_COMMAND = "O(N) where N is the number of commands to look up"
-_PER_TABLE = "O(N) where N is the total number of Redis commands"
-_PER_ARGUMENT = "O(N) where N is the number of arguments to the command"
+_PER_COMMAND = "O(N) for N given commands."
+_PER_TABLE = "O(N) for N commands in the command table."
+_PER_ARGUMENT = "O(N) for N arguments."
 
 
 @command(
@@ -56,7 +56,7 @@ def command_count(session: ServerSession) -> Reply:
     since="2.8.13",
     complexity=_PER_COMMAND,
     summary="Returns the arity, flags and key positions of the given commands, or of all.",
-    history=(("7.0.0", "Allowed to be called with no argument to get info on all commands."),),
+    history=(("7.0.0", "Returns every command if none is given."),),
     arguments=(Arg("command-name", optional=True, multiple=True),),
     acl={"connection"},
     tips=_UNORDERED,

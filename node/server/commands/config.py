@@ -32,9 +32,9 @@ help_command("CONFIG", since="5.0.0")
     flags=_ADMIN,
     group="server",
     since="2.0.0",
-    complexity="O(N) when N is the number of configuration parameters provided",
+    complexity="O(N) for N given directives.",
     summary="Returns the directives whose names match any of the patterns, with their values.",
-    history=(("7.0.0", "Added the ability to pass multiple pattern parameters in one call"),),
+    history=(("7.0.0", "Accepts more than one pattern."),),
     arguments=(block("parameter", Arg("parameter"), multiple=True),),
 )
 def config_get(session: ServerSession, *patterns: bytes) -> Reply:
@@ -59,9 +59,9 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     flags=_ADMIN,
     group="server",
     since="2.0.0",
-    complexity="O(N) when N is the number of configuration parameters provided",
+    complexity="O(N) for N given directives.",
     summary="Changes one or more directives atomically.",
-    history=(("7.0.0", "Added the ability to set multiple parameters in one call."),),
+    history=(("7.0.0", "Accepts more than one directive."),),
     arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )

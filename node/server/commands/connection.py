@@ -78,10 +78,10 @@ def select(session: ServerSession, index: bytes) -> Reply:
     flags=_HANDSHAKE,
     group="connection",
     since="1.0.0",
-    complexity="O(N) where N is the number of passwords defined for the user",
+    complexity="O(N) for a user with N passwords.",
     summary="Logs this connection in with a password and an optional user name.",
     arguments=(Arg("username", optional=True, since="6.0.0"), Arg("password")),
-    history=(("6.0.0", "Added ACL style (username and password)."),),
+    history=(("6.0.0", "Accepts a `username`."),),
 )
 def auth(session: ServerSession, *args: bytes) -> Reply:
     if len(args) > 2:
@@ -114,8 +114,7 @@ def auth(session: ServerSession, *args: bytes) -> Reply:
     history=(
         (
             "6.2.0",
-            "`protover` made optional; when called without arguments the command "
-            "reports the current connection's context.",
+            "Keeps the current protocol if `protover` is omitted.",
         ),
     ),
 )

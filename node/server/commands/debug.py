@@ -56,7 +56,7 @@ Subcommand = Callable[..., Reply]
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE,
     group="server",
     since="1.0.0",
-    complexity="Depends on subcommand.",
+    complexity="Varies with the subcommand.",
     summary="Groups the subcommands that inspect the server and inject faults for tests.",
     internal=True,
 )

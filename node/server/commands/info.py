@@ -17,7 +17,7 @@ from shoal.node.server.server_session import ServerSession
     since="1.0.0",
     complexity="O(1)",
     summary="Returns the server's state and counters, by section.",
-    history=(("7.0.0", "Added support for taking multiple section arguments."),),
+    history=(("7.0.0", "Accepts more than one `section`."),),
     arguments=(Arg("section", optional=True, multiple=True),),
     acl={"dangerous"},
     tips=("nondeterministic_output", "request_policy:all_shards", "response_policy:special"),

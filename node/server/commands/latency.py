@@ -169,7 +169,7 @@ def _findings(server: Server) -> Iterator[str]:
     flags=_ADMIN,
     group="server",
     since="7.0.0",
-    complexity="O(N) where N is the number of commands with latency information being retrieved.",
+    complexity="O(N) for N commands returned.",
     summary="Returns a histogram of durations for each command.",
     arguments=(Arg("command", optional=True, multiple=True),),
     tips=_TIPS,

@@ -34,7 +34,7 @@ help_command("MEMORY", since="4.0.0")
     flags=Flag.READONLY,
     group="server",
     since="4.0.0",
-    complexity="O(N) where N is the number of samples.",
+    complexity="O(N) for N elements sampled.",
     summary="Returns the estimated size of a key and its value in bytes.",
     keys=(key_at(2, KeyUse.RO),),
     arguments=(key_arg(), Arg("count", "integer", token="SAMPLES", optional=True)),
@@ -120,7 +120,7 @@ def _findings(server: Server) -> Iterator[str]:
     flags=Flag.NONE,
     group="server",
     since="4.0.0",
-    complexity="Depends on how much memory is allocated, could be slow",
+    complexity="Grows with the size of the heap.",
     summary="Returns a note that allocator statistics are unavailable.",
     tips=_REPORT_TIPS,
 )
@@ -134,7 +134,7 @@ def memory_malloc_stats(session: ServerSession) -> Reply:
     flags=Flag.NONE,
     group="server",
     since="4.0.0",
-    complexity="Depends on how much memory is allocated, could be slow",
+    complexity="Grows with the size of the heap.",
     summary="Collects garbage and releases free memory to the system where possible.",
     tips=("request_policy:all_shards", "response_policy:all_succeeded"),
 )

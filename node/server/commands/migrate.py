@@ -49,8 +49,7 @@ def _keys_position(argv: Sequence[bytes]) -> int:
     flags=Flag.WRITE,
     group="generic",
     since="2.6.0",
-    complexity="This command actually executes a DUMP+DEL in the source instance, and a RESTORE in the "
-    "target instance. See the pages of these commands for time complexity.",
+    complexity="The cost of DUMP and DEL on the source, plus RESTORE on the target.",
     summary="Moves keys to another server.",
     keys=(
         KeySpec(_USE, 3, search=_named_key),
@@ -86,10 +85,10 @@ def _keys_position(argv: Sequence[bytes]) -> int:
     ),
     tips=("nondeterministic_output",),
     history=(
-        ("3.0.0", "Added the `COPY` and `REPLACE` options."),
-        ("3.0.6", "Added the `KEYS` option."),
-        ("4.0.7", "Added the `AUTH` option."),
-        ("6.0.0", "Added the `AUTH2` option."),
+        ("3.0.0", "Accepts `COPY` and `REPLACE`."),
+        ("3.0.6", "Accepts `KEYS`."),
+        ("4.0.7", "Accepts `AUTH`."),
+        ("6.0.0", "Accepts `AUTH2`."),
     ),
 )
 def migrate(

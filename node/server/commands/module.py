@@ -38,7 +38,7 @@ def loaded_modules() -> list[Reply]:
     flags=_ADMIN,
     group="server",
     since="4.0.0",
-    complexity="O(N) where N is the number of loaded modules.",
+    complexity="O(N) for N modules.",
     summary="Returns the loaded plug-ins.",
     tips=("nondeterministic_output_order",),
 )

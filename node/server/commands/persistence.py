@@ -24,7 +24,7 @@ REWRITING = (
     flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_ASYNC_LOADING | Flag.NO_MULTI,
     group="server",
     since="1.0.0",
-    complexity="O(N) where N is the total number of keys in all databases",
+    complexity="O(N) for N keys in all databases.",
     summary="Writes a snapshot and replies once it is on disk.",
 )
 def save(session: ServerSession) -> Reply:
@@ -44,7 +44,7 @@ def save(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Starts writing a snapshot in the background.",
     arguments=(token("SCHEDULE", optional=True, since="3.2.2"),),
-    history=(("3.2.2", "Added the `SCHEDULE` option."),),
+    history=(("3.2.2", "Accepts `SCHEDULE`."),),
 )
 def bgsave(session: ServerSession, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].lower() != b"schedule"):

@@ -178,7 +178,7 @@ def role(session: ServerSession) -> Reply:
     flags=_SYNC,
     group="server",
     since="2.8.0",
-    complexity="O(N) where N is the number of bytes to send.",
+    complexity="O(N) for N bytes sent.",
     summary="Starts replication with a partial resync if possible, or else a full sync.",
     arguments=(Arg("replicationid"), Arg("offset", "integer")),
 )
@@ -202,7 +202,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
     flags=_SYNC,
     group="server",
     since="1.0.0",
-    complexity="O(N) where N is the size of the dataset.",
+    complexity="O(N) for a dataset of N bytes.",
     summary="Starts replication with a full sync, for replicas that lack PSYNC.",
 )
 def sync(session: ServerSession) -> Reply:

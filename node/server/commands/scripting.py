@@ -21,7 +21,7 @@ _REST = (
     key_arg(multiple=True, optional=True),
     Arg("arg", multiple=True, optional=True),
 )
-_COMPLEXITY = "Depends on the script that is executed."
+_COMPLEXITY = "Varies with the script."
 _DIGEST_LENGTH = 40
 _SMALL_COUNTS = {b"%d" % count: count for count in range(64)}
 _NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
@@ -147,7 +147,7 @@ help_command("SCRIPT", since="5.0.0")
     flags=Flag.NOSCRIPT | Flag.STALE,
     group="scripting",
     since="2.6.0",
-    complexity="O(N) with N being the length in bytes of the script body.",
+    complexity="O(N) for a script of N bytes.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
     arguments=(Arg("script"),),
     summary="Compiles and caches a script and returns its digest.",
@@ -165,7 +165,7 @@ def script_load(session: ServerSession, body: bytes) -> Reply:
     flags=Flag.NOSCRIPT,
     group="scripting",
     since="2.6.0",
-    complexity="O(N) with N being the number of scripts to check.",
+    complexity="O(N) for N given digests.",
     tips=("request_policy:all_shards", "response_policy:agg_logical_and"),
     arguments=(Arg("sha1", multiple=True),),
     summary="Returns whether each digest names a cached script.",
@@ -198,9 +198,9 @@ def script_show(session: ServerSession, digest: bytes) -> Reply:
     flags=Flag.NOSCRIPT,
     group="scripting",
     since="2.6.0",
-    complexity="O(N) with N being the number of scripts in cache",
+    complexity="O(N) for N cached scripts.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
-    history=(("6.2.0", "Added the `ASYNC` and `SYNC` flushing mode modifiers."),),
+    history=(("6.2.0", "Accepts `ASYNC` and `SYNC`."),),
     arguments=(one_of("async", token("ASYNC"), token("SYNC"), optional=True, since="6.2.0"),),
     summary="Empties the script cache.",
 )

@@ -27,10 +27,9 @@ POND = """\
     flags=_ADMIN | Flag.NO_MULTI | Flag.ALLOW_BUSY,
     group="server",
     since="1.0.0",
-    complexity="O(N) when saving, where N is the total number of keys in all databases when saving data, "
-    "otherwise O(1)",
+    complexity="O(1), or O(N) to save N keys.",
     summary="Stops the server, after a snapshot if save points are configured or SAVE is given.",
-    history=(("7.0.0", "Added the `NOW`, `FORCE` and `ABORT` modifiers."),),
+    history=(("7.0.0", "Accepts `NOW`, `FORCE` and `ABORT`."),),
     arguments=(
         one_of("nosave_save", token("NOSAVE"), token("SAVE"), optional=True),
         token("NOW", optional=True, since="7.0.0"),

@@ -29,10 +29,10 @@ help_command("SLOWLOG", since="6.2.0")
     flags=_ADMIN,
     group="server",
     since="2.2.12",
-    complexity="O(N) where N is the number of entries returned",
+    complexity="O(N) for N entries returned.",
     summary="Returns the latest slow commands, newest first.",
     arguments=(Arg("count", "integer", optional=True),),
-    history=(("4.0.0", "Added client IP address, port and name to the reply."),),
+    history=(("4.0.0", "Returns each client's address and name."),),
     tips=("request_policy:all_nodes", "nondeterministic_output"),
 )
 def slowlog_get(session: ServerSession, *args: bytes) -> Reply:
@@ -87,7 +87,7 @@ def slowlog_len(session: ServerSession) -> Reply:
     flags=_ADMIN,
     group="server",
     since="2.2.12",
-    complexity="O(N) where N is the number of entries in the slowlog",
+    complexity="O(N) for N entries removed.",
     summary="Empties the slow log.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
 )

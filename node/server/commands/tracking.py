@@ -36,7 +36,7 @@ class _TrackingOptions:
     flags=COMMON,
     group="connection",
     since="6.0.0",
-    complexity="O(1). Some options may introduce additional complexity.",
+    complexity="O(1), plus the time to check any prefixes.",
     summary="Turns invalidation messages for client-side caching on or off.",
     arguments=(
         one_of("status", token("ON"), token("OFF")),

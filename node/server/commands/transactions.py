@@ -38,7 +38,7 @@ def multi(session: ServerSession) -> Reply:
     flags=_ALWAYS,
     group="transactions",
     since="2.0.0",
-    complexity="O(N), when N is the number of queued commands",
+    complexity="O(N) for N queued commands.",
     summary="Drops the queued commands and ends the transaction.",
 )
 def discard(session: ServerSession) -> Reply:
@@ -94,14 +94,14 @@ def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
     flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.NO_MANDATORY_KEYS,
     group="transactions",
     since="1.2.0",
-    complexity="Depends on commands in the transaction",
+    complexity="The total cost of the queued commands.",
     acl={"slow"},
     summary="Runs the queued commands atomically, unless a watched key changed or a condition fails.",
     keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, NOWHERE_FIXED, search=_condition_keys),),
     arguments=(
         Arg("condition", "oneof", optional=True, multiple=True, since="9.2.0", arguments=_CONDITIONS),
     ),
-    history=(("9.2.0", "Knows `IFEQ`, `IFNE`, `NX` and `XX`."),),
+    history=(("9.2.0", "Accepts `IFEQ`, `IFNE`, `NX` and `XX`."),),
 )
 def execute(session: ServerSession, *conditions: bytes) -> Reply:
     transaction = session.transaction
@@ -150,7 +150,7 @@ def _run_one(session: ServerSession, entry: CommandEntry, argv: Arguments) -> Re
     group="transactions",
     since="2.2.0",
     keys=all_keys(KeyUse.RO),
-    complexity="O(1) for every key.",
+    complexity="O(N) for N given keys.",
     arguments=(key_arg(multiple=True),),
     summary="Makes the next EXEC abort if any of the keys changes first.",
 )
