@@ -13,13 +13,12 @@ from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, requir
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.digest import keyspace_digest, value_digest
 from shoal.node.dataset.eviction.last_access import idle_seconds
-from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.structures.invariants import InvariantError
 from shoal.node.dataset.types.encodings import encoding_of
 from shoal.node.persistence.dump_payload import dump
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
-from shoal.node.persistence.rdb_writer import RdbWriter
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.replication.history import NO_REPLID
 from shoal.node.replication.stream import render
 from shoal.node.resp.replies import (
@@ -200,14 +199,10 @@ def _reload(session: ServerSession, *options: bytes) -> Reply:
         return NO_REPLY
     session.server.effects.append(ReplaceSnapshot())
     keyspace = session.keyspace
-    writer = RdbWriter()
-    writer.header({})
-    snapshot = SnapshotIterator(keyspace, writer)
-    while not snapshot.step(_RELOAD_SLICE):
-        pass
-    writer.end()
+    encoder = SnapshotEncoder.rdb(keyspace, {}, for_valkey=False, with_functions=False)
+    snapshot = b"".join(encoder.slices(_RELOAD_SLICE))
     fresh = keyspace.empty_copy()
-    RdbLoader(fresh).apply(RdbReader().feed(writer.take()))
+    RdbLoader(fresh).apply(RdbReader().feed(snapshot))
     keyspace.flush()
     keyspace.merge(fresh)
     fresh.close()
