@@ -11,7 +11,6 @@ Most directives are read on every use and need no hook. The hooks of the others 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.server.acl.access import AccessControl
@@ -20,19 +19,17 @@ from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.keyspace_notifications import notify_as_configured
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.command_table import CommandTable
 from shoal.node.server.config.config import DIRECTIVES, Hook
 from shoal.node.server.context import ServerContext
-from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.effects import FsyncAof
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replication.replication import Replication
+from shoal.node.server.replication.replication_stream import ReplicationStream
 
-NEVER_SLOW_US = 1 << 62
-MIN_SHARED_TIMING_NS = 1_000_000
-"""With a slow-command threshold below this, even FAST commands are timed individually."""
+Hooks = list[tuple[Sequence[str], Hook]]
 
 _ENCODINGS = (
     "hash-max-listpack-entries",
@@ -58,55 +55,57 @@ _COMMAND_LOGS = (
 )
 
 
-class ServerParts(Protocol):
-    """The parts of a server that react to directives."""
-
-    context: ServerContext
-    acl: AccessControl
-    aof: AofState
-    client_eviction: ClientEviction
-    client_limits: ClientLimits
-    command_logs: CommandLogs
-    dispatcher: Dispatcher
-    eviction: Eviction
-    pubsub: PubSub
-    replication: Replication
-    timer: CommandTimer
-    tracking: Tracking
-
-
-def register_server_hooks(server: ServerParts) -> None:
-    """Run each hook now, and again after every CONFIG SET that changes one of its directives."""
-    context, config = server.context, server.context.config
-    hooks: list[tuple[Sequence[str], Hook]] = [
-        (["repl-backlog-size"], server.replication.stream.resize_backlog),
-        (["requirepass"], lambda: server.acl.set_default_password(config.requirepass)),
-        (_COMMAND_LOGS, lambda: _apply_command_logs(server)),
+def register_data_hooks(
+    context: ServerContext, stream: ReplicationStream, eviction: Eviction, aof: AofState
+) -> None:
+    """The directives for storing, evicting, replicating and persisting data."""
+    hooks: Hooks = [
+        (["repl-backlog-size"], stream.resize_backlog),
         (_ENCODINGS, lambda: _apply_encodings(context)),
         (["stream-node-max-bytes", "stream-node-max-entries"], lambda: _apply_stream_nodes(context)),
-        (["maxmemory", "maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], server.eviction.apply_config),
-        (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
+        (["maxmemory", "maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], eviction.apply_config),
         (["rdb-field-expiry-format"], lambda: _apply_field_expiry_format(context)),
-        (["appendfsync"], lambda: _apply_appendfsync(context, server.aof)),
-        (["client-output-buffer-limit"], server.client_limits.apply_config),
-        (["notify-keyspace-events"], lambda: notify_as_configured(context, server.pubsub)),
-        (["maxmemory-clients", "maxmemory"], server.client_eviction.apply_config),
-        (["tracking-table-max-keys"], server.tracking.limit_table),
+        (["appendfsync"], lambda: _apply_appendfsync(context, aof)),
     ]
+    _register(context, hooks)
+
+
+def register_client_hooks(
+    context: ServerContext,
+    acl: AccessControl,
+    limits: ClientLimits,
+    eviction: ClientEviction,
+    pubsub: PubSub,
+    tracking: Tracking,
+) -> None:
+    """The directives for authenticating, limiting and notifying clients."""
+    hooks: Hooks = [
+        (["requirepass"], lambda: acl.set_default_password(context.config.requirepass)),
+        (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
+        (["client-output-buffer-limit"], limits.apply_config),
+        (["notify-keyspace-events"], lambda: notify_as_configured(context, pubsub)),
+        (["maxmemory-clients", "maxmemory"], eviction.apply_config),
+        (["tracking-table-max-keys"], tracking.limit_table),
+    ]
+    _register(context, hooks)
+
+
+def register_monitoring_hooks(
+    context: ServerContext, command_logs: CommandLogs, timer: CommandTimer, table: CommandTable
+) -> None:
+    """The directives of the command logs and the latency monitor."""
+    hooks: Hooks = [
+        (_COMMAND_LOGS, command_logs.apply_config),
+        (_COMMAND_LOGS, lambda: timer.apply_config(table.all_entries)),
+    ]
+    _register(context, hooks)
+
+
+def _register(context: ServerContext, hooks: Hooks) -> None:
+    """Run each hook now, and again after every CONFIG SET that changes one of its directives."""
     for directives, hook in hooks:
         hook()
-        config.on_change(directives, hook)
-
-
-def _apply_command_logs(server: ServerParts) -> None:
-    server.command_logs.apply_config()
-    slow_us = server.context.config.slowlog_log_slower_than
-    spike_ms = server.context.config.latency_monitor_threshold
-    server.timer.slow_after_ns = 1000 * min(
-        slow_us if slow_us >= 0 else NEVER_SLOW_US, spike_ms * 1000 if spike_ms else NEVER_SLOW_US
-    )
-    are_shared = server.timer.slow_after_ns >= MIN_SHARED_TIMING_NS
-    server.timer.share(server.dispatcher.table.all_entries, shared=are_shared)
+        context.config.on_change(directives, hook)
 
 
 def _apply_encodings(context: ServerContext) -> None:

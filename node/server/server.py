@@ -16,7 +16,11 @@ from shoal.cluster.view import SavedConfig
 from shoal.node.resp.replies import Reply
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
-from shoal.node.server.apply_config import register_server_hooks
+from shoal.node.server.apply_config import (
+    register_client_hooks,
+    register_data_hooks,
+    register_monitoring_hooks,
+)
 from shoal.node.server.client_input import ClientInput
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
@@ -77,7 +81,11 @@ class Server:
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
-        register_server_hooks(self)
+        register_monitoring_hooks(context, self.command_logs, self.timer, self.table)
+        register_data_hooks(context, self.replication.stream, self.eviction, self.aof)
+        register_client_hooks(
+            context, self.acl, self.client_limits, self.client_eviction, self.pubsub, self.tracking
+        )
 
     # --- wiring: a part takes earlier parts as arguments, and reaches later ones by callback -------
 

@@ -22,6 +22,9 @@ from shoal.node.server.session import Session
 CALLS_TIMED_TOGETHER = 16
 """A batch of this size ends before the next client, so that many quick calls do not look like a slow one."""
 
+NEVER_SLOW_US = 1 << 62
+MIN_SHARED_TIMING_NS = 1_000_000
+"""With a slow-command threshold below this, even FAST commands are timed individually."""
 
 SHARE_NS = 1_000_000
 """How long a client's commands may run before other clients get their share."""
@@ -47,8 +50,14 @@ class CommandTimer:
         self.slow_after_ns = 10_000_000
         """The lower of the slow log's and the latency monitor's thresholds."""
 
-    def share(self, entries: Iterable[CommandEntry], *, shared: bool) -> None:
-        """Set whether quick commands are timed in batches. Very low thresholds need individual times."""
+    def apply_config(self, entries: Iterable[CommandEntry]) -> None:
+        """Set the threshold for slow commands, and decide which commands are timed in batches."""
+        config = self._context.config
+        slow_us, spike_ms = config.slowlog_log_slower_than, config.latency_monitor_threshold
+        self.slow_after_ns = 1000 * min(
+            slow_us if slow_us >= 0 else NEVER_SLOW_US, spike_ms * 1000 if spike_ms else NEVER_SLOW_US
+        )
+        shared = self.slow_after_ns >= MIN_SHARED_TIMING_NS
         for entry in entries:
             is_quick = bool(entry.spec.flags & Flag.FAST) or entry.spec.complexity == "O(1)"
             entry.shares_clock = shared and is_quick
