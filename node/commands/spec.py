@@ -193,6 +193,7 @@ class CommandSpec:
     group: str
     since: str
     complexity: str
+    """Shown by COMMAND DOCS. Like the FAST flag, exactly "O(1)" lets calls be timed in batches."""
     summary: str
     keys: tuple[KeySpec, ...] = ()
     channels: ChannelSpec | None = None

@@ -8,5 +8,5 @@
 CONFIG SET calls `Config.change`, which sets the values and then runs the hooks in
 `node/server/apply_config.py` and `node/runtime/apply_config.py`.
 
-May import the packages below `node.server` and the parser of `user` lines, but not `Server`.
+May import the packages below `node.server`, `versions.py` and the parser of `user` lines, but not `Server`.
 """
