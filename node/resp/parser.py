@@ -49,7 +49,7 @@ _BULK_HEADERS = tuple(b"$%d" % size for size in range(_SHORT_ARGUMENT_BYTES))
 _ARRAY_HEADERS = tuple(b"*%d" % size for size in range(SHORT_READ_BYTES))
 _SHORT_COUNTS = {header: count for count, header in enumerate(_ARRAY_HEADERS)}
 
-_LONGEST_COUNT = 7
+_MAX_COUNT_LENGTH = 7
 _PLUS, _EQUALS, _PARENTHESIS, _TILDE, _GREATER, _PERCENT, _BAR = b"+=(~>%|"
 
 _find_odd_header = re.compile(rb"\*(?:0|[0-9]{6})").search
@@ -280,7 +280,9 @@ def _parse_lines(data: bytes) -> tuple[list[Arguments], bytes]:
 def _argument_count(header: bytes) -> int:
     """Return the count in an array header, or 0 if the header is not a plain positive count."""
     count = header[1:]
-    is_plain = header[:1] == b"*" and count.isdigit() and count[:1] != b"0" and len(count) <= _LONGEST_COUNT
+    is_plain = (
+        header[:1] == b"*" and count.isdigit() and count[:1] != b"0" and len(count) <= _MAX_COUNT_LENGTH
+    )
     return int(count) if is_plain else 0
 
 

@@ -12,7 +12,7 @@ from shoal.node.resp.replies import CommandError, quoted
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.config.config import Renaming
 
-_LONGEST_QUOTED = 128
+_MAX_QUOTED_LENGTH = 128
 
 
 class RenamingError(Exception):
@@ -84,7 +84,7 @@ class CommandTable:
                 raise CommandError(_wrong_arity(name.decode()))
             entry = children.get(argv[1].lower())
             if entry is None:
-                shown = _quoted(argv[1], _LONGEST_QUOTED)
+                shown = _quoted(argv[1], _MAX_QUOTED_LENGTH)
                 raise CommandError(b"ERR unknown subcommand %b. Try %b HELP." % (shown, name.upper()))
         elif argv[0] not in self.entries and len(self.entries) < 4 * len(COMMANDS):
             self.entries[argv[0]] = entry
@@ -134,10 +134,10 @@ class CommandTable:
 def _unknown_command(argv: Arguments) -> bytes:
     shown = b""
     for argument in argv[1:]:
-        if len(shown) >= _LONGEST_QUOTED:
+        if len(shown) >= _MAX_QUOTED_LENGTH:
             break
-        shown += _quoted(argument, _LONGEST_QUOTED - len(shown)) + b" "
-    name = _quoted(argv[0], _LONGEST_QUOTED)
+        shown += _quoted(argument, _MAX_QUOTED_LENGTH - len(shown)) + b" "
+    name = _quoted(argv[0], _MAX_QUOTED_LENGTH)
     return b"ERR unknown command %b, with args beginning with: %b" % (name, shown)
 
 

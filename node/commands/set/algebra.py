@@ -11,7 +11,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.results import store_result
 from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, counted_keys, key_arg, key_at
 from shoal.node.dataset.structures.long_calls import in_parts
-from shoal.node.dataset.structures.table import WALKS_PER_QUESTION
+from shoal.node.dataset.structures.table import LOOKUP_COST
 from shoal.node.dataset.structures.table_algebra import common_keys
 from shoal.node.dataset.types.values import SetValue
 from shoal.node.resp.replies import Reply, SetReply
@@ -176,7 +176,7 @@ def difference(sets: Sequence[SetValue]) -> set[bytes]:
     """
     left = set(sets[0])
     for other in sets[1:]:
-        if len(other) < WALKS_PER_QUESTION * len(left):
+        if len(other) < LOOKUP_COST * len(left):
             left.difference_update(other)
         else:
             left = {member for member in left if member not in other}

@@ -14,7 +14,7 @@ from shoal.node.dataset.types.streams import Stream, Trim
 
 KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
 
-_LEAST_ID = 1
+_MIN_ID = 1
 """0-1, the lowest id that XSETID takes as the greatest deleted one."""
 
 
@@ -48,7 +48,7 @@ def trim_by_policy(call: Call, key: bytes, stream: Stream, trim: Trim, policy: b
     if gaps:
         # XDEL raises the greatest deleted id, which hides the lag of groups. A trim does not, so XSETID
         # restores it. XSETID cannot restore 0-0, so the primary takes 0-1 as well.
-        stream.max_deleted_id = stream.max_deleted_id or _LEAST_ID
+        stream.max_deleted_id = stream.max_deleted_id or _MIN_ID
         call.propagate(b"XDEL", key, *gaps)
         call.propagate(
             b"XSETID", key, format_id(stream.last_id), b"MAXDELETEDID", format_id(stream.max_deleted_id)

@@ -29,10 +29,10 @@ _UNSIGNED = re.compile(rb"[ \t\n\v\f\r]*([+-]?)([0-9]+)\Z")
 _NOT_ZERO = b"123456789"
 _INFINITIES = {b"-inf": -math.inf, b"+inf": math.inf, b"inf": math.inf}
 """The common spellings."""
-_LONGEST_FLOAT = 4096
+_MAX_FLOAT_LENGTH = 4096
 """Longer than any double printed in full, but below Python's limit on digits."""
 _SHORT_FLOAT = 32
-_LONGEST_LONG_DOUBLE = 5120
+_MAX_LONG_DOUBLE_LENGTH = 5120
 """Redis's limit. The largest long double has 4,932 digits before the point."""
 _LONG_DOUBLE_LIMIT = 1 << 16384
 LONG_DOUBLE_MAX = Fraction((1 << 64) - 1 << 16320)
@@ -71,7 +71,7 @@ def require_integer(text: bytes | bytearray, error: str = NOT_AN_INTEGER) -> int
 def parse_c_unsigned(text: bytes) -> int | None:
     """Parse the whole text as C's `strtoull` does, or return None. `-1` wraps to the maximum."""
     found = _UNSIGNED.match(text)
-    if found is None or len(found[2]) > _LONGEST_FLOAT or int(found[2]) > UINT64_MAX:
+    if found is None or len(found[2]) > _MAX_FLOAT_LENGTH or int(found[2]) > UINT64_MAX:
         return None
     number = int(found[2])
     return -number & UINT64_MAX if found[1] == b"-" else number
@@ -84,7 +84,7 @@ def parse_float(text: bytes) -> float | None:
     """
     if len(text) < _SHORT_FLOAT and text.isdigit():  # most scores
         return float(text)
-    if len(text) >= _LONGEST_FLOAT or not _FLOAT.match(text):
+    if len(text) >= _MAX_FLOAT_LENGTH or not _FLOAT.match(text):
         return float.fromhex(text.decode()) if _HEXADECIMAL.match(text) else None
     number = float(text)
     if number and not math.isinf(number):
@@ -107,7 +107,7 @@ def parse_range_end(text: bytes) -> float | None:
     text = text.partition(b"\0")[0].lstrip(_SPACE)
     if not text:
         return 0.0
-    if _FLOAT.match(text) and len(text) < _LONGEST_FLOAT:
+    if _FLOAT.match(text) and len(text) < _MAX_FLOAT_LENGTH:
         return float(text)
     return parse_float(text)
 
@@ -122,7 +122,7 @@ def require_float(text: bytes, error: str = NOT_A_FLOAT) -> float:
 
 def parse_long_double(text: bytes) -> Fraction | float | None:
     """Parse like `strtold`. Returns the exact x87 long double, an infinite float, or None if invalid."""
-    if len(text) >= _LONGEST_LONG_DOUBLE:
+    if len(text) >= _MAX_LONG_DOUBLE_LENGTH:
         return None
     if _HEXADECIMAL.match(text):
         if text.lstrip(b"+-")[2:].isalnum() and not set(text) & set(b"pP"):  # keep all 64 bits of an integer

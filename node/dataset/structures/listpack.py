@@ -14,7 +14,7 @@ HEADER_BYTES = 6
 
 COUNT_UNKNOWN = 0xFFFF
 END = b"\xff"
-_LONGEST_NUMBER = 20
+_MAX_NUMBER_LENGTH = 20
 _WIDTHS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 SHORT_TEXT_BYTES = 64
 SHORT_TEXT_PREFIX = [bytes((0x80 | size,)) for size in range(SHORT_TEXT_BYTES)]
@@ -26,7 +26,7 @@ NO_NUMBER = b":"
 
 def encode_text(text: bytes) -> bytes:
     size = len(text)
-    if text < NO_NUMBER and size <= _LONGEST_NUMBER and text[-1:].isdigit():
+    if text < NO_NUMBER and size <= _MAX_NUMBER_LENGTH and text[-1:].isdigit():
         number = parse_integer(text)
         if number is not None:
             return encode_integer(number)

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from shoal.node.dataset.structures.table import WALKS_PER_QUESTION, Table
+from shoal.node.dataset.structures.table import LOOKUP_COST, Table
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
 
@@ -85,7 +85,7 @@ def difference(sources: Sequence[Source]) -> dict[bytes, float]:
     """Subtract the other sources from the first, by iteration or lookup, whichever is faster."""
     left = dict(sources[0].items())
     for other in sources[1:]:
-        if len(other) < WALKS_PER_QUESTION * len(left):
+        if len(other) < LOOKUP_COST * len(left):
             for member in other.table:
                 left.pop(member, None)
         else:

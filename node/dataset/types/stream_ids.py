@@ -21,7 +21,7 @@ INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
 NUMERALS = tuple(b"%d" % number for number in range(1024))
 """Preformatted sequence numbers, enough for nearly all generated ids."""
 
-_LONGEST_ID = 127
+_MAX_ID_LENGTH = 127
 _MAX_DIGITS = 20
 """Any number with fewer digits fits in 64 bits."""
 _NEGATIVE = re.compile(rb"-[1-9][0-9]*\Z")
@@ -67,7 +67,7 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int:
 
 def parse_strict_id(text: bytes, missing_sequence: int = 0) -> int:
     """`ms` or `ms-seq`; CommandError for anything else."""
-    if len(text) > _LONGEST_ID:
+    if len(text) > _MAX_ID_LENGTH:
         raise CommandError(INVALID_ID)
     milliseconds, dash, sequence = text.partition(b"\0")[0].partition(b"-")  # a zero byte ends it, as in C
     return make_id(_number(milliseconds), _number(sequence) if dash else missing_sequence)
