@@ -56,9 +56,8 @@ def read_everything(addresses: list[str]) -> dict[str, str]:
     """Read all strings in a cluster, each from the node that holds it."""
     found: dict[str, str] = {}
     for address in addresses:
-        for key in ask(address, "KEYS", "*"):
-            if ask(address, "TYPE", key) == "string":
-                found[key] = ask(address, "GET", key)
+        with client(address) as node:
+            found |= {key: node.get(key) for key in node.keys("*") if node.type(key) == "string"}
     return found
 
 
