@@ -184,6 +184,13 @@ class Interpreter:
         files = self._lua.table_from({name.encode(): self._load(name) for name in FILES})
         self._compile, self._load_library, self._set_debugging = self._load("sandbox")(host, files)
 
+    def close(self) -> None:
+        """Let the Lua state be freed with its last compiled script. No script may be running.
+
+        The state holds this object's methods, and the garbage collector cannot see a cycle through Lua.
+        """
+        vars(self).clear()
+
     def _load(self, name: str) -> Callable[..., Any]:
         source = get_data(__package__, f"lua/{name}.lua")
         assert source is not None

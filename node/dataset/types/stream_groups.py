@@ -62,6 +62,11 @@ class ConsumerGroup:
         self._by_delivery: SortedDict[int, OrderedDict[int, None]] | None = None
         """Pending ids by the time of their last delivery. Only groups that are read with CLAIM have it."""
 
+    def __del__(self) -> None:
+        # Consumers and their pending entries refer to each other, and a node does not collect old cycles.
+        for consumer in self.consumers.values():
+            consumer.pending.clear()
+
     @property
     def is_read_by_delivery(self) -> bool:
         """Whether `by_delivery` has been used."""
@@ -101,7 +106,9 @@ class ConsumerGroup:
         for entry_id in consumer.pending:
             self._unindex(entry_id, self.pending.pop(entry_id))
         del self.consumers[consumer.name]
-        return len(consumer.pending)
+        count = len(consumer.pending)
+        consumer.pending.clear()
+        return count
 
     def assign(self, entry_id: int, consumer: Consumer, now_ms: int) -> PendingEntry:
         """Make an entry pending for this consumer, taking it from any other. A new one has one delivery."""

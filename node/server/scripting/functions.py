@@ -95,7 +95,7 @@ class Functions:
 
     def flush(self) -> None:
         """Remove every library, and the Lua state with them."""
-        self._interpreter = None
+        self._close_interpreter()
         self._store({})
 
     def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> None:
@@ -124,9 +124,14 @@ class Functions:
 
     # --- compiling ---------------------------------------------------------------------------------
 
+    def _close_interpreter(self) -> None:
+        if self._interpreter is not None:
+            self._interpreter.close()
+            self._interpreter = None
+
     def _recompile(self) -> None:
         """Compile the sources that a snapshot brought. An invalid library is logged and skipped."""
-        self._interpreter = None
+        self._close_interpreter()
         libraries: dict[bytes, Library] = {}
         for code in self._keyspace.functions:
             try:

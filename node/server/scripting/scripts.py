@@ -90,7 +90,9 @@ class Scripts:
     def flush(self) -> None:
         """Drop all scripts and their Lua state."""
         self.cache = ScriptCache()
-        self._interpreter = None
+        if self._interpreter is not None:
+            self._interpreter.close()
+            self._interpreter = None
 
     def flags_of_call(self, entry: CommandEntry, argv: Sequence[bytes]) -> Flag:
         """The flags of an EVAL or FCALL, adjusted by those that its script declares."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable
 
 import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import info_text
+from tests.unit.garbage import cyclic_garbage
 from tests.unit.server.replication.test_replication import Pair, contents, linked_pair
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -105,19 +105,6 @@ def test_swapdb_serves_the_same_history_but_forbids_role_changes() -> None:
     assert ask(pair, b"BGSAVE") == LOADING
     finish(pair)
     assert ask(pair, b"CONFIG", b"SET", b"appendonly", b"no") == b"+OK\r\n"
-
-
-def cyclic_garbage(action: Callable[[], object]) -> set[str]:
-    """The types of the objects that `action` leaves in cycles. A node never frees those that are old."""
-    gc.collect()
-    gc.set_debug(gc.DEBUG_SAVEALL)
-    try:
-        action()
-        gc.collect()
-        return {type(found).__name__ for found in gc.garbage}
-    finally:
-        gc.set_debug(0)
-        gc.garbage.clear()
 
 
 def test_a_lost_link_leaves_nothing_for_the_garbage_collector() -> None:
