@@ -106,7 +106,7 @@ class Importer:
         self._progress = progress
         self._copy = copy
         self._batch = BatchSize(options.batch_keys)
-        self._owners = {slot: nodes[0].id for slot, nodes in cluster.view.owners().items()}
+        self._owners = {slot: ids[0] for slot, ids in cluster.view.owners().items()}
         self._addresses = {node.id: node.address for node in cluster.view.primaries}
         self.imported = 0
         self.conflicts: list[bytes] = []

@@ -113,7 +113,7 @@ class PlanRunner:
 
     def taken_by_others(self, moves: Sequence[Move]) -> set[int]:
         """Return the slots that another tool took and that did not end up on their planned target."""
-        owners = {slot: nodes[0].id for slot, nodes in self._cluster.view.owners().items()}
+        owners = {slot: ids[0] for slot, ids in self._cluster.view.owners().items()}
         return {
             slot
             for move in moves
@@ -139,7 +139,7 @@ def moves_left(
 
     Returns None while a slot does not have exactly one owner, or a lost target has no successor.
     """
-    owners = {slot: nodes[0].id for slot, nodes in now.owners().items() if len(nodes) == 1}
+    owners = {slot: ids[0] for slot, ids in now.owners().items() if len(ids) == 1}
     routes: dict[tuple[str, str], list[int]] = {}
     for target, slots in remaining.items():
         successor = target

@@ -34,7 +34,7 @@ async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
             raise CliError(
                 f"slot {opened.slot} is open towards {opened.target}, which is no primary here; run shoal fix"
             )
-        if opened.source not in {node.id for node in owners[opened.slot]}:
+        if opened.source not in owners[opened.slot]:
             raise CliError(
                 f"slot {opened.slot} is open from {opened.source}, which does not own it; run shoal fix"
             )
@@ -47,7 +47,7 @@ async def _close_finished(cluster: Cluster) -> None:
     owners = cluster.view.owners()
     closed = False
     for opened in find_open_slots(cluster.view):
-        if opened.target_marked or [node.id for node in owners.get(opened.slot, ())] != [opened.target]:
+        if opened.target_marked or owners.get(opened.slot) != (opened.target,):
             continue
         source = cluster.connection(opened.source)
         if await source.call("CLUSTER", "COUNTKEYSINSLOT", opened.slot) == 0:

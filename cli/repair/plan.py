@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 
 from shoal.cli.errors import CliError
 from shoal.cli.topology.key_counts import KeyCounts
-from shoal.cli.topology.views import Topology, slots_in
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cli.topology.views import Topology
+from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ def collect_facts(
     return [
         SlotFacts(
             slot,
-            tuple(node.id for node in owners.get(slot, ())),
+            owners.get(slot, ()),
             migrating.get(slot, {}),
             importing.get(slot, {}),
             counts[slot],
@@ -103,9 +103,8 @@ def collect_facts(
 
 def slots_in_question(view: Topology) -> list[int]:
     """Return the slots that are open or do not have exactly one owner."""
-    owners = view.owners()
     marked = {slot for node in view.primaries for slot, _ in (*node.line.migrating, *node.line.importing)}
-    return [slot for slot in range(SLOT_COUNT) if slot in marked or len(owners.get(slot, ())) != 1]
+    return list(slots_of(bits_of(marked) | view.contested_bits | (ALL_SLOTS & ~view.claimed_bits)))
 
 
 def plan_repairs(view: Topology, facts: Iterable[SlotFacts]) -> list[Repair]:
@@ -213,11 +212,14 @@ def describe_problem(facts: SlotFacts) -> str:
 
 def mistaken_views(view: Topology) -> dict[str, dict[int, str]]:
     """For each primary, map the slots whose sole owner it has wrong to the real owner."""
-    owners = {slot: nodes[0].id for slot, nodes in view.owners().items() if len(nodes) == 1}
+    contested = view.contested_bits
+    owned = {node.id: node.line.slot_bits & ~contested for node in view.primaries}
     mistakes: dict[str, dict[int, str]] = {}
     for node in view.primaries:
-        believed = {slot: line.id for line in node.view for slot in slots_in(line.ranges)}
-        wrong = {slot: owner for slot, owner in owners.items() if believed.get(slot) != owner}
+        believed = {line.id: line.slot_bits for line in node.view}
+        wrong = {
+            slot: owner for owner, bits in owned.items() for slot in slots_of(bits & ~believed.get(owner, 0))
+        }
         if wrong:
             mistakes[node.id] = wrong
     return mistakes

@@ -65,9 +65,9 @@ def _shard_mates(view: Topology, node_id: str, shards: Shards) -> set[str]:
 
 def _holders(view: Topology, counts: KeyCounts, slots: Iterable[int]) -> set[str]:
     """Return the nodes that import these slots, or hold their keys without owning them."""
-    owners = {slot: {node.id for node in nodes} for slot, nodes in view.owners().items()}
+    owners = view.owners()
     wanted = set(slots)
-    holders = {node for slot in wanted for node in set(counts.get(slot, ())) - owners.get(slot, set())}
+    holders = {node for slot in wanted for node in counts.get(slot, ()) if node not in owners.get(slot, ())}
     marked = {node.id for node in view.primaries if wanted & {slot for slot, _ in node.line.importing}}
     return holders | marked
 

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from shoal.cli.topology.key_counts import KeyCounts
 from shoal.cli.topology.views import SlotRange, Topology
-from shoal.cluster.slots import SLOT_COUNT, slot_ranges
+from shoal.cluster.slot_sets import ALL_SLOTS, ranges_of, slots_of
+from shoal.cluster.slots import SLOT_COUNT
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,11 +44,10 @@ class Health:
 
 def check(view: Topology, counts: KeyCounts | None = None) -> Health:
     """Run all checks. With `counts`, also find nodes that hold keys of slots that they do not own."""
-    owners = view.owners()
     return Health(
         disagreeing=tuple(_disagreements(view)),
         open_slots=tuple(find_open_slots(view)),
-        uncovered=tuple(slot_ranges(slot for slot in range(SLOT_COUNT) if slot not in owners)),
+        uncovered=ranges_of(ALL_SLOTS & ~view.claimed_bits),
         multiple_owners=_multiple_owners(view, counts or {}),
         unreachable=tuple(
             f"{lost.line.host}:{lost.line.port} ({lost.line.id[:8]}...): {lost.reason}"
@@ -57,9 +57,9 @@ def check(view: Topology, counts: KeyCounts | None = None) -> Health:
 
 
 def _multiple_owners(view: Topology, counts: KeyCounts) -> dict[int, list[str]]:
-    owners = {slot: {node.id for node in nodes} for slot, nodes in view.owners().items()}
-    for slot, holders in counts.items():
-        owners.setdefault(slot, set()).update(holders)
+    claimants = view.owners()
+    suspects = {slot for slot, holders in counts.items() if holders}.union(slots_of(view.contested_bits))
+    owners = {slot: {*claimants.get(slot, ()), *counts.get(slot, ())} for slot in suspects}
     return {
         slot: [str(node.address) for node in view.primaries if node.id in ids]
         for slot, ids in sorted(owners.items())
@@ -85,12 +85,11 @@ def _disagreements(view: Topology) -> list[str]:
     """Describe each node whose slot map differs from the most common one."""
     views = {node.id: node.slot_owners() for node in view.nodes}
     common, _ = Counter(views.values()).most_common(1)[0]
-    expected = _owner_by_slot(common)
     sentences: list[str] = []
     for node in view.nodes:
         if views[node.id] == common:
             continue
-        believed = _owner_by_slot(views[node.id])
+        believed, expected = _owner_by_slot(views[node.id]), _owner_by_slot(common)
         differing = [slot for slot in range(SLOT_COUNT) if believed.get(slot) != expected.get(slot)]
         slot = differing[0] if differing else 0
         sentences.append(

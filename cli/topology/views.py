@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, Address
+from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 SlotRange = tuple[int, int]
@@ -49,6 +51,11 @@ class NodeEntry:
     @property
     def is_myself(self) -> bool:
         return "myself" in self.flags
+
+    @property
+    def slot_bits(self) -> int:
+        """The slots as a slot set."""
+        return ranges_to_bits(self.ranges)
 
     @property
     def is_addressable(self) -> bool:
@@ -139,8 +146,7 @@ def _parse_slot(text: str) -> int:
 
 
 def slots_in(ranges: Iterable[SlotRange]) -> Iterator[int]:
-    for first, last in ranges:
-        yield from range(first, last + 1)
+    return chain.from_iterable(range(first, last + 1) for first, last in ranges)
 
 
 def count_slots(ranges: Iterable[SlotRange]) -> int:
@@ -203,13 +209,8 @@ class Topology:
 
         A primary whose replica has taken over does not count, even if some views are stale.
         """
-        owned = self.owners()
-        orphaned = {
-            line.id
-            for node in self.nodes
-            for line in node.view
-            if any(slot not in owned for slot in slots_in(line.ranges))
-        }
+        claimed = self.claimed_bits
+        orphaned = {line.id for node in self.nodes for line in node.view if line.slot_bits & ~claimed}
         return [lost for lost in self.unreachable if lost.line.id in orphaned]
 
     @property
@@ -241,12 +242,28 @@ class Topology:
             raise CliError(f"{node.address} is a replica; give its primary, {node.line.primary_id}")
         return node
 
-    def owners(self) -> dict[int, list[LiveNode]]:
-        """Map each slot to the primaries that claim it. A healthy cluster has one per slot."""
-        owners: dict[int, list[LiveNode]] = {}
+    @property
+    def claimed_bits(self) -> int:
+        """The slot set that at least one primary claims."""
+        return ranges_to_bits(pair for node in self.primaries for pair in node.line.ranges)
+
+    @property
+    def contested_bits(self) -> int:
+        """The slot set that several primaries claim."""
+        claimed = contested = 0
         for node in self.primaries:
-            for slot in slots_in(node.line.ranges):
-                owners.setdefault(slot, []).append(node)
+            contested |= claimed & node.line.slot_bits
+            claimed |= node.line.slot_bits
+        return contested
+
+    def owners(self) -> dict[int, tuple[str, ...]]:
+        """Map each slot to the ids of the primaries that claim it. A healthy cluster has one per slot."""
+        owners: dict[int, tuple[str, ...]] = {}
+        for node in self.primaries:
+            claims = dict.fromkeys(slots_in(node.line.ranges), (node.id,))
+            contested = {slot: (*owners[slot], node.id) for slot in owners.keys() & claims.keys()}
+            owners.update(claims)
+            owners.update(contested)
         return owners
 
     def least_replicated_primary(self, *, excluding: str = "") -> LiveNode:
