@@ -167,7 +167,7 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
     for slot in slots:
         if context.view.slot_owner[slot] is not None:
             raise AdminError(f"Slot {slot} is already busy")
-    for slot in slots:
+    for slot in slots_of(bits & context.view.importing_bits):
         context.view.mark_importing(slot, None)
     context.view.assign(bits, context.myself)
     context.changed(announce=True)

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from shoal.cluster import gossip
 from shoal.cluster.context import Context, name_of
 from shoal.cluster.effects import Level
-from shoal.cluster.messages import Fail, GossipEntry, NodeFlag
+from shoal.cluster.messages import FAILING, Fail, GossipEntry
 from shoal.cluster.view import Node
 
 REPORT_VALIDITY_FACTOR = 2
@@ -71,7 +71,7 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
         node = context.view.nodes.get(entry.node)
         if node is None or node.is_myself:
             continue
-        if entry.flags & (NodeFlag.PFAIL | NodeFlag.FAIL):
+        if entry.flags & FAILING:
             node.fail_reports[sender.id] = context.now_ms
             _fail_if_quorum(context, node)
         else:

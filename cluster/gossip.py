@@ -10,7 +10,15 @@ from __future__ import annotations
 from shoal.cluster import links, probes
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Level
-from shoal.cluster.messages import Extensions, ForgottenNode, GossipEntry, MessageType, NodeFlag, Ping
+from shoal.cluster.messages import (
+    FAILING,
+    Extensions,
+    ForgottenNode,
+    GossipEntry,
+    MessageType,
+    NodeFlag,
+    Ping,
+)
 from shoal.cluster.names import safe_human_name
 from shoal.cluster.view import Node
 
@@ -241,7 +249,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
     A reported PONG saves us a ping, unless we have a pending ping or failure reports for the node. A reported
     address is accepted only if the sender can reach the node and we cannot.
     """
-    if entry.flags & (NodeFlag.PFAIL | NodeFlag.FAIL):
+    if entry.flags & FAILING:
         return
     if node.is_failing:
         moved = (entry.ip, entry.bus_port) != (node.ip, node.bus_port)

@@ -2,12 +2,16 @@
 
 The state machine sees only these values; wire.py converts them to and from `RCmb` packets. Names follow the
 Redis Cluster specification, with "primary" for "master".
+
+Headers and gossip entries are named tuples, which are several times faster to build.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import IntEnum, IntFlag
+from functools import cache
+from typing import NamedTuple
 
 
 class MessageType(IntEnum):
@@ -45,6 +49,15 @@ class NodeFlag(IntFlag):
     LIGHT_HEADER_MODULE = 4096
 
 
+FAILING = NodeFlag.PFAIL | NodeFlag.FAIL
+
+
+@cache
+def node_flags(bits: int) -> NodeFlag:
+    """A faster `NodeFlag(bits)`."""
+    return NodeFlag(bits)
+
+
 class MessageFlag(IntFlag):
     """The first `mflags` byte of a header."""
 
@@ -54,8 +67,7 @@ class MessageFlag(IntFlag):
     EXT_DATA = 4
 
 
-@dataclass(frozen=True, slots=True)
-class Header:
+class Header(NamedTuple):
     """The sender's state, at the start of every full packet.
 
     `slots` is the 2,048-byte bitmap; a replica sends its primary's. `ip` is empty unless the sender announces
@@ -77,8 +89,7 @@ class Header:
     message_flags: MessageFlag = MessageFlag.EXT_DATA
 
 
-@dataclass(frozen=True, slots=True)
-class GossipEntry:
+class GossipEntry(NamedTuple):
     """The sender's view of another node. Times are Unix seconds, as on the wire."""
 
     node: str

@@ -162,8 +162,8 @@ def _record_sender(context: Context, sender: Node, header: Header) -> None:
     """Record what every header shows: that the sender is alive, its epochs, offset and capabilities."""
     sender.data_received_ms = context.now_ms
     sender.replication_offset = header.replication_offset
-    sender.nofailover = bool(header.flags & NodeFlag.NOFAILOVER)
-    sender.light_header_publish = bool(header.flags & NodeFlag.LIGHT_HEADER_PUBLISH)
-    sender.extensions_supported |= bool(header.message_flags & MessageFlag.EXT_DATA)
+    sender.nofailover = NodeFlag.NOFAILOVER in header.flags
+    sender.light_header_publish = NodeFlag.LIGHT_HEADER_PUBLISH in header.flags
+    sender.extensions_supported |= MessageFlag.EXT_DATA in header.message_flags
     epochs.observe_header(context, sender, header)
     manual_failover.receive_offset(context, sender, header)

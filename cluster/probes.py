@@ -12,8 +12,6 @@ addresses and replication offsets from the answers. Its open handshakes start ag
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from shoal.cluster import links
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Send
@@ -27,8 +25,8 @@ _UNREACHABLE = NodeFlag.PFAIL | NodeFlag.FAIL | NodeFlag.NOADDR
 def send(context: Context, node: Node) -> None:
     """Send a probe instead of a PING or MEET."""
     if context.probing and node.link is not None:
-        header = replace(
-            context.header(), sender=context.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE
+        header = context.header()._replace(
+            sender=context.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE
         )
         node.ping_sent_ms = context.now_ms
         context.view.messages_sent[MessageType.PING] += 1

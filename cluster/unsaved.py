@@ -91,9 +91,8 @@ class SavedIdentity:
             self.role & NodeFlag.PRIMARY and header.config_epoch == self.own_epoch
         )
         if header.sender == self.sender and is_saved:
-            return replace(header, current_epoch=epoch)
-        return replace(
-            header,
+            return header._replace(current_epoch=epoch)
+        return header._replace(
             sender=self.sender,
             current_epoch=epoch,
             config_epoch=self.config_epoch,

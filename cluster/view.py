@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from shoal.cluster.messages import MessageType, NodeFlag
+from shoal.cluster.messages import MessageType, NodeFlag, node_flags
 from shoal.cluster.slot_sets import FEW_SLOTS, NO_SLOTS, bits_to_bitmap, ranges_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 
@@ -97,7 +97,7 @@ class Node:
     @property
     def flags(self) -> NodeFlag:
         """The flags as the wire and `CLUSTER NODES` carry them."""
-        return NodeFlag(
+        return node_flags(
             self.is_primary
             | self.is_replica << 1
             | self.pfail << 2

@@ -40,6 +40,7 @@ from shoal.cluster.messages import (
     Publish,
     Unknown,
     Update,
+    node_flags,
 )
 from shoal.cluster.names import bus_address
 
@@ -229,16 +230,11 @@ def _decode_header(packet: bytes) -> tuple[Header, int]:
         port,
         bus_port,
         secondary_port,
-        _node_flags(flags & _KNOWN_NODE_FLAGS),
+        node_flags(flags & _KNOWN_NODE_FLAGS),
         state == 0,
         _message_flags(message_flags & _KNOWN_MESSAGE_FLAGS),
     )
     return header, extensions if message_flags & _EXT_DATA else 0
-
-
-@lru_cache(maxsize=_KNOWN_NODE_FLAGS + 1)
-def _node_flags(bits: int) -> NodeFlag:
-    return NodeFlag(bits)
 
 
 @lru_cache(maxsize=_KNOWN_MESSAGE_FLAGS + 1)
@@ -282,7 +278,7 @@ def _decode_ping(kind: MessageType, packet: bytes, header: Header, count: int, e
                 _address(ip),
                 port,
                 bus_port,
-                _node_flags(flags & _KNOWN_NODE_FLAGS),
+                node_flags(flags & _KNOWN_NODE_FLAGS),
                 secondary_port,
             )
             for (

@@ -24,7 +24,7 @@ from shoal.cluster.messages import (
 )
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import SavedConfig, SavedNode
-from tests.cluster.bitmaps import slots_to_bitmap
+from tests.cluster.bitmaps import ranges_to_bitmap
 
 START_MS = 1_700_000_000_000
 TIMEOUT_MS = 1000
@@ -134,13 +134,12 @@ class Stage:
         """The header that `node` sends in the stable cluster, with `changes` applied."""
         mine = self.members[node]
         primary = self.members[mine.primary] if mine.primary else mine
-        slots = [slot for first, last in primary.slots for slot in range(first, last + 1)]
         header = Header(
             sender=node,
             current_epoch=self.view.current_epoch,
             config_epoch=primary.config_epoch,
             replication_offset=0,
-            slots=slots_to_bitmap(slots),
+            slots=ranges_to_bitmap(primary.slots),
             replica_of=mine.primary,
             ip="",
             port=7000,
@@ -150,7 +149,7 @@ class Stage:
             cluster_ok=True,
             message_flags=MessageFlag.EXT_DATA,
         )
-        return replace(header, **changes)  # type: ignore[arg-type]
+        return header._replace(**changes)  # type: ignore[arg-type]
 
     def ping(
         self,

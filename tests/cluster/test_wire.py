@@ -132,7 +132,7 @@ def test_a_mutated_packet_raises_nothing_but_malformed_packet(message: Message, 
 
 
 def test_extensions_without_their_flag_break_the_length_rule() -> None:
-    flagless = replace(PING, header=replace(HEADER, message_flags=MessageFlag.NONE))
+    flagless = replace(PING, header=HEADER._replace(message_flags=MessageFlag.NONE))
     with pytest.raises(MalformedPacket):
         decode(encode(flagless))
 

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import replace
 from threading import Thread
 
 from shoal.cluster.messages import Header, MessageFlag, Update
@@ -82,5 +81,5 @@ class Heartbeat:
 
 def _heartbeat(header: Header) -> Update:
     """Build a heartbeat without the PAUSED flag, because the pause may have ended since."""
-    header = replace(header, message_flags=MessageFlag.EXT_DATA)
+    header = header._replace(message_flags=MessageFlag.EXT_DATA)
     return Update(header, 0, header.sender, NO_SLOTS)
