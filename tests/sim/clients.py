@@ -19,7 +19,7 @@ MAX_REDIRECTIONS = 5
 KEYS_PER_SLOT = 3
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Answer:
     """A key's value and the node that served it. `redirected_by` redirected the client there with ASK."""
 

@@ -19,7 +19,7 @@ COUNTEREXAMPLES = (607, 796, 927)
 """Seeds that have found a bug and lie beyond those that `python -m tests` runs."""
 
 
-@pytest.mark.parametrize("seed", [*range(20), *COUNTEREXAMPLES])
+@pytest.mark.parametrize("seed", COUNTEREXAMPLES)
 def test_a_cluster_survives(seed: int) -> None:
     assert run_seed(seed) is None
 

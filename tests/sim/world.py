@@ -76,6 +76,7 @@ class World:
         self.steps = 0
         self.lines: deque[str] = deque(maxlen=TRACE_LINES)
         self._digest = blake2b(digest_size=16)
+        self._by_ip: dict[str | None, Process] = {}
         self.members = [
             self._make_process(number) for number in range(self.options.primaries + self.options.replicas)
         ]
@@ -169,7 +170,7 @@ class World:
             checker.started(process, process.machine)
 
     def process_at(self, ip: str | None) -> Process | None:
-        return next((process for process in self.processes if process.ip == ip), None)
+        return self._by_ip.get(ip)
 
     def restart_later(self, process: Process) -> None:
         delay = self.rng.randint(20, 4 * self.options.node_timeout_ms)
@@ -209,6 +210,7 @@ class World:
         skew = self.rng.randint(-options.clock_skew_ms, options.clock_skew_ms)
         process = Process(self, number, settings, skew)
         self.processes.append(process)
+        self._by_ip[process.ip] = process
         return process
 
     def _format_disks(self) -> None:

@@ -18,7 +18,7 @@ class Violation(Exception):  # noqa: N818
     """An invariant does not hold."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Step:
     """A finished step of a process, before its effects are performed."""
 

@@ -22,7 +22,7 @@ class EpochsNeverDecrease(Checker):
     def stepped(self, step: Step) -> None:
         number, now = step.process.number, _epochs(step.machine)
         before = self.latest.get(number, now)
-        if any(new < old for new, old in zip(now, before, strict=True)):
+        if now != before and any(new < old for new, old in zip(now, before, strict=True)):
             raise Violation(f"epochs (current, own, vote) of node {number} fell from {before} to {now}")
         self.latest[number] = now
 

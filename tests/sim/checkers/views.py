@@ -16,7 +16,7 @@ class ViewsAreConsistent(Checker):
         self._changes = 0
 
     def stepped(self, step: Step) -> None:
-        if TopologyChanged() not in step.effects:
+        if TopologyChanged not in map(type, step.effects):
             return
         self._changes += 1
         if self._changes % CHECK_EVERY == 0:
