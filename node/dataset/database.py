@@ -514,7 +514,8 @@ class Database(SlotTables):
             if self.peek(key) is not None:
                 for watcher in self.watchers[key]:
                     watcher.watched_key_changed()
-        self.clear_tables()
+        if removed or self.keyspace.snapshots:  # a snapshot may still use tables that have become empty
+            self.clear_tables()
         self._clear_times()
         self.keyspace.changes += removed
         return removed

@@ -75,10 +75,12 @@ def _check_tables(database: Database) -> None:
 
 def _check_times(database: Database, group: int, tables: list[SlotTable]) -> None:
     last_access, expires = database.last_access[group], database.expires.group_table(group << TIMES_SHIFT)
+    hashes = database.expiring_hashes.group_table(group << TIMES_SHIFT)
+    if last_access is None and not (tables or expires or hashes):
+        return
     keys = {key for table in tables for key in table}
     ensure(keys == set(last_access or ()), "it is known of all keys, and of no others, when they were used")
     ensure(keys.issuperset(expires), "only keys that are there expire")
-    hashes = database.expiring_hashes.group_table(group << TIMES_SHIFT)
     ensure(keys.issuperset(hashes), "only hashes that are there have fields that expire")
     are_linked = all(table.last_access is last_access and table.expires is expires for table in tables)
     ensure(are_linked, "a slot knows the times of its keys")

@@ -107,10 +107,10 @@ class SlotTables:
 
     def keys(self) -> Iterator[bytes]:
         """Every key, expired ones included. The caller must not change the keyspace meanwhile."""
-        slot = self.next_slot(0)
-        while slot is not None:
-            yield from self.tables[slot]
-            slot = self.next_slot(slot + 1)
+        for group, count in enumerate(self.group_counts):
+            if count:
+                for table in filter(None, self.tables[group << GROUP_SHIFT : (group + 1) << GROUP_SHIFT]):
+                    yield from table
 
     def random_key(self, rng: Random) -> bytes | None:
         """A key drawn uniformly, expired ones included; None from an empty database."""

@@ -11,6 +11,8 @@ NO_SINGLE_KEY = -1
 """The `key_position` of a command that has several keys, or whose arguments decide where its key is."""
 
 HISTOGRAM_BUCKETS = 64
+NO_CALLS = [0] * HISTOGRAM_BUCKETS
+"""The histogram of most commands. Comparing with it is much faster than summing."""
 
 NOT_SERVED, SERVED_IF_ASKED, SERVED = range(3)
 """Which commands may take the fast path for a slot: none, those that imply ASKING, or all.

@@ -17,7 +17,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.command_entry import RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
+from shoal.node.server.command_entry import NO_CALLS, RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
 from shoal.node.server.gate_checks import GateChecks
@@ -65,7 +65,7 @@ class Dispatcher:
     @property
     def commands_processed(self) -> int:
         """How many commands ran, for INFO."""
-        return sum(entry.calls for entry in self.all_entries)
+        return sum(entry.calls for entry in self.all_entries if entry.histogram_ns != NO_CALLS)
 
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT for every command."""
