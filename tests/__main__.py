@@ -54,11 +54,19 @@ def main(arguments: list[str]) -> int:
     checks = TYPES_AND_CONTRACTS if arguments else TYPES_AND_CONTRACTS | SIMULATOR
     with ThreadPoolExecutor(1) as background:
         results = [background.submit(_run_buffered, *check) for check in checks.items()]
+        if not arguments:
+            _compile_tests()
         failed += _run("pytest", ("-m", "pytest", f"--hypothesis-seed={seed}", *(arguments or ALL_TESTS)))
         for result in results:
             failed += result.result()
     print(f"FAILED: {', '.join(failed)}" if failed else "all checks passed", flush=True)
     return 1 if failed else 0
+
+
+def _compile_tests() -> None:
+    """Cache the tests' bytecode, or all workers would compile them at once. The workers report any errors."""
+    command = [sys.executable, "-m", "pytest", "--collect-only"]
+    subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
 
 
 def _run(name: str, arguments: Sequence[str]) -> list[str]:

@@ -56,8 +56,11 @@ def read_everything(addresses: list[str]) -> dict[str, str]:
     """Read all strings in a cluster, each from the node that holds it."""
     found: dict[str, str] = {}
     for address in addresses:
-        with client(address) as node:
-            found |= {key: node.get(key) for key in node.keys("*") if node.type(key) == "string"}
+        with client(address) as node, node.pipeline(transaction=False) as pipeline:
+            keys = list(node.scan_iter(count=1000, _type="string"))
+            for key in keys:
+                pipeline.get(key)
+            found.update(zip(keys, pipeline.execute(), strict=True))
     return found
 
 

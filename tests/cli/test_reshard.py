@@ -23,8 +23,9 @@ def keys_in_slots(slots: range, each: int) -> list[str]:
     """`each` keys for each slot of a range, made by hash tags."""
     tags: dict[int, str] = {}
     for number in count():
-        tags.setdefault(key_slot(b"%d" % number), str(number))
-        if all(slot in tags for slot in slots):
+        if (tag_slot := key_slot(b"%d" % number)) in slots:
+            tags.setdefault(tag_slot, str(number))
+        if len(tags) == len(slots):
             return [f"{{{tags[slot]}}}{index}" for slot in slots for index in range(each)]
     raise AssertionError("unreachable")
 

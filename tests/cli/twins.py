@@ -93,11 +93,7 @@ class Twin:
                 owners.setdefault(slot, []).append(number)
             marks += [(number, slot, "migrating") for slot, _ in line.migrating]
             marks += [(number, slot, "importing") for slot, _ in line.importing]
-            keys[number] = {str(key): "" for key in ask(address, "KEYS", "*")}
-            for slot in TOUCHED:
-                for key in ask(address, "CLUSTER GETKEYSINSLOT", slot, 1000):
-                    with contextlib.suppress(redis.ResponseError):
-                        keys[number][key] = str(ask(address, "GET", key))
+            keys[number] = _read_keys(address)
         return State(owners, marks, keys)
 
     def tidy(self) -> None:
@@ -134,6 +130,17 @@ class Twin:
             for text in map(nodes_text, self.addresses)
         }
         return len(views) == 1
+
+
+def _read_keys(address: str) -> dict[str, str]:
+    """A node's keys. The value is empty unless the key is in TOUCHED and the node serves it."""
+    with client(address) as node:
+        keys = dict.fromkeys(node.keys("*"), "")
+        for slot in TOUCHED:
+            for key in node.execute_command("CLUSTER GETKEYSINSLOT", slot, 1000):
+                with contextlib.suppress(redis.ResponseError):
+                    keys[key] = str(node.get(key))
+    return keys
 
 
 def own_line(address: str) -> str:

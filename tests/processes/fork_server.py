@@ -8,14 +8,19 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from importlib.metadata import entry_points
 from multiprocessing.connection import Connection
 
 from shoal.node import builtin_commands
+from shoal.node.commands.registry import COMMANDS
 from shoal.node.runtime.main import main
+from shoal.node.server.acl.catalogue import Catalogue
 
 
 def serve(connection: Connection) -> None:
     builtin_commands.load()
+    entry_points()  # caches the list of installed packages
+    Catalogue(COMMANDS)  # caches each command's ACL categories
     gc.freeze()  # otherwise a node's first collection would copy every shared page
     while True:
         try:
@@ -30,14 +35,14 @@ def serve(connection: Connection) -> None:
         connection.send(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 
-def run_node(arguments: list[str], directory: str, output: str, environment: dict[str, str]) -> None:
-    """Run `shoal-server`, which ends by raising SystemExit."""
+def run_node(arguments: list[str], directory: str, streams: list[str], environment: dict[str, str]) -> None:
+    """Run `shoal-server`, which ends by raising SystemExit. `streams` are its standard files."""
     os.chdir(directory)
     os.environ.clear()
     os.environ.update(environment)
-    with open(output, "ab") as file:
-        os.dup2(file.fileno(), sys.stdout.fileno())
-        os.dup2(file.fileno(), sys.stderr.fileno())
+    for fd, path in enumerate(streams):
+        with open(path, "ab" if fd else "rb") as file:
+            os.dup2(file.fileno(), fd)
     sys.argv = ["shoal-server", *arguments]
     main()
 

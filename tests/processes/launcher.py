@@ -1,7 +1,7 @@
 """Starts server processes. Within `forking()`, Shoal nodes are forked from preloaded parents.
 
 Imports are most of a node's startup time, and the tests start over a thousand nodes. A forked node is still a
-process of its own that runs the real `main`. Tests of startup itself use `subprocess` directly.
+process of its own that runs the real `main`.
 
 A node inherits its parent's hash seed, and equal seeds could hide a dependence on set order. So each parent
 runs only one node at a time, and the parents take turns.
@@ -18,6 +18,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from multiprocessing import Pipe
 from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.patience import DEADLINE_SECONDS
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
 FORK_SERVER = (sys.executable, "-P", str(Path(__file__).with_name("fork_server.py")))
@@ -40,11 +43,14 @@ class Parent:
 class ForkedProcess:
     """A forked node, with the part of `subprocess.Popen`'s interface that tests use."""
 
-    def __init__(self, idle: deque[Parent], arguments: Sequence[str], directory: Path, output: Path) -> None:
+    def __init__(
+        self, idle: deque[Parent], arguments: Sequence[str], directory: Path, streams: Sequence[Path]
+    ) -> None:
         self._idle = idle
         # Skip the parent that became idle last, so that a restart changes the seed.
         self._parent = idle.popleft() if len(idle) > 1 else Parent()
-        self._parent.connection.send((list(arguments), str(directory), str(output), dict(os.environ)))
+        paths = list(map(str, streams))
+        self._parent.connection.send((list(arguments), str(directory), paths, dict(os.environ)))
         self.pid: int = self._parent.connection.recv()
         self.returncode: int | None = None
 
@@ -80,10 +86,28 @@ _parent_variables: dict[str, str] | None = None
 
 def launch(command: Sequence[str], directory: Path, output: Path = Path(os.devnull)) -> Process:
     """Start a server in `directory`, and append its standard output and error to `output`."""
+    return _launch(command, directory, Path(os.devnull), output, output)
+
+
+def run(command: Sequence[str], directory: Path, text: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a server that is expected to end by itself, with `text` as its standard input."""
+    with TemporaryDirectory() as folder:
+        stdin, stdout, stderr = (Path(folder, name) for name in ("stdin", "stdout", "stderr"))
+        stdin.write_text(text)
+        process = _launch(command, directory, stdin, stdout, stderr)
+        try:
+            status = process.wait(DEADLINE_SECONDS)
+        finally:
+            process.kill()
+            process.wait()
+        return subprocess.CompletedProcess(command, status, stdout.read_text(), stderr.read_text())
+
+
+def _launch(command: Sequence[str], directory: Path, stdin: Path, stdout: Path, stderr: Path) -> Process:
     if tuple(command[: len(SHOAL)]) == SHOAL and _python_variables() == _parent_variables:
-        return ForkedProcess(_idle_parents, command[len(SHOAL) :], directory, output)
-    with output.open("ab") as file:
-        return subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        return ForkedProcess(_idle_parents, command[len(SHOAL) :], directory, (stdin, stdout, stderr))
+    with stdin.open("rb") as source, stdout.open("ab") as output, stderr.open("ab") as errors:
+        return subprocess.Popen(command, cwd=directory, stdin=source, stdout=output, stderr=errors)
 
 
 @contextmanager

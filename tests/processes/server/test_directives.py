@@ -17,6 +17,7 @@ import hiredis
 import pytest
 
 from tests.ports import free_port
+from tests.processes.launcher import run
 from tests.processes.nodes import HOST, SHOAL, Node, ask, running_node, running_nodes, wait_until
 
 pytestmark = pytest.mark.processes
@@ -257,12 +258,7 @@ def test_a_corrupt_snapshot_prevents_startup(tmp_path: Path) -> None:
         whole = path.read_bytes()
         for damaged in (whole[: len(whole) // 2], whole[:-12] + b"\0" + whole[-11:], b"nonsense"):
             path.write_bytes(damaged)
-            ended = subprocess.run(
-                [*SHOAL, "--port", str(free_port()), "--dir", str(node.directory)],
-                capture_output=True,
-                text=True,
-                timeout=START_SECONDS,
-            )
+            ended = run([*SHOAL, "--port", str(free_port()), "--dir", str(node.directory)], tmp_path)
             assert ended.returncode == 1
             assert f"Fatal error loading the DB {path}" in ended.stderr
             assert path.read_bytes() == damaged

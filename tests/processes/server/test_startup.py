@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.ports import free_port
+from tests.processes.launcher import run
 from tests.processes.nodes import DEADLINE_SECONDS, HOST, SHOAL, ask, running_node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -19,16 +20,16 @@ pytestmark = pytest.mark.processes
 CLUSTER = ("--cluster-enabled", "yes")
 
 
-def start(folder: Path, *arguments: str, text: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a node that is expected to end by itself."""
+def start(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run a node in a fresh interpreter, until it ends and its output is closed."""
     return subprocess.run(
-        [*SHOAL, *arguments], cwd=folder, input=text, capture_output=True, text=True, timeout=DEADLINE_SECONDS
+        [*SHOAL, *arguments], cwd=folder, input="", capture_output=True, text=True, timeout=DEADLINE_SECONDS
     )
 
 
 def refused(folder: Path, *arguments: str, text: str = "") -> str:
     """Start a node that must fail, and return its standard error."""
-    ended = start(folder, *arguments, text=text)
+    ended = run([*SHOAL, *arguments], folder, text)
     assert ended.returncode == 1, ended
     assert "Traceback" not in ended.stdout + ended.stderr
     return ended.stderr
