@@ -38,7 +38,7 @@ def start_once() -> float:
     """Seconds until the command reported that every node serves."""
     with tempfile.TemporaryDirectory() as folder:
         began = time.monotonic()
-        with local_cluster(Path(folder) / "cluster"):
+        with local_cluster(Path(folder) / "cluster", "--", "--enable-debug-command", "local"):
             return time.monotonic() - began
 
 
