@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
-from shoal.node.scripting.interpreter import Interpreter, RegisteredFunction
+from shoal.node.scripting.interpreter import RegisteredFunction
+from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.library_header import BAD_NAME, is_name, split_header
 from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
 from shoal.node.server.context import ServerContext
@@ -45,23 +46,16 @@ class Functions:
         self._context = context
         self._api = api
         self._keyspace = context.keyspace
-        self._interpreter: Interpreter | None = None
+        self.interpreter = LazyInterpreter(self._api.new_interpreter)
         self._libraries: dict[bytes, Library] = {}
         self._by_name: dict[bytes, Function] = {}
         """Every function, by its name in lower case."""
         self._compiled_from: tuple[bytes, ...] = ()
 
     @property
-    def interpreter(self) -> Interpreter:
-        """The Lua state of all libraries; scripts have another."""
-        if self._interpreter is None:
-            self._interpreter = self._api.new_interpreter()
-        return self._interpreter
-
-    @property
     def memory_bytes(self) -> int:
         """The size of the Lua state."""
-        return self._interpreter.memory_bytes if self._interpreter is not None else 0
+        return self.interpreter.memory_bytes
 
     @property
     def libraries(self) -> dict[bytes, Library]:
@@ -95,7 +89,7 @@ class Functions:
 
     def flush(self) -> None:
         """Remove every library, and the Lua state with them."""
-        self._close_interpreter()
+        self.interpreter.discard()
         self._store({})
 
     def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> None:
@@ -124,14 +118,9 @@ class Functions:
 
     # --- compiling ---------------------------------------------------------------------------------
 
-    def _close_interpreter(self) -> None:
-        if self._interpreter is not None:
-            self._interpreter.close()
-            self._interpreter = None
-
     def _recompile(self) -> None:
         """Compile the sources that a snapshot brought. An invalid library is logged and skipped."""
-        self._close_interpreter()
+        self.interpreter.discard()
         libraries: dict[bytes, Library] = {}
         for code in self._keyspace.functions:
             try:
@@ -159,7 +148,7 @@ class Functions:
 
         self._api.loading_since_ns = self._context.clock_ns()
         try:
-            found = self.interpreter.load_library(source, NAME_OF_LIBRARIES, accept)
+            found = self.interpreter.get().load_library(source, NAME_OF_LIBRARIES, accept)
         finally:
             self._api.loading_since_ns = None
         if not found:
@@ -179,7 +168,7 @@ class Functions:
             registered.name,
             int(flags),
             registered.callback,
-            self.interpreter,
+            self.interpreter.get(),
             is_function=True,
             is_bounded=False,
             flag_names=tuple(registered.flags),

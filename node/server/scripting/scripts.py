@@ -9,7 +9,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
-from shoal.node.scripting.interpreter import Interpreter
+from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.shebang import ScriptFlag, split_shebang
 from shoal.node.server.command_entry import WRITES, CommandEntry
 from shoal.node.server.context import ServerContext
@@ -45,7 +45,7 @@ class Scripts:
         self._api = ScriptApi(context, calls, suspension, timer)
         self.cache = ScriptCache()
         self.functions = Functions(context, self._api)
-        self._interpreter: Interpreter | None = None
+        self.interpreter = LazyInterpreter(self._api.new_interpreter)
 
     @property
     def running(self) -> ScriptRun | None:
@@ -54,16 +54,9 @@ class Scripts:
     # --- the cache ---------------------------------------------------------------------------------
 
     @property
-    def interpreter(self) -> Interpreter:
-        """The Lua state of scripts, created on first use."""
-        if self._interpreter is None:
-            self._interpreter = self._api.new_interpreter()
-        return self._interpreter
-
-    @property
     def memory_bytes(self) -> int:
         """The size of the Lua state."""
-        return self._interpreter.memory_bytes if self._interpreter is not None else 0
+        return self.interpreter.memory_bytes
 
     def load(self, body: bytes) -> CachedScript:
         """Compile and cache a script, unless it is cached already."""
@@ -72,14 +65,14 @@ class Scripts:
             digest = sha1(body).hexdigest().encode()
             flags, source = split_shebang(body)
             try:
-                compiled, is_bounded = self.interpreter.compile(source, NAME_OF_SCRIPTS)
+                compiled, is_bounded = self.interpreter.get().compile(source, NAME_OF_SCRIPTS)
             except CommandError as error:
                 raise CommandError(b"ERR Error compiling script (new function): " + error.text) from None
             cached = CachedScript(
                 digest,
                 int(flags),
                 compiled,
-                self.interpreter,
+                self.interpreter.get(),
                 is_function=False,
                 is_bounded=is_bounded,
                 body=body,
@@ -90,9 +83,7 @@ class Scripts:
     def flush(self) -> None:
         """Drop all scripts and their Lua state."""
         self.cache = ScriptCache()
-        if self._interpreter is not None:
-            self._interpreter.close()
-            self._interpreter = None
+        self.interpreter.discard()
 
     def flags_of_call(self, entry: CommandEntry, argv: Sequence[bytes]) -> Flag:
         """The flags of an EVAL or FCALL, adjusted by those that its script declares."""

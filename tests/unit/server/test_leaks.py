@@ -78,7 +78,7 @@ def test_a_flush_frees_the_lua_state(kind):
     create, flush = DISCARDED[kind]
     run(client, f"{create}; {flush}; {create}")  # the greenlet for scripts keeps its first arguments
     scripts = client.server.scripts
-    interpreter = weakref.ref((scripts if kind == "scripts" else scripts.functions).interpreter)
+    interpreter = weakref.ref((scripts if kind == "scripts" else scripts.functions).interpreter.get())
     run(client, flush)
     run(client, create)
     assert interpreter() is None
