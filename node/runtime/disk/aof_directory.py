@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from pathlib import Path
 
 from shoal.node.persistence.aof_manifest import Manifest, parse_manifest
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.server.config.config import Config
-
-_join = lru_cache(Path)
-"""Joining paths is slow, and the same few are needed again and again."""
 
 
 class AofDirectory:
@@ -30,11 +26,11 @@ class AofDirectory:
         return Path(self._config.dir) / self._config.appenddirname
 
     def path(self, name: str) -> Path:
-        return _join(self._config.dir, self._config.appenddirname, name)
+        return self.root / name
 
     @property
     def manifest_path(self) -> Path:
-        return self.path(f"{self._config.appendfilename}.manifest")
+        return self.root / f"{self._config.appendfilename}.manifest"
 
     @property
     def filename(self) -> str:
@@ -75,7 +71,7 @@ class AofDirectory:
         completes the move.
         """
         name = self._config.appendfilename
-        outside, inside = _join(self._config.dir, name), self.path(name)
+        outside, inside = Path(self._config.dir) / name, self.path(name)
         manifest = self.manifest
         was_interrupted = manifest == Manifest().adopting(name) and not self.disk.exists(inside)
         if not self.disk.exists(outside) or not (manifest.is_empty or was_interrupted):
