@@ -84,12 +84,15 @@ def find_open_slots(view: Topology) -> list[OpenSlot]:
 def _disagreements(view: Topology) -> list[str]:
     """Describe each node whose slot map differs from the most common one."""
     views = {node.id: node.slot_owners() for node in view.nodes}
-    common, _ = Counter(views.values()).most_common(1)[0]
+    common, agreeing = Counter(views.values()).most_common(1)[0]
+    if agreeing == len(views):
+        return []
+    expected = _owner_by_slot(common)
     sentences: list[str] = []
     for node in view.nodes:
         if views[node.id] == common:
             continue
-        believed, expected = _owner_by_slot(views[node.id]), _owner_by_slot(common)
+        believed = _owner_by_slot(views[node.id])
         differing = [slot for slot in range(SLOT_COUNT) if believed.get(slot) != expected.get(slot)]
         slot = differing[0] if differing else 0
         sentences.append(
