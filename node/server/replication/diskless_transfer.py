@@ -36,7 +36,7 @@ _ONE_KEY = 1
 def turn_budget(received: int, quiet_ms: int) -> int:
     """Return how many bytes to encode in a turn, given the clients' input in the previous one.
 
-    Clients wait for whatever a turn does, so many small slices are better than a few large ones. But a busy
+    Clients wait while a turn encodes its slice, and small slices keep that wait short. However, a busy
     server has fewer, longer turns. With a fixed size, its snapshot would take very long, while every key that
     changes early costs time and memory. So the budget grows with the input.
 
