@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, cast
 
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.bulk_strings import NEXT_HEADERS, PART, frame
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.replies import (
@@ -32,11 +33,16 @@ from shoal.node.resp.replies import (
     Verbatim,
 )
 
+if IS_COMPILED:
+    from shoal.node.resp.native.writer import encode_common
+
 Encoder = Callable[[Any], bytes]
 
 
 def encode(reply: Reply, resp: int) -> bytes:
     """The bytes of a reply for a client that speaks RESP2 or RESP3 (`resp` is 2 or 3)."""
+    if IS_COMPILED and (data := encode_common(reply, resp)) is not None:
+        return data
     encoders = _RESP3 if resp == 3 else _RESP2
     try:
         return encoders[type(reply)](reply)

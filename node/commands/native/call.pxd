@@ -1,0 +1,67 @@
+# What a compiled handler receives, and the rule that it follows.
+#
+# A handler runs the common case of its command and returns DONE. For anything else, such as an error, a rare
+# option or an expired key, it returns DECLINED *before it changes or counts anything*. The Python handler then
+# runs the command, so each error text and each rare rule exists only once. What a declining handler has
+# written to `reply` and `propagated` is discarded.
+#
+# The caller has checked the arity, the slot of every key and the gates, and knows that nothing listens for
+# keyspace events. A command that adds to `changes` is propagated as it was sent, unless it writes exactly one
+# other command to `propagated`.
+
+cimport cython
+from libc.stdint cimport int64_t
+
+from shoal.node.resp.native.buffer cimport Buffer, Slice
+
+cdef enum Outcome:
+    FAILED = -1  # an exception
+    DECLINED
+    DONE
+
+cdef enum:
+    # The Python handler runs a command that would touch more elements, or reply with more bytes.
+    MAX_ELEMENTS = 4096
+    MAX_REPLY_BYTES = 256 * 1024
+
+
+@cython.final
+cdef class NativeCall:
+    # Set for each command
+    cdef const Slice* argv
+    cdef int argc
+    cdef int slot  # of the first key, argv[1]
+
+    # Set by `begin`. Valid until Python code runs another command or a turn starts.
+    cdef object session  # the Python `Call`, for `rng` and `encoding_limits`
+    cdef object db
+    cdef int resp
+    cdef int64_t now_ms, steady_ms
+    cdef bint is_propagating
+
+    # Results
+    cdef Buffer reply, propagated
+    cdef int64_t changes, hits, misses
+
+    cdef int begin(self, session) except -1
+    cdef int end(self) except -1
+    cdef void prefetch(self, const Slice* keys, const int* slots, int count) noexcept
+
+    # The container at the first key
+    cdef object find(self)
+    cdef object find_for_change(self)
+    cdef int count_read(self) except -1
+    cdef int touch(self) except -1
+    cdef int add(self, value) except -1
+    cdef int remove(self) except -1
+
+
+ctypedef Outcome (*HandlerFunction)(NativeCall call) except FAILED
+
+
+@cython.final
+cdef class Handler:
+    cdef HandlerFunction run
+
+
+cdef Handler handler(HandlerFunction run)

@@ -1,0 +1,1 @@
+"""The compiled keyspace and containers, which keep their contents in native memory."""

@@ -1,0 +1,4 @@
+from shoal.node.resp.native.buffer cimport Slice
+
+
+cdef int slot_of(Slice key) noexcept

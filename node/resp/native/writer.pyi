@@ -1,0 +1,3 @@
+from shoal.node.resp.replies import Reply
+
+def encode_common(reply: Reply, resp: int) -> bytes | None: ...
