@@ -1,18 +1,17 @@
-"""`python -m tests.bench.data_types`: commands of every data type on Shoal and redis-server 7.0.
+"""`python -m tests.bench.data_types`: the cost of commands of every data type.
 
-The method is that of `python -m tests.bench`. Each pop runs after the matching push, so that it always finds
-an element.
+The servers are standalone, because MSET uses keys of different slots.
 """
 
 from __future__ import annotations
 
-import argparse
 import sys
 
-from tests.bench.__main__ import Measured, median_of, print_table, ratio
-from tests.bench.load import Case, Result, run
-from tests.bench.memory import connected
-from tests.bench.servers import REDIS, SHOAL, started
+from tests.bench.comparison import add_load_options, compare, cpu_table, request_count
+from tests.bench.load import Case
+from tests.bench.report import argument_parser, exit_status, parse_options
+from tests.bench.servers import all_started
+from tests.processes.nodes import ask
 
 _RANDOM = ("-r", "1000000")
 ARGUMENTS: dict[str, tuple[str, ...]] = {
@@ -30,60 +29,47 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "MSET_10": (*_RANDOM, "-t", "mset"),
 }
 """The redis-benchmark arguments for each case."""
-LONG_REPLIES = ("LRANGE_100", "LRANGE_600", "ZRANGE_100", "MSET_10")
-"""These cost several times as much as the others, so fewer requests are sent."""
-TARGETS = {1: 2.0, 16: 4.0}
+FILLED_BY = {"RPOP": "LPUSH", "SPOP": "SADD", "ZPOPMIN": "ZADD"}
+"""Each pop runs after the matching push, so that it always finds an element."""
+SHARES = {
+    "LRANGE_100": 0.2,
+    "LRANGE_600": 0.1,
+    "ZRANGE_100": 0.2,
+    "MSET_10": 0.2,
+    "SPOP": 0.7,
+    "ZPOPMIN": 0.7,
+}
+"""Expensive cases send fewer requests. So do pops from sets, because some pushes are duplicates."""
+TARGETS = {1: 1.2, 16: 1.6}
 """The maximum CPU time per request as a multiple of Redis's, by pipeline depth."""
 
 
 def main() -> int:
-    """Print the table; exit status 1 if a target is missed."""
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.bench.data_types", description=__doc__.splitlines()[0]
-    )
-    parser.add_argument("--requests", type=int, default=50_000, help="requests per figure at 1 in flight")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds per result")
-    parser.add_argument(
-        "--only", nargs="*", default=list(ARGUMENTS), choices=list(ARGUMENTS), help="cases to run"
-    )
-    options = parser.parse_args()
-    measured = measure(options.only, options.requests, options.rounds)
-    print_table(measured)
-    missed = [(command, depth) for (command, depth), pair in measured.items() if ratio(pair) > TARGETS[depth]]
-    for command, in_flight in missed:
-        print(f"missed: {command} at {in_flight} in flight, target {TARGETS[in_flight]}x")
-    return 1 if missed else 0
+    parser = argument_parser(__doc__, cases=ARGUMENTS)
+    add_load_options(parser, requests=20_000)
+    options = parse_options(parser)
+    selected = {*options.cases, *map(FILLED_BY.get, options.cases)}
+    table = cpu_table(options.servers)
+    with all_started(options.servers) as servers:
+        for server in servers.values():
+            fill_ranges(server.port)
+        for depth in options.in_flight:
+            cases = [
+                Case(
+                    name, depth, request_count(options.requests * SHARES.get(name, 1), depth), arguments=words
+                )
+                for name, words in ARGUMENTS.items()
+                if name in selected
+            ]
+            for row in compare(servers, cases, options.rounds):
+                table.add(row.label, row.medians("cpu_us"), at_most=TARGETS[depth])
+    return exit_status(table)
 
 
-def measure(commands: list[str], requests: int, rounds: int) -> Measured:
-    """The median results of Shoal and Redis for each command and pipeline depth."""
-    measured: Measured = {}
-    with started(SHOAL) as ours, started(REDIS) as theirs:
-        for port, _ in (ours, theirs):
-            _fill(port)
-        for in_flight in TARGETS:
-            taken: dict[str, list[tuple[Result, Result]]] = {command: [] for command in commands}
-            for _ in range(rounds):
-                for command in commands:
-                    times = (4 if in_flight > 1 else 1) / (5 if command in LONG_REPLIES else 1)
-                    case = Case(command, in_flight, int(requests * times), arguments=ARGUMENTS[command])
-                    taken[command].append((run(case, *ours), run(case, *theirs)))
-            for command, pairs in taken.items():
-                mine, real = zip(*pairs, strict=True)
-                measured[command, in_flight] = median_of(mine), median_of(real)
-    return measured
-
-
-def _fill(port: int) -> None:
+def fill_ranges(port: int) -> None:
     """Create a list and a sorted set of 1,000 elements for the range commands."""
-    members = " ".join(str(number) for number in range(1000))
-    scored = " ".join(f"{number} member:{number:04}" for number in range(1000))
-    with connected(port) as connection:
-        connection.sendall(f"RPUSH long {members}\r\nZADD scores {scored}\r\n".encode())
-        answers = b""
-        while answers.count(b"\r\n") < 2:
-            answers += connection.recv(100)
-    assert answers == b":1000\r\n:1000\r\n", answers
+    ask(port, "RPUSH", "long", *range(1000))
+    ask(port, "ZADD", "scores", *(word for score in range(1000) for word in (score, f"member:{score:04}")))
 
 
 if __name__ == "__main__":

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import argparse
 
-from tests.bench.memory import connected, send_all
-from tests.bench.servers import SHOAL, started
+from tests.bench.servers import SHOAL, connected, send_all, started
 from tests.processes.nodes import ask
 
 WRITES = {
@@ -18,9 +17,9 @@ WRITES = {
     "hash": "HSET key field:# value",
     "set": "SADD key member:#",
     "sorted set": "ZADD key # member:#",
-    "stream": "EVAL redis.call('XADD',KEYS[1],'*','field','value')return(1) 1 key",
+    "stream": "XADD key * field value",
 }
-"""A command with a one-line reply that adds element number `#`."""
+"""A command that adds element number `#`."""
 SLOW_LOG = ("--slowlog-log-slower-than", "100", "--slowlog-max-len", "1000000")
 
 

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import re
 import subprocess
+import time
+from contextlib import suppress
 from dataclasses import dataclass
+
+import psutil
 
 from tests.peers import REDIS7_BENCHMARK
 
 _PERCENTILE = re.compile(r"^\s*([0-9.]+)% <= ([0-9.]+) milliseconds \(cumulative", re.MULTILINE)
-_THROUGHPUT = re.compile(r"throughput summary: ([0-9.]+) requests per second")
-_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+_THROUGHPUT = re.compile(r"throughput summary: ([0-9.]+|inf) requests per second")
+TIMEOUT_SECONDS = 1800
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +27,12 @@ class Case:
     clients: int = 50
     arguments: tuple[str, ...] = ()
     """Options or a literal command for redis-benchmark, used instead of `-t COMMAND`."""
+
+    def command_line(self, port: int) -> list[str]:
+        return [
+            str(REDIS7_BENCHMARK), "-p", str(port), "-c", str(self.clients), "-n", str(self.requests),
+            "-P", str(self.in_flight), *(self.arguments or ("-t", self.command.lower())),
+        ]  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,23 +47,29 @@ class Result:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Processor time of a process so far, user and system."""
-    with open(f"/proc/{pid}/stat", encoding="ascii") as file:
-        fields = file.read().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS_PER_SECOND
+    """The CPU time that a process, its threads and its children have used so far.
+
+    Linux counts nanoseconds for running processes, but only hundredths of a second for ended children.
+    """
+    process = psutil.Process(pid)
+    times = process.cpu_times()
+    clock_id = ~pid << 3 | 2  # what clock_getcpuclockid() returns; Python has no wrapper for it
+    total = time.clock_gettime(clock_id) + times.children_user + times.children_system
+    for child in process.children():
+        with suppress(OSError, psutil.NoSuchProcess):
+            total += cpu_seconds(child.pid)
+    return total
 
 
 def run(case: Case, port: int, pid: int) -> Result:
-    command = [
-        str(REDIS7_BENCHMARK), "-p", str(port), "-c", str(case.clients), "-n", str(case.requests),
-        "-P", str(case.in_flight), *(case.arguments or ("-t", case.command.lower())),
-    ]  # fmt: skip
+    """Send the requests. Raises RuntimeError after an error reply, which makes redis-benchmark exit."""
     before = cpu_seconds(pid)
-    output = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300).stdout
+    done = subprocess.run(case.command_line(port), capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     used = cpu_seconds(pid) - before
+    output = done.stdout
     throughput = _THROUGHPUT.search(output)
-    if throughput is None:
-        raise RuntimeError(f"redis-benchmark reported no throughput:\n{output[-2000:]}")
+    if done.returncode or throughput is None:
+        raise RuntimeError(f"redis-benchmark failed in {case.command}: {done.stderr or output[-2000:]}")
     points = [(float(percent), float(ms)) for percent, ms in _PERCENTILE.findall(output)]
     return Result(
         throughput=float(throughput.group(1)),
@@ -67,4 +82,4 @@ def run(case: Case, port: int, pid: int) -> Result:
 
 def _percentile(points: list[tuple[float, float]], percent: float) -> float:
     """The latency within which `percent` of the requests were answered."""
-    return next(ms for reached, ms in points if reached >= percent)
+    return min(ms for reached, ms in points if reached >= percent)

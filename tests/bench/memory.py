@@ -1,121 +1,103 @@
-"""`python -m tests.bench.memory`: the memory for a million elements in Shoal and redis-server 7.0.
+"""`python -m tests.bench.memory`: the memory for a million elements of each data type.
 
-The result is the growth of `used_memory` in INFO. Resident memory is shown as a cross-check.
+The targets apply to the growth of `used_memory`. Resident memory is shown as a cross-check. The servers are
+standalone, because Redis 7.0 needs more memory per key in cluster mode.
 """
 
 from __future__ import annotations
 
-import argparse
-import socket
 import sys
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
-from shoal.node.resp.writer import encode_command
-from tests.bench.servers import REDIS, SHOAL, started
+import psutil
 
-TARGET = 2.5
-"""The maximum `used_memory` for the same data, as a multiple of Redis's."""
-BATCH = 1000
+from tests.bench.report import Table, argument_parser, exit_status, parse_options
+from tests.bench.servers import PROGRAMS, Server, connected, info, send_all, started
 
-Command = list[bytes]
-
-
-def main() -> int:
-    """Print the table; exit status 1 if the target is missed."""
-    parser = argparse.ArgumentParser(prog="python -m tests.bench.memory")
-    parser.add_argument("--scale", type=float, default=1.0, help="fraction of the full dataset size")
-    scale = parser.parse_args().scale
-    missed = False
-    columns = ("data", "Shoal used MB", "Redis used MB", "ratio", "Shoal resident MB", "Redis resident MB")
-    print(f"| {' | '.join(columns)} |")
-    print(f"|{'---|' * len(columns)}")
-    for name, (commands, count) in DATA.items():
-        ours, our_resident = _growth(SHOAL, commands(int(count * scale)))
-        theirs, their_resident = _growth(REDIS, commands(int(count * scale)))
-        ratio = ours / theirs
-        missed = missed or (ratio > TARGET and commands is not unshared_hashes)
-        used, resident = f"{ours:.1f} | {theirs:.1f}", f"{our_resident:.1f} | {their_resident:.1f}"
-        print(f"| {name} | {used} | {ratio:.2f} | {resident} |", flush=True)
-    if missed:
-        print(f"missed: target {TARGET}x")
-    return int(missed)
+MILLION = 1_000_000
+ELEMENTS_PER_COMMAND = 10
 
 
-def strings(count: int) -> Iterator[Command]:
-    """Keys of 14 bytes with values of 10."""
-    return ([b"SET", b"string:%07d" % n, b"value:%04d" % (n % 10000)] for n in range(count))
+@dataclass(frozen=True)
+class Dataset:
+    title: str
+    command: bytes
+    element: Callable[[int], tuple[bytes, ...]]
+    """The arguments that add the element with this number."""
+    elements_per_key: int
+    target: float = 1.2
+    """The maximum memory, as a multiple of Redis's."""
+
+    def commands(self, elements: int) -> Iterator[tuple[bytes, ...]]:
+        step = min(self.elements_per_key, ELEMENTS_PER_COMMAND)
+        for first in range(0, elements, step):
+            words = (word for number in range(first, first + step) for word in self.element(number))
+            yield self.command, b"key:%010d" % (first // self.elements_per_key), *words
 
 
-def hashes(count: int) -> Iterator[Command]:
-    """Hashes of ten fields."""
-    fields = [word for n in range(10) for word in (b"field:%d" % n, b"value:%04d" % n)]
-    return ([b"HSET", b"hash:%06d" % n, *fields] for n in range(count))
+def string(number: int) -> tuple[bytes, ...]:
+    return (b"value:%010d" % number,)
 
 
-def unshared_hashes(count: int) -> Iterator[Command]:
-    """Hashes of ten fields whose names no other hash has. The target does not apply to them."""
-    for number in range(count):
-        fields = (word for n in range(10) for word in (b"f%06d:%d" % (number, n), b"value:%04d" % n))
-        yield [b"HSET", b"hash:%06d" % number, *fields]
+def field(number: int) -> tuple[bytes, ...]:
+    return b"field:%07d" % number, b"value:%07d" % number
 
 
-def long_list(count: int) -> Iterator[Command]:
-    """One list, a thousand elements at a time."""
-    for start in range(0, count, BATCH):
-        yield [b"RPUSH", b"list", *(b"element:%07d" % n for n in range(start, min(start + BATCH, count)))]
+def common_field(number: int) -> tuple[bytes, ...]:
+    return b"field:%d" % (number % 10), b"value:%07d" % number
 
 
-def sorted_set(count: int) -> Iterator[Command]:
-    """One sorted set, a thousand members at a time."""
-    for start in range(0, count, BATCH):
-        members = range(start, min(start + BATCH, count))
-        yield [b"ZADD", b"sorted", *(word for n in members for word in (b"%d" % n, b"member:%07d" % n))]
+def member(number: int) -> tuple[bytes, ...]:
+    return (b"member:%07d" % number,)
 
 
-DATA = {
-    "1,000,000 strings": (strings, 1_000_000),
-    "100,000 hashes of 10 fields": (hashes, 100_000),
-    "100,000 hashes of 10 unshared fields": (unshared_hashes, 100_000),
-    "sorted set of 1,000,000": (sorted_set, 1_000_000),
-    "list of 1,000,000": (long_list, 1_000_000),
+def scored_member(number: int) -> tuple[bytes, ...]:
+    return b"%d" % number, *member(number)
+
+
+DATASETS = {
+    "strings": Dataset("A million keys of 14 bytes with values of 16", b"SET", string, 1, target=1),
+    "hash": Dataset("A hash of a million fields", b"HSET", field, MILLION),
+    "hashes": Dataset("100,000 hashes with the same ten fields", b"HSET", common_field, 10),
+    "distinct_hashes": Dataset("100,000 hashes, each with its own ten fields", b"HSET", field, 10),
+    "set": Dataset("A set of a million", b"SADD", member, MILLION),
+    "sets": Dataset("100,000 sets of ten", b"SADD", member, 10),
+    "list": Dataset("A list of a million", b"RPUSH", member, MILLION),
+    "lists": Dataset("100,000 lists of ten", b"RPUSH", member, 10),
+    "sorted_set": Dataset("A sorted set of a million", b"ZADD", scored_member, MILLION),
+    "sorted_sets": Dataset("100,000 sorted sets of ten", b"ZADD", scored_member, 10),
 }
 
 
-def _growth(server: tuple[str, ...], commands: Iterable[Command]) -> tuple[float, float]:
-    """The growth of used and resident memory after these commands, in megabytes."""
-    with started(server) as (port, _), connected(port) as connection:
-        before = _memory(connection)
-        send_all(connection, commands)
-        after = _memory(connection)
-    return (after[0] - before[0]) / 1e6, (after[1] - before[1]) / 1e6
+def main() -> int:
+    parser = argument_parser(__doc__, cases=DATASETS)
+    parser.add_argument("--scale", type=float, default=1.0, help="fraction of the full dataset size")
+    options = parse_options(parser)
+    elements = int(MILLION * options.scale)
+    used_table, resident_rows = Table("Bytes per element", options.servers, ".1f"), {}
+    for case in options.cases:
+        dataset, used, resident = DATASETS[case], {}, {}
+        commands = list(dataset.commands(elements))
+        for name in options.servers:
+            with started(PROGRAMS[name].command) as server:
+                used_before, resident_before = memory(server)
+                with connected(server.port) as connection:
+                    send_all(connection, commands)
+                used_after, resident_after = memory(server)
+            used[name] = (used_after - used_before) / elements
+            resident[name] = (resident_after - resident_before) / elements
+        used_table.add(dataset.title, used, at_most=dataset.target)
+        resident_rows[dataset.title] = resident
+    resident_table = Table("Resident bytes per element", options.servers, ".1f")
+    for title, resident in resident_rows.items():
+        resident_table.add(title, resident)
+    return exit_status(used_table)
 
 
-def connected(port: int) -> socket.socket:
-    return socket.create_connection(("127.0.0.1", port), timeout=60)
-
-
-def send_all(connection: socket.socket, commands: Iterable[Command]) -> None:
-    """Pipeline commands that have one-line replies, and read the replies."""
-    rest = iter(commands)
-    while batch := list(islice(rest, BATCH)):
-        connection.sendall(b"".join(map(encode_command, batch)))
-        answers = 0
-        while answers < len(batch):
-            data = connection.recv(1 << 16)
-            if not data or b"-" in data:
-                raise RuntimeError(f"the server refused a command: {data[:200]!r}")
-            answers += data.count(b"\r\n")
-
-
-def _memory(connection: socket.socket) -> tuple[int, int]:
-    """`used_memory` and `used_memory_rss`."""
-    connection.sendall(b"INFO memory\r\n")
-    text = b""
-    while not text.endswith(b"\r\n\r\n") and b"mem_allocator" not in text:
-        text += connection.recv(1 << 16)
-    fields = dict(line.split(b":", 1) for line in text.split(b"\r\n") if b":" in line)
-    return int(fields[b"used_memory"]), int(fields[b"used_memory_rss"])
+def memory(server: Server) -> tuple[int, int]:
+    """Used and resident bytes. Redis updates its own figure for the latter only in a tick."""
+    return int(info(server.port, "memory")["used_memory"]), psutil.Process(server.pid).memory_info().rss
 
 
 if __name__ == "__main__":

@@ -1,17 +1,15 @@
-"""`python -m tests.bench.scripts`: the cost of a script that calls GET and SET, and of the plain commands.
-
-Shoal and redis-server alternate. The target applies to the CPU time per EVALSHA.
-"""
+"""`python -m tests.bench.scripts`: the cost of a script that calls GET and SET."""
 
 from __future__ import annotations
 
-import argparse
 import sys
 from hashlib import sha1
-from statistics import median
 
-from tests.bench.load import Case, run
-from tests.bench.servers import REDIS, SHOAL, started
+from tests.bench.comparison import add_load_options, compare, cpu_table, request_count
+from tests.bench.load import Case
+from tests.bench.report import argument_parser, exit_status, parse_options
+from tests.bench.servers import all_started
+from tests.processes.nodes import ask
 
 SCRIPT = """
 local old = redis.call('GET', KEYS[1])
@@ -28,45 +26,28 @@ return old
 """
 """The same calls in a loop. A script that may run long must be suspendable, which costs extra."""
 
-TARGET = 4.0
-"""The maximum CPU time per EVALSHA without pipelining, as a multiple of Redis's."""
-
-CHECKED = ("EVALSHA", "EVALSHA of a loop")
+CASES = {"EVALSHA": SCRIPT, "EVALSHA_LOOP": LOOPING_SCRIPT}
+TARGET = 2.0
+"""The maximum CPU time per request, as a multiple of Redis's."""
 
 
 def main() -> int:
-    """Print the table; exit status 1 if the target is missed."""
-    parser = argparse.ArgumentParser(prog="python -m tests.bench.scripts")
-    parser.add_argument("--requests", type=int, default=50_000, help="requests per figure")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds per result")
-    options = parser.parse_args()
-    digest, looping_digest = (sha1(script.encode()).hexdigest() for script in (SCRIPT, LOOPING_SCRIPT))
-    loads = {
-        "EVAL": ("EVAL", SCRIPT, "1", "key", "value"),
-        "EVAL of a loop": ("EVAL", LOOPING_SCRIPT, "1", "key", "value"),
-        "EVALSHA": ("EVALSHA", digest, "1", "key", "value"),
-        "EVALSHA of a loop": ("EVALSHA", looping_digest, "1", "key", "value"),
-        "GET": ("GET", "key"),
-        "SET": ("SET", "key", "value"),
-    }
-    ratios = {}
-    print("| command | in flight | Shoal CPU µs | Redis CPU µs | ratio |\n|---|---|---|---|---|")
-    with started(SHOAL) as ours, started(REDIS) as theirs:
-        for command, arguments in loads.items():
-            for in_flight in (1, 16):
-                case = Case(command, in_flight, options.requests, arguments=arguments)
-                taken = [(run(case, *ours), run(case, *theirs)) for _ in range(options.rounds)]
-                mine, real = (
-                    median(result.cpu_us for result in results) for results in zip(*taken, strict=True)
-                )
-                ratios[command, in_flight] = mine / real
-                print(
-                    f"| {command} | {in_flight} | {mine:.2f} | {real:.2f} | {mine / real:.2f} |", flush=True
-                )
-    missed = [command for command in CHECKED if ratios[command, 1] > TARGET]
-    for command in missed:
-        print(f"missed: {command} at 1 in flight, target {TARGET}x")
-    return int(bool(missed))
+    parser = argument_parser(__doc__, cases=CASES)
+    add_load_options(parser, requests=15_000)
+    options = parse_options(parser)
+    table = cpu_table(options.servers)
+    with all_started(options.servers) as servers:
+        for name in options.cases:
+            for server in servers.values():
+                ask(server.port, "SCRIPT", "LOAD", CASES[name])
+            arguments = ("EVALSHA", sha1(CASES[name].encode()).hexdigest(), "1", "key", "value")
+            cases = [
+                Case(name, depth, request_count(options.requests, depth), arguments=arguments)
+                for depth in options.in_flight
+            ]
+            for row in compare(servers, cases, options.rounds):
+                table.add(row.label, row.medians("cpu_us"), at_most=TARGET)
+    return exit_status(table)
 
 
 if __name__ == "__main__":

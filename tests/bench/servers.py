@@ -1,4 +1,4 @@
-"""Starts and stops the standalone servers that the benchmarks compare."""
+"""Starts, fills and stops the servers that the benchmarks compare."""
 
 from __future__ import annotations
 
@@ -7,30 +7,56 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from itertools import islice
+from typing import NamedTuple
 
-from tests.peers import REDIS7_SERVER
-from tests.ports import free_port
+import hiredis
+
+from tests.patience import DEADLINE_SECONDS
+from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER
+from tests.ports import HOST, free_port
+from tests.processes.nodes import ask, wait_until
+
+
+class Program(NamedTuple):
+    title: str
+    command: tuple[str, ...]
+
+
+class Server(NamedTuple):
+    port: int
+    pid: int
+
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
 REDIS = (str(REDIS7_SERVER),)
-READY_WITHIN_SECONDS = 20
+PROGRAMS = {
+    "shoal": Program("Shoal", SHOAL),
+    "pure": Program("Shoal, pure Python", ("env", "SHOAL_PURE=1", *SHOAL)),
+    "redis7": Program("Redis 7.0", REDIS),
+    "redis82": Program("Redis 8.2", (str(REDIS82_SERVER),)),
+    "valkey9": Program("Valkey 9.1", (str(VALKEY9_SERVER),)),
+}
+CLUSTER_MODE = ("--cluster-enabled", "yes")
+NO_SYNC_DELAY = ("--repl-diskless-sync-delay", "0")
+VALUE = "0123456789abcdef"
+RANDOM_KEY = "key:__rand_int__"
+"""redis-benchmark replaces the placeholder with a number of twelve digits."""
+BATCH = 1000
 
 
 @contextmanager
-def started(command: tuple[str, ...], *options: str) -> Iterator[tuple[int, int]]:
-    """Run a server on a free port. Yields (port, pid)."""
+def started(command: Sequence[str], *options: str, save: bool = False) -> Iterator[Server]:
+    """Run a server on a free port. With `save`, it keeps the default rules for automatic snapshots."""
     port = free_port()
     with tempfile.TemporaryDirectory() as folder:
-        process = subprocess.Popen(
-            [*command, "--port", str(port), "--dir", folder, "--save", "", *options],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
+        arguments = ["--port", str(port), "--dir", folder, *(() if save else ("--save", "")), *options]
+        process = subprocess.Popen([*command, *arguments], stdout=subprocess.DEVNULL)
         try:
             _wait_until_ready(port, process)
-            yield port, process.pid
+            yield Server(port, process.pid)
         finally:
             process.terminate()
             try:
@@ -41,13 +67,68 @@ def started(command: tuple[str, ...], *options: str) -> Iterator[tuple[int, int]
 
 
 def _wait_until_ready(port: int, process: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + READY_WITHIN_SECONDS
+    deadline = time.monotonic() + DEADLINE_SECONDS
     while time.monotonic() < deadline and process.poll() is None:
         try:
-            with socket.create_connection(("127.0.0.1", port), timeout=1) as connection:
-                connection.sendall(b"PING\r\n")
-                if connection.recv(16).startswith(b"+PONG"):
-                    return
-        except OSError:
-            time.sleep(0.02)
+            ask(port, "PING")
+        except (OSError, hiredis.ReplyError):
+            time.sleep(0.002)
+        else:
+            return
     raise RuntimeError(f"the server on port {port} did not become ready")
+
+
+@contextmanager
+def all_started(names: Iterable[str], *options: str, save: bool = False) -> Iterator[dict[str, Server]]:
+    """Run one server for each of these PROGRAMS."""
+    with ExitStack() as stack:
+        yield {
+            name: stack.enter_context(started(PROGRAMS[name].command, *options, save=save)) for name in names
+        }
+
+
+@contextmanager
+def clusters(names: Iterable[str], *options: str, save: bool = False) -> Iterator[dict[str, Server]]:
+    """Like `all_started`, but each server is a cluster node that owns all slots."""
+    with all_started(names, *CLUSTER_MODE, *options, save=save) as servers:
+        ports = [server.port for server in servers.values()]
+        for port in ports:
+            ask(port, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        wait_until(
+            lambda: all("cluster_state:ok" in ask(port, "CLUSTER", "INFO") for port in ports), "healthy"
+        )
+        yield servers
+
+
+def info(port: int, *sections: str) -> dict[str, str]:
+    return dict(line.split(":", 1) for line in ask(port, "INFO", *sections).splitlines() if ":" in line)
+
+
+def longest_turn_ms(port: int) -> float:
+    """A Shoal node's longest turn since CONFIG RESETSTAT."""
+    return int(info(port, "stats")["eventloop_duration_max"]) / 1000
+
+
+def connected(port: int) -> socket.socket:
+    return socket.create_connection((HOST, port), timeout=DEADLINE_SECONDS)
+
+
+def send_all(connection: socket.socket, commands: Iterable[Sequence[bytes]]) -> None:
+    """Pipeline the commands and read their replies. Raises the first error reply."""
+    rest, reader = iter(commands), hiredis.Reader()
+    while batch := list(islice(rest, BATCH)):
+        connection.sendall(b"".join(hiredis.pack_command(tuple(command)) for command in batch))
+        for _ in batch:
+            while (reply := reader.gets()) is False:
+                if not (data := connection.recv(1 << 16)):
+                    raise ConnectionResetError("the server closed the connection")
+                reader.feed(data)
+            if isinstance(reply, hiredis.ReplyError):
+                raise reply
+
+
+def fill(port: int, numbers: range, value: str = VALUE) -> None:
+    """Create the keys that RANDOM_KEY stands for."""
+    data = value.encode()
+    with connected(port) as connection:
+        send_all(connection, ((b"SET", b"key:%012d" % number, data) for number in numbers))

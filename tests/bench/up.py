@@ -12,7 +12,7 @@ from statistics import median
 
 from tests.processes.local_cluster import local_cluster
 
-TARGET_SECONDS = 3.0
+TARGET_SECONDS = 1.2
 
 
 def main() -> int:

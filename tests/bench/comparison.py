@@ -1,0 +1,67 @@
+"""Runs the same cases on several servers.
+
+Each figure is the median of several rounds. The servers alternate, so that other load on the machine affects
+them all. Most targets use CPU time per request, which is less sensitive to such load than latency.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from statistics import median
+
+from tests.bench.load import Case, Result, run
+from tests.bench.report import Table
+from tests.bench.servers import Server
+
+IN_FLIGHT = (1, 16)
+
+
+@dataclass(frozen=True)
+class Row:
+    case: Case
+    results: dict[str, list[Result]]
+
+    @property
+    def label(self) -> str:
+        return f"{self.case.command}, {self.case.in_flight} in flight"
+
+    def medians(self, field: str) -> dict[str, float]:
+        """The median of this field of `Result`, by server."""
+        return {name: median(getattr(one, field) for one in rounds) for name, rounds in self.results.items()}
+
+
+def add_load_options(parser: ArgumentParser, requests: int) -> None:
+    parser.add_argument("--requests", type=int, default=requests, help="per round, with 1 in flight")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--in-flight", type=int, nargs="+", choices=IN_FLIGHT, default=IN_FLIGHT)
+
+
+def request_count(without_pipelining: float, in_flight: int) -> int:
+    """Pipelined requests are cheaper, so a round has more of them."""
+    return int(without_pipelining * (6 if in_flight > 1 else 1))
+
+
+def compare(servers: Mapping[str, Server], cases: Sequence[Case], rounds: int) -> list[Row]:
+    """Run the cases in order in every round."""
+    rows = [Row(case, {name: [] for name in servers}) for case in cases]
+    order = list(servers)
+    setup_us = {name: connection_cost_us(server) for name, server in servers.items()}
+    for _ in range(rounds):
+        for row in rows:
+            for name in order:
+                result = run(row.case, *servers[name])
+                cpu_us = result.cpu_us - setup_us[name] / row.case.requests
+                row.results[name].append(replace(result, cpu_us=cpu_us))
+        order.append(order.pop(0))
+    return rows
+
+
+def connection_cost_us(server: Server) -> float:
+    """The CPU time for opening and closing the connections of a run. It would distort a short round."""
+    return min(run(Case("PING", 1, 1, arguments=("PING",)), *server).cpu_us for _ in range(3))
+
+
+def cpu_table(servers: Sequence[str]) -> Table:
+    return Table("CPU µs per request", servers)
