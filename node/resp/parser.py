@@ -7,6 +7,8 @@
 3. `IncrementalParser` handles everything else. It checks each header as it arrives, understands inline
    commands and produces Redis's error texts. It stays in use until the incomplete command ends.
 
+The compiled implementation replaces the first two with `native/parser.pyx`.
+
 hiredis is too lenient on its own. It accepts integers, nulls, nested arrays and RESP3 types in a command,
 waits forever after an absurd header, and drops its input at an inline command. So a command from hiredis
 counts only if it consists of byte strings and lies entirely within the read. If the read may contain other
@@ -26,6 +28,7 @@ import re
 
 import hiredis
 
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp import limits
 from shoal.node.resp.bulk_strings import frame
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
@@ -117,15 +120,11 @@ class CommandParser:
         While `restricted`, returns at most one, because it may lift the restriction for the next. If
         `has_more` is set, feed b"" to continue. Nothing is returned after an error.
         """
-        if self.at_boundary and len(data) <= SHORT_READ_BYTES:
-            command = parse_short(data)
-            if command is not None:
-                return [command]
         commands: list[Arguments] = []
         if not self.at_boundary and self.error is None:
             data = self._feed_incrementally(data, commands, only_one=True)
         if self.at_boundary and data and data[0] == _ARRAY and len(data) <= self._incremental.max_bulk_bytes:
-            parsed, data = _fast_parser.parse(data)
+            parsed, data = parse_leading(data)
             commands += parsed
             if not data:
                 return commands
@@ -173,6 +172,8 @@ class FastParser:
         A read of a long pipeline can end anywhere. The truncated command is set aside first, so the rest
         usually ends at a boundary and need not be encoded again.
         """
+        if len(data) <= SHORT_READ_BYTES and (command := parse_short(data)) is not None:
+            return [command], b""
         if _find_odd_header(data):
             return _parse_lines(data)
         commands: list[Arguments] = []
@@ -203,58 +204,21 @@ class FastParser:
         return is_done
 
 
-_fast_parser = FastParser()
+if IS_COMPILED:
+    from shoal.node.resp.native.parser import parse_leading
+else:
+    parse_leading = FastParser().parse
 
 
 def parse_short(data: bytes) -> Arguments | None:
     """Parse a read that is exactly one command, or return None.
 
-    Every length is verified, so an argument that contains CRLF safely gives None. The common cases of two to
-    five arguments are unrolled because this is the hot path.
+    Every length is verified, so an argument that contains CRLF safely gives None.
     """
     parts = data.split(b"\r\n")
-    headers = _BULK_HEADERS
-    if len(parts) == 6:
-        mark, size, name, size_1, first, end = parts
-        if mark == b"*2" and not end and size == headers[len(name)] and size_1 == headers[len(first)]:
-            return [name, first]
-    elif len(parts) == 8:
-        mark, size, name, size_1, first, size_2, second, end = parts
-        if (
-            mark == b"*3"
-            and not end
-            and size == headers[len(name)]
-            and size_1 == headers[len(first)]
-            and size_2 == headers[len(second)]
-        ):
-            return [name, first, second]
-    elif len(parts) == 10:
-        mark, size, name, size_1, first, size_2, second, size_3, third, end = parts
-        if (
-            mark == b"*4"
-            and not end
-            and size == headers[len(name)]
-            and size_1 == headers[len(first)]
-            and size_2 == headers[len(second)]
-            and size_3 == headers[len(third)]
-        ):
-            return [name, first, second, third]
-    elif len(parts) == 12:
-        mark, size, name, size_1, first, size_2, second, size_3, third, size_4, fourth, end = parts
-        if (
-            mark == b"*5"
-            and not end
-            and size == headers[len(name)]
-            and size_1 == headers[len(first)]
-            and size_2 == headers[len(second)]
-            and size_3 == headers[len(third)]
-            and size_4 == headers[len(fourth)]
-        ):
-            return [name, first, second, third, fourth]
-    else:
-        args = parts[2::2]
-        if args and parts[0] == _ARRAY_HEADERS[len(args)] and not parts[-1]:
-            return args if parts[1:-1:2] == [headers[len(arg)] for arg in args] else None
+    args = parts[2::2]
+    if args and parts[0] == _ARRAY_HEADERS[len(args)] and not parts[-1]:
+        return args if parts[1:-1:2] == [_BULK_HEADERS[len(arg)] for arg in args] else None
     return None
 
 

@@ -52,36 +52,26 @@ def encode(reply: Reply, resp: int) -> bytes:
 
 
 def encode_command(words: Sequence[bytes]) -> bytes:
-    """Encode a command as an array of bulk strings, for replicas, the AOF and other nodes.
-
-    Three arguments are the most common case among propagated writes and have a fast path.
-    """
-    if len(words) == 3:
-        name, first, second = words
-        shape = b"*3\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n"
-        return shape % (len(name), name, len(first), first, len(second), second)
-    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])
+    """Encode a command as an array of bulk strings, for replicas, the AOF and other nodes."""
+    return encode_commands((words,))
 
 
 def encode_commands(commands: Iterable[Sequence[bytes]]) -> bytes:
-    """Encode consecutive commands. Faster than calling `encode_command` for each."""
+    """Encode consecutive commands."""
     parts: list[bytes] = []
     for words in commands:
-        if len(words) == 3 and len(words[0]) < _SHORT > len(words[1]) and len(words[2]) < _SHORT:
-            name, first, second = words
-            opening, following = _OPENINGS_OF_THREE[len(name)], NEXT_HEADERS[len(first)]
-            parts += (opening, name, following, first, NEXT_HEADERS[len(second)], second, b"\r\n")
-        elif len(words) == 2 and len(words[0]) < _SHORT > len(words[1]):
-            name, first = words
-            parts += (_OPENINGS_OF_TWO[len(name)], name, NEXT_HEADERS[len(first)], first, b"\r\n")
-        else:
-            parts.append(encode_command(words))
+        if IS_COMPILED and (data := encode_common(words, 2)) is not None:
+            parts.append(data)
+            continue
+        parts.append(b"*%d" % len(words))
+        for word in words:
+            size = len(word)
+            parts += (NEXT_HEADERS[size] if size < _SHORT else b"\r\n$%d\r\n" % size, word)
+        parts.append(b"\r\n")
     return b"".join(parts)
 
 
 _SHORT = 512
-_OPENINGS_OF_TWO = tuple(b"*2\r\n$%d\r\n" % size for size in range(_SHORT))
-_OPENINGS_OF_THREE = tuple(b"*3\r\n$%d\r\n" % size for size in range(_SHORT))
 BULK_HEADERS = tuple(b"$%d\r\n" % size for size in range(_SHORT))
 _ARRAY_HEADERS = tuple(b"*%d\r\n" % size for size in range(_SHORT))
 _FEW = 8
@@ -154,14 +144,6 @@ def _array2(reply: Sequence[Reply]) -> bytes:
     return (_ARRAY_HEADERS[size] if size < _SHORT else b"*%d\r\n" % size) + _items(reply, _RESP2)
 
 
-def _tuple2(reply: tuple[Reply, ...]) -> bytes:
-    """Has a fast path for the most common tuple: a member and its score, from ZPOPMIN."""
-    if len(reply) == 2 and type(member := reply[0]) is bytes and type(score := reply[1]) is float:
-        text = format_float(score)
-        return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(member), member, len(text), text)
-    return _array2(reply)
-
-
 def _pair_list2(reply: PairList) -> bytes:
     """Formats the scores first, so that `frame` can encode everything in bulk."""
     keys, values = reply.keys, reply.values
@@ -202,7 +184,7 @@ _RESP2: dict[type, Encoder] = {
     BulkStrings: _bulk_strings,
     BulkPairs: _bulk_strings,
     FramedBulkStrings: _framed_bulk_strings,
-    tuple: _tuple2,
+    tuple: _array2,
     dict: _map2,
     CommandError: _error,
     NullArray: lambda reply: b"*-1\r\n",

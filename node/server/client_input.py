@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from shoal.node.resp.parser import Arguments, QueryBufferExceeded, parse_short
+from shoal.node.resp.parser import Arguments, QueryBufferExceeded
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
@@ -63,12 +63,10 @@ class ClientInput:
         """Parse the input of several clients, then run their commands as one batch.
 
         With `maxmemory-clients`, clients run one by one, so that one that uses too much is closed at once.
-        The most common read, one short command, bypasses `feed` because this is the hot path.
         """
         statistics, steady_ms = self._context.statistics, self._context.keyspace.steady_ms
         credit = self._client_limits.credit_bytes
         is_limited, reads, input_bytes = bool(self._client_eviction.limit), 0, 0
-        large_bytes, short_bytes = self._command_logs.request_bytes, self._command_logs.short_read_bytes
         batch: list[tuple[Session, Sequence[Arguments]]] = []
         for session, data in received:
             if session.closing:
@@ -87,24 +85,16 @@ class ClientInput:
                 self._eviction.kept_bytes += size
                 continue
             parser = session.parser
-            if size <= short_bytes and parser.at_boundary and (command := parse_short(data)) is not None:
-                commands: Sequence[Arguments] = (command,)
-            else:
-                length = size if parser.at_boundary else size + parser.buffered
-                commands = parser.feed(data)
-                if length >= large_bytes:
-                    self._command_logs.record_requests(session, commands)
-                if not parser.at_boundary:
-                    self._eviction.kept_bytes += size
-                if (
-                    len(commands) > COMMANDS_PER_CLIENT_PER_TURN
-                    or parser.has_more
-                    or parser.error is not None
-                ):
-                    session.pending.extend(commands)
-                    self.run_pending(session)
-                    continue
-            if commands:
+            length = size if parser.at_boundary else size + parser.buffered
+            commands = parser.feed(data)
+            if length >= self._command_logs.request_bytes:
+                self._command_logs.record_requests(session, commands)
+            if not parser.at_boundary:
+                self._eviction.kept_bytes += size
+            if len(commands) > COMMANDS_PER_CLIENT_PER_TURN or parser.has_more or parser.error is not None:
+                session.pending.extend(commands)
+                self.run_pending(session)
+            elif commands:
                 batch.append((session, commands))
                 if is_limited:
                     self._run(batch)
@@ -112,6 +102,18 @@ class ClientInput:
         statistics.reads += reads
         statistics.input_bytes += input_bytes
         self._run(batch)
+
+    def unchecked_sizes(self) -> tuple[int, int]:
+        """The most output and the largest read for which no limit or log needs to see a client's commands."""
+        read_bytes = min(self._command_logs.request_bytes - 1, PARSE_BYTES)
+        return self._client_limits.credit_bytes, 0 if self._client_eviction.limit else read_bytes
+
+    def postpone(self, session: Session, rest: bytes) -> None:
+        """Keep the rest of a read, because compiled handlers have used up the client's share of the turn."""
+        session.read_ahead += rest
+        self._eviction.kept_bytes += len(rest)
+        self._client_limits.check_output(session)
+        self._after_share(session)
 
     def _run(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> None:
         for session in self._dispatcher.execute_all(batch):

@@ -49,6 +49,7 @@ class CommandEntry:
         "gate",
         "handler",
         "histogram_ns",
+        "is_compiled",
         "is_light",
         "is_write",
         "key_position",
@@ -78,6 +79,8 @@ class CommandEntry:
         """Whether consecutive calls are timed together. See `command_timing.py`."""
         self.is_light = False
         """Whether the command is quick and affects only its keys, so that the next one can follow at once."""
+        self.is_compiled = False
+        """Whether a compiled handler gets the first try."""
         self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags
         self.gate = WRITES if self.is_write or Flag.NO_ASYNC_LOADING in spec.flags else READS
         """The gate that must be open for the fast path. On a replica, WRITES is closed."""

@@ -2,19 +2,20 @@
 
 The fast path asks three questions: is the client plain, is the gate open, and is the slot served here? If so,
 it calls the handler directly. It inlines `CommandRunner`, because this is the hottest loop (see
-`tests/bench`).
+`tests/bench`). Commands with a compiled handler usually run in `native/` and never get here.
 
 Every other command takes the slow path, `execute_checked`: first `gate_checks.py`, then `runner.py`.
 """
 
 from __future__ import annotations
 
-from binascii import crc_hqx
+from collections import deque
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
-from shoal.cluster.slots import BRACE
+from shoal.cluster.slots import key_slot
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Reply
+from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.command_entry import NO_CALLS, RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
@@ -26,8 +27,11 @@ from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.session import Session
 
-BULK_HEADERS = tuple(b"$%d\r\n" % size for size in range(512))
-INTEGERS = tuple(b":%d\r\n" % number for number in range(512))
+if TYPE_CHECKING:
+    from shoal.node.server.native.dispatch import NativeDispatcher
+
+COMPILED_TRIES = 3
+"""After this many failed offers to the compiled handlers in a row, the rest of a pipeline runs in Python."""
 
 HTTP_PREFIXES = frozenset({b"post", b"host:"})
 SPOKE_HTTP = (
@@ -47,6 +51,7 @@ class Dispatcher:
         runner: CommandRunner,
         client_limits: ClientLimits,
         suspension: Suspension,
+        native: NativeDispatcher | None,
     ) -> None:
         self._context, self._keyspace, self._gates = context, context.keyspace, context.gates
         self.table, self.entries = table, table.entries
@@ -55,6 +60,7 @@ class Dispatcher:
         self._tracking, self._pubsub = runner.replies.tracking, runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
+        self._native = native
 
     @property
     def all_entries(self) -> list[CommandEntry]:
@@ -84,37 +90,36 @@ class Dispatcher:
         entries, keyspace, timer, propagation = self.entries, self._keyspace, self._timer, self._propagation
         is_open, served, outgoing = self._gates.open_for, self._gates.served, self._context.outgoing
         ready_keys, credit, stopped = self._runner.ready_keys, self._client_limits.credit_bytes, []
+        waiting: deque[Arguments] = deque()
         timer.started_ns = now_ns = timer.clock_ns()
         for session, commands in batch:
-            out, unsent, waiting = session.out, session.out_bytes, iter(() if session.closing else commands)
-            budget = self._client_limits.output_budget(session) if unsent else credit
-            for argv in waiting:
+            if not session.closing:
+                waiting += commands
+            budget = self._client_limits.output_budget(session) if session.out_bytes else credit
+            tries = COMPILED_TRIES
+            while waiting:
+                argv, data = waiting.popleft(), b""
                 entry, count = entries.get(argv[0], UNKNOWN), len(argv)
                 is_plain = session.plain and is_open[entry.gate] and entry.min_args <= count <= entry.max_args
                 if served is not None and is_plain and (at := entry.key_position):
-                    is_tagged = at < 0 or BRACE in argv[at]
-                    slot = entry.slot(argv) if is_tagged else crc_hqx(argv[at], 0) & 16383
-                    is_plain = served[slot] >= entry.needs_slot
+                    is_plain = served[key_slot(argv[at]) if at > 0 else entry.slot(argv)] >= entry.needs_slot
                 if not is_plain:
-                    unsent = self._take_slow_path(session, argv, unsent)
+                    self._take_slow_path(session, argv)
+                elif (
+                    entry.is_compiled
+                    and waiting
+                    and (tries := tries - 1) >= 0
+                    and self._run_compiled(session, argv, waiting, budget)
+                ):
+                    tries = COMPILED_TRIES
                 else:
                     if entry is not timer.shared_by:
                         timer.begin(entry)
                         if entry.reads_server_state and propagation.batch:
                             propagation.flush()
-                    session.last_entry, timer.latest = entry, (session, argv)
-                    handler, changes = entry.handler, keyspace.changes
+                    session.last_entry, timer.latest, changes = entry, (session, argv), keyspace.changes
                     try:
-                        if count == 2:
-                            reply: Reply = handler(session, argv[1])
-                        elif count == 3:
-                            reply = handler(session, argv[1], argv[2])
-                        elif count == 4:
-                            reply = handler(session, argv[1], argv[2], argv[3])
-                        elif count == 5:
-                            reply = handler(session, argv[1], argv[2], argv[3], argv[4])
-                        else:
-                            reply = handler(session, *argv[1:])
+                        reply: Reply = entry.handler(session, *argv[1:])
                     except Exception as error:
                         reply = self._runner.failed(entry, error)
                     if not keyspace.is_propagating:
@@ -126,38 +131,44 @@ class Dispatcher:
                     timer.calls += 1
                     if ready_keys:
                         self._runner.serve_blocked()
-                    if type(reply) is bytes and (size := len(reply)) < 512:
-                        data = BULK_HEADERS[size] + reply + b"\r\n"
-                    elif type(reply) is int:
-                        data = INTEGERS[reply] if 0 <= reply < 512 else b":%d\r\n" % reply
-                    else:
-                        data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
-                    if data:
-                        if not out:
+                    if data := encode(reply, session.resp):
+                        if not session.out:
                             outgoing.append(session)
-                        out.append(data)
-                        unsent += len(data)
-                        if unsent <= budget and entry.is_light:
+                        session.out.append(data)
+                        session.out_bytes += len(data)
+                        if entry.is_light and session.out_bytes <= budget:
                             continue
                 is_over = timer.shared_by is None and timer.is_share_over(now_ns)
-                if is_over or unsent > budget or session.blocked is not None or session.closing:
-                    stopped.append(self._stop(session, unsent, argv, waiting, is_plain))
-                    break
-            else:
-                session.out_bytes = unsent
+                if is_over or session.out_bytes > budget or session.blocked is not None or session.closing:
+                    stopped.append(self._stop(session, argv, len(data), waiting))
             now_ns = timer.clock_ns()
             if timer.calls >= CALLS_TIMED_TOGETHER or now_ns - timer.started_ns >= timer.slow_after_ns:
                 timer.flush_at(now_ns)
         timer.flush_at(now_ns)
         return stopped
 
-    def _take_slow_path(self, session: Session, argv: Arguments, unsent: int) -> int:
-        """Leave the fast path for one command. Takes and returns the size of the client's unsent output."""
-        session.out_bytes = unsent
+    def _run_compiled(
+        self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int
+    ) -> bool:
+        """Offer `argv` and the commands after it to the compiled handlers. Returns whether any ran.
+
+        Switching costs as much as a Python handler, so it takes two such commands in a row.
+        """
+        if self._native is None or not self.entries.get(waiting[0][0], UNKNOWN).is_compiled:
+            return False
+        self._timer.flush()
+        self._timer.shared_by = None
+        self._propagation.flush()
+        waiting.appendleft(argv)
+        if self._native.run_leading(session, waiting, budget - session.out_bytes):
+            return True
+        waiting.popleft()
+        return False
+
+    def _take_slow_path(self, session: Session, argv: Arguments) -> None:
         if not (session.only_queues and self._queue_fast(session, argv)):
             self.execute_checked(session, argv)
         self._timer.shared_by = None
-        return session.out_bytes
 
     def _queue_fast(self, session: Session, argv: Arguments) -> bool:
         """Queue a command inside MULTI. Returns False if it needs the gate checks."""
@@ -185,16 +196,16 @@ class Dispatcher:
         return QUEUED
 
     def _stop(
-        self, session: Session, unsent: int, argv: Arguments, left: Iterable[Arguments], was_plain: bool
+        self, session: Session, argv: Arguments, reply_bytes: int, waiting: deque[Arguments]
     ) -> Session:
-        """Stop a client after `argv` and keep its remaining commands for later.
+        """Stop a client after `argv`, and move its waiting commands to the session.
 
         Every large reply stops its client, so this is where the fast path logs one.
         """
-        if was_plain and session.out:
-            self._runner.replies.command_logs.record_reply(session, argv, len(session.out[-1]))
-        session.out_bytes = unsent
-        session.pending.extendleft(reversed([*left]))
+        if reply_bytes:
+            self._runner.replies.command_logs.record_reply(session, argv, reply_bytes)
+        session.pending.extendleft(reversed(waiting))
+        waiting.clear()
         if not session.closing:
             self._client_limits.check_output(session)
         if session.blocked is not None:

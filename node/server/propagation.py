@@ -97,6 +97,17 @@ class Propagation:
             for session in writers:
                 session.write_offset = offset
 
+    def send_encoded(self, database: int, writes: bytes, writers: Sequence[Session]) -> None:
+        """Send writes to one database that compiled handlers have run and encoded."""
+        operations = ((database, ()),)  # only the database matters, for SELECT
+        if self._aof.is_recording:
+            self._aof.append(operations, writes)
+        if self.stream.is_recording and not writers[0].is_primary_link:
+            self.stream.append(operations, writes)
+        offset = self.stream.history.offset
+        for session in writers:
+            session.write_offset = offset
+
     def propagate_recorded(self, session: Session | None = None, entry: CommandEntry | None = None) -> None:
         """Send the recorded changes, as a transaction if there are several.
 

@@ -13,6 +13,7 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import SavedConfig
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
@@ -58,6 +59,10 @@ from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.server_session import ReplaySession, ScriptSession, ServerSession
 from shoal.node.server.session import Session
+
+if IS_COMPILED:
+    from shoal.node.server.native.client_input import NativeInput
+    from shoal.node.server.native.dispatch import NativeDispatcher
 
 
 class Server:
@@ -120,6 +125,7 @@ class Server:
     def _create_command_sources(self, context: ServerContext) -> None:
         """The primary and the AOF, then scripts, then clients."""
         table, runner = self.table, self.runner
+        native = NativeDispatcher(context, table, runner) if IS_COMPILED else None
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
         self.replay = Replay(table, runner, self.suspension, partial(ReplaySession, self))
         self.replication = Replication(
@@ -140,7 +146,9 @@ class Server:
         self.memory = MemoryUsage(context, self.replication.stream, self.aof, self.scripts)
         self.eviction = Eviction(context, self.memory, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
-        self.dispatcher = Dispatcher(context, table, checks, runner, self.client_limits, self.suspension)
+        self.dispatcher = Dispatcher(
+            context, table, checks, runner, self.client_limits, self.suspension, native
+        )
         self.input = ClientInput(
             context,
             self.dispatcher,
@@ -150,7 +158,9 @@ class Server:
             self.eviction,
             self.scripts,
         )
-        self.receive, self.receive_all = self.input.receive, self.input.receive_all
+        self.native_input = None if native is None else NativeInput(context, native, self.input)
+        first = self.native_input or self.input
+        self.receive, self.receive_all = first.receive, first.receive_all
 
     def _open_slots_copied(self, field: bytes) -> None:
         if self.cluster is not None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.node.commands.spec import Flag
-from shoal.node.resp.parser import SHORT_READ_BYTES, Arguments
+from shoal.node.resp.parser import Arguments
 from shoal.node.server.clients.client_limits import CREDIT_BYTES
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
@@ -34,15 +34,12 @@ class CommandLogs:
         }
         self.request_bytes = self.reply_bytes = NEVER
         """The sizes from which requests and replies are logged."""
-        self.short_read_bytes = SHORT_READ_BYTES
-        """A single command of up to this size needs no measuring."""
 
     def apply_config(self) -> None:
         """Apply the thresholds and the maximum lengths."""
         config = self._context.config
         self.request_bytes = _threshold(config.commandlog_request_larger_than)
         self.reply_bytes = _threshold(config.commandlog_reply_larger_than)
-        self.short_read_bytes = min(SHORT_READ_BYTES, self.request_bytes - 1)
         self._context.gates.measures_every_reply = self.reply_bytes <= CREDIT_BYTES
         self.slow.resize(config.slowlog_max_len)
         self.large_requests.resize(config.commandlog_large_request_max_len)

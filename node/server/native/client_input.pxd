@@ -1,0 +1,28 @@
+cimport cython
+
+from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.server.native.commands cimport Command
+from shoal.node.server.native.dispatch cimport NativeDispatcher
+
+
+@cython.final
+cdef class NativeInput:
+    cdef NativeDispatcher dispatcher
+    cdef bint used_python  # set when input goes to `ClientInput`; the runtime clears it
+    cdef Py_ssize_t input_bytes  # since `_begin`
+
+    cdef object _context, _input
+    cdef list _passed_on
+    cdef bint _has_begun
+    cdef object _steady_ms
+    cdef Py_ssize_t _reads, _credit_bytes, _max_read_bytes
+
+    cdef int feed(self, session, Slice data) except -1
+    cdef int end(self) except -1
+
+    cdef int _begin(self) except -1
+    cdef bint _may_run(self, session, Py_ssize_t size) except -1
+    cdef int _run(self, session, Slice data) except -1
+    cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1
+    cdef Command _first_command(self, Slice data)
+    cdef int _pass_on(self, session, Slice data) except -1

@@ -1,0 +1,134 @@
+"""Runs commands straight from a client's bytes, without making Python objects of them.
+
+From the first command that cannot run this way, the rest of the read goes to `ClientInput`.
+"""
+
+cimport cython
+
+from shoal.node.resp.native.buffer cimport slice_of, to_bytes
+from shoal.node.resp.native.parser cimport parse_bulk, parse_header
+from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, Batch
+
+from shoal.node.server import client_input
+
+cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
+
+
+@cython.final
+cdef class NativeInput:
+    """Stands in front of a `ClientInput`. After `feed`, call `end` before any other code uses the server."""
+
+    def __cinit__(self, context, NativeDispatcher dispatcher not None, python_input):
+        self._context, self.dispatcher, self._input = context, dispatcher, python_input
+        self._passed_on = []
+
+    def receive(self, session, bytes data not None):
+        if session.parser.lacking:  # part of a large argument, which `feed` would copy
+            self._input.receive(session, data)
+        else:
+            self.receive_all(((session, data),))
+
+    def receive_all(self, received):
+        for session, data in received:
+            self.feed(session, slice_of(<bytes?>data))
+        self.end()
+
+    cdef int feed(self, session, Slice data) except -1:
+        """Run the commands of one read, or keep them for `end`."""
+        if self._first_command(data) is None or not session.plain:
+            return self._pass_on(session, data)
+        if self._passed_on:
+            self.end()  # clients run in the order of their reads
+        if not self._has_begun:
+            self._begin()
+        if not self._may_run(session, data.size):
+            return self._pass_on(session, data)
+        return self._run(session, data)
+
+    cdef int end(self) except -1:
+        """Publish what the compiled handlers did, then run the input that was passed on."""
+        if self._has_begun:
+            self._has_begun = False
+            self.dispatcher.end()
+            statistics = self._context.statistics
+            statistics.reads += self._reads
+            statistics.input_bytes += self.input_bytes
+            self._reads = self.input_bytes = 0
+        if self._passed_on:
+            received, self._passed_on = self._passed_on, []
+            self._input.receive_all(received)
+
+    cdef int _begin(self) except -1:
+        self._credit_bytes, self._max_read_bytes = self._input.unchecked_sizes()
+        self._steady_ms = self._context.keyspace.steady_ms
+        self.dispatcher.begin()
+        self._has_begun = True
+
+    cdef bint _may_run(self, session, Py_ssize_t size) except -1:
+        return (
+            size <= self._max_read_bytes
+            and session.plain
+            and session.parser.at_boundary
+            and session.blocked is None
+            and not (session.out_bytes or session.pending or session.read_ahead or session.closing)
+        )
+
+    cdef int _run(self, session, Slice data) except -1:
+        cdef NativeDispatcher dispatcher = self.dispatcher
+        cdef const char* at = data.data
+        cdef const char* end = at + data.size
+        cdef int added, done, left = COMMANDS_PER_TURN
+        cdef Slice last
+        dispatcher.begin_client(session, self._credit_bytes)
+        while at < end and not dispatcher.is_share_over:
+            added = self._fill_batch(at, end, min(left, <int>MAX_BATCH_COMMANDS))
+            done = dispatcher.run_batch()
+            if done:
+                last = dispatcher.batch.requests[done - 1].encoded
+                at, left = last.data + last.size, left - done
+            if not 0 < done == added:
+                break
+        dispatcher.end_client()
+
+        cdef bint must_wait = dispatcher.is_share_over or not left
+        if at < end and not must_wait:
+            self.input_bytes += at - data.data
+            return self._pass_on(session, Slice(at, end - at))
+        session.last_seen_ms = self._steady_ms
+        self._reads += 1
+        self.input_bytes += data.size
+        if must_wait:
+            self.used_python = True
+            self._input.postpone(session, to_bytes(Slice(at, end - at)))
+
+    cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1:
+        """Parse up to `limit` commands into the dispatcher's batch. Returns how many it accepted."""
+        cdef Batch* batch = &self.dispatcher.batch
+        cdef Py_ssize_t index, argc = 0
+        cdef const char* start
+        cdef Slice* argv
+        while batch.count < limit:
+            start, argv = at, batch.arguments + batch.arguments_used
+            at = parse_header(at, end, c'*', &argc)
+            if at is NULL or not 0 < argc <= MAX_BATCH_ARGUMENTS - batch.arguments_used:
+                break
+            for index in range(argc):
+                at = parse_bulk(at, end, &argv[index])
+                if at is NULL:
+                    return batch.count
+            command = self.dispatcher.commands.find(argv[0])
+            if command is None or not self.dispatcher.add(command, argc, Slice(start, at - start)):
+                break
+        return batch.count
+
+    cdef Command _first_command(self, Slice data):
+        cdef Py_ssize_t argc
+        cdef Slice name
+        cdef const char* at = parse_header(data.data, data.data + data.size, c'*', &argc)
+        if at is NULL or parse_bulk(at, data.data + data.size, &name) is NULL:
+            return None
+        return self.dispatcher.commands.find(name)
+
+    cdef int _pass_on(self, session, Slice data) except -1:
+        self.used_python = True
+        self._passed_on.append((session, to_bytes(data)))

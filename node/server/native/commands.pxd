@@ -1,0 +1,36 @@
+cimport cython
+from libc.stdint cimport int64_t
+
+from shoal.node.commands.native.call cimport HandlerFunction
+from shoal.node.resp.native.buffer cimport Slice
+
+cdef enum:
+    # The bits of the flag word
+    READS_OPEN = 1
+    WRITES_OPEN = 2
+
+    HISTOGRAM_BUCKETS = 64
+
+
+@cython.final
+cdef class Command:
+    cdef object entry
+    cdef bytes name
+    cdef HandlerFunction run
+    cdef int gate  # READS_OPEN or WRITES_OPEN
+    cdef Py_ssize_t min_args, max_args
+    cdef bint has_keys  # if so, the first is argv[1]
+    cdef int key_step  # the distance to each further key, or 0
+    cdef bint is_counted
+    cdef int64_t nanoseconds
+    cdef int64_t[HISTOGRAM_BUCKETS] histogram_ns
+
+
+@cython.final
+cdef class Commands:
+    cdef list _buckets
+    cdef list _counted
+
+    cdef Command find(self, Slice name)
+    cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1
+    cdef int publish(self) except -1

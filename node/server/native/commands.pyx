@@ -1,0 +1,81 @@
+"""The part of a server's command table that has compiled handlers."""
+
+cimport cython
+
+from shoal.node.commands.native.call cimport Handler
+from shoal.node.resp.native.buffer cimport is_keyword, slice_of
+
+from shoal.node.commands.native.handlers import HANDLERS
+from shoal.node.server.command_entry import WRITES
+
+cdef enum:
+    BUCKETS = 256
+
+
+@cython.final
+cdef class Command:
+    """A `CommandEntry` in C types, with the statistics that have not been added to it yet."""
+
+    def __cinit__(self, bytes name not None, entry, Handler handler not None):
+        self.name, self.entry, self.run = name, entry, handler.run
+        self.gate = WRITES_OPEN if entry.gate == WRITES else READS_OPEN
+        self.min_args, self.max_args = entry.min_args, entry.max_args
+        self.has_keys = entry.key_position != 0
+        if entry.key_position not in (0, 1):
+            keys = entry.key_slice
+            if keys is None or (keys.start, keys.stop) != (1, None):
+                raise ValueError(f"the keys of {entry.spec.name} do not start at its first argument")
+            self.key_step = keys.step
+
+
+@cython.final
+cdef class Commands:
+    """Finds commands by name, in any case. A renamed command is left to Python."""
+
+    def __cinit__(self, table):
+        self._buckets = [()] * BUCKETS
+        self._counted = []
+        for declared, handler in HANDLERS.items():
+            name = declared.lower().encode()
+            entry = table.entries.get(name)
+            if entry is not None and entry.spec.name == declared:
+                entry.is_compiled = True
+                self._buckets[_bucket_of(slice_of(name))] += (Command(name, entry, handler),)
+
+    cdef Command find(self, Slice name):
+        if name.size >= 3:
+            for command in <tuple>self._buckets[_bucket_of(name)]:
+                if is_keyword(name, (<Command>command).name):
+                    return <Command>command
+        return None
+
+    cdef int count(self, Command command, int64_t calls, int64_t nanoseconds) except -1:
+        """Record calls that were timed together."""
+        cdef int64_t each = nanoseconds // calls
+        cdef int bit_length = 0
+        while each > 0:
+            each >>= 1
+            bit_length += 1
+        command.histogram_ns[bit_length] += calls
+        command.nanoseconds += nanoseconds
+        if not command.is_counted:
+            self._counted.append(command)
+            command.is_counted = True
+
+    cdef int publish(self) except -1:
+        """Move the recorded statistics to the command table."""
+        cdef Command command
+        cdef int bucket
+        while self._counted:
+            command = self._counted.pop()
+            command.entry.nanoseconds += command.nanoseconds
+            command.is_counted, command.nanoseconds = False, 0
+            for bucket in range(HISTOGRAM_BUCKETS):
+                if command.histogram_ns[bucket]:
+                    command.entry.histogram_ns[bucket] += command.histogram_ns[bucket]
+                    command.histogram_ns[bucket] = 0
+
+
+cdef inline int _bucket_of(Slice name) noexcept:
+    """The low five bits of a letter are the same in both cases."""
+    return (7 * (name.data[0] & 31) + 33 * (name.data[1] & 31) + (name.data[2] & 31) + name.size) % BUCKETS

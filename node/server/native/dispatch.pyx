@@ -1,0 +1,262 @@
+"""Checks, runs, times and propagates commands that have a compiled handler.
+
+Reading a Python attribute costs a good part of a compiled GET. But a compiled handler changes only its keys:
+no gate, no setting and no other client. So `begin` reads the server's state once and folds the gates into one
+flag word, and `end` publishes the counters. In between, no other code may change that state or read those
+counters. The calls nest like this:
+
+    begin
+        begin_client
+            add, add, ..., run_batch
+        end_client
+    end
+"""
+
+cimport cython
+
+from shoal.node.commands.native.call cimport DECLINED
+from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.resp.native.buffer cimport append, contents, release, slice_of, to_bytes
+from shoal.node.resp.native.writer cimport write_array, write_bulk
+from shoal.node.server.native.commands cimport READS_OPEN, WRITES_OPEN
+
+from shoal.node.resp.writer import encode
+from shoal.node.server import command_entry
+from shoal.node.server.monitoring import command_timing
+
+cdef char SERVED = command_entry.SERVED
+cdef int64_t SHARE_NS = command_timing.SHARE_NS
+cdef int64_t MIN_SHARED_TIMING_NS = command_timing.MIN_SHARED_TIMING_NS
+
+cdef enum:
+    # A larger buffer is freed after use, because it counts against `maxmemory`.
+    MAX_KEPT_BYTES = 32 * 1024
+
+
+@cython.final
+cdef class NativeDispatcher:
+    """The compiled counterpart of the fast path in `server/dispatch.py`."""
+
+    def __cinit__(self, context, table, runner):
+        self._keyspace, self._gates, self._outgoing = context.keyspace, context.gates, context.outgoing
+        self._runner, self._timer, self._propagation = runner, runner.timer, runner.propagation
+        self.commands = Commands(table)
+        self._call = NativeCall()
+        self._writers = []
+
+    def __dealloc__(self):
+        release(&self._writes)
+
+    # --- commands that Python has parsed -----------------------------------------------------------
+
+    def run_leading(self, session, waiting, Py_ssize_t room):
+        """Run and remove the leading commands of a plain client, or of a replay outside MULTI.
+
+        Stops once the replies exceed `room` bytes or the client's share of the turn is over. Returns the
+        size of the commands in RESP.
+        """
+        self.begin(session.is_primary_link)
+        self.begin_client(session, room)
+        size = self._run_parsed(waiting)
+        if not session.takes_replies:
+            self._call.reply.size = 0
+        self.end_client()
+        self.end()
+        return size
+
+    cdef Py_ssize_t _run_parsed(self, waiting) except -1:
+        cdef Py_ssize_t size = 0
+        cdef int index, added, done
+        while True:
+            for argv in waiting:
+                if not self._add_parsed(argv):
+                    break
+            added = self.batch.count
+            done = self.run_batch()
+            for index in range(done):
+                size += self.batch.requests[index].encoded.size
+                waiting.popleft()
+            if not 0 < done == added or self.is_share_over:
+                return size
+
+    cdef bint _add_parsed(self, list argv) except -1:
+        cdef Slice* arguments = self.batch.arguments + self.batch.arguments_used
+        cdef Py_ssize_t index, size = _header_bytes(len(argv))
+        if not 0 < len(argv) <= MAX_BATCH_ARGUMENTS - self.batch.arguments_used:
+            return False
+        for index, argument in enumerate(argv):
+            if type(argument) is not bytes:
+                return False
+            arguments[index] = slice_of(<bytes>argument)
+            size += _header_bytes(arguments[index].size) + arguments[index].size + 2
+        command = self.commands.find(arguments[0])
+        return command is not None and self.add(command, len(argv), Slice(NULL, size))
+
+    # --- checking ----------------------------------------------------------------------------------
+
+    cdef int begin(self, bint is_replay=False) except -1:
+        """Replayed commands have passed the gates before, so only listeners keep them from running here."""
+        keyspace = self._keyspace
+        reads, writes = (True, True) if is_replay else self._gates.open_for
+        self._open = 0
+        if keyspace.on_miss is None:
+            if reads:
+                self._open |= READS_OPEN
+            if writes and not keyspace.has_listeners and keyspace.on_new_key is None:
+                self._open |= WRITES_OPEN
+        self._served = None if is_replay else self._gates.served
+        self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
+
+    cdef int begin_client(self, session, Py_ssize_t room) except -1:
+        if session.db is not self._call.db:
+            self._leave_database()
+            self._call.begin(session)
+        self._session, self._room, self._call.resp = session, room, session.resp
+        self._timed_from_ns = self._clock_ns()
+        self._share_ends_ns = self._timed_from_ns + SHARE_NS
+        self.is_share_over = False
+
+    cdef bint add(self, Command command, Py_ssize_t argc, Slice encoded) noexcept:
+        """Add a command whose arguments follow those of the batch. Returns False if it cannot join."""
+        cdef const Slice* argv = self.batch.arguments + self.batch.arguments_used
+        cdef int slot = 0, position = 1 + command.key_step
+        if self.batch.count == MAX_BATCH_COMMANDS or encoded.size > MAX_REQUEST_BYTES:
+            return False
+        if not self._open & command.gate or not command.min_args <= argc <= command.max_args:
+            return False
+        if command.has_keys:
+            slot = slot_of(argv[1])
+            if self._served is not None:
+                if (<char*>self._served)[slot] != SERVED:
+                    return False
+                while command.key_step and position < argc:
+                    if slot_of(argv[position]) != slot:
+                        return False
+                    position += command.key_step
+        self.batch.requests[self.batch.count] = Request(<void*>command, argv, argc, slot, encoded)
+        self.batch.count += 1
+        self.batch.arguments_used += argc
+        return True
+
+    # --- running -----------------------------------------------------------------------------------
+
+    cdef int run_batch(self) except -1:
+        """Empty the batch. Returns how many commands ran before one declined or the share was over."""
+        cdef const Request* requests = self.batch.requests
+        cdef int count = self.batch.count, done = 0, timed = 0
+        cdef bint times_each = self._slow_after_ns < MIN_SHARED_TIMING_NS
+        if count > 1:
+            self._prefetch()
+        self.batch.count = self.batch.arguments_used = 0
+        while done < count and not self.is_share_over and self._run(&requests[done]):
+            done += 1
+            self.is_share_over = self._call.reply.size > self._room
+            if times_each or (done < count and requests[done].command != requests[timed].command):
+                self._time(&requests[done - 1], done - timed)
+                timed = done
+        if timed < done:
+            self._time(&requests[done - 1], done - timed)
+        return done
+
+    cdef void _prefetch(self) noexcept:
+        cdef Slice[MAX_BATCH_COMMANDS] keys
+        cdef int[MAX_BATCH_COMMANDS] slots
+        cdef int count = 0
+        cdef Request request
+        for request in self.batch.requests[:self.batch.count]:
+            if (<Command>request.command).has_keys:
+                keys[count], slots[count] = request.argv[1], request.slot
+                count += 1
+        self._call.prefetch(keys, slots, count)
+
+    cdef bint _run(self, const Request* request) except -1:
+        """Call the handler. Returns False if it declines."""
+        cdef NativeCall call = self._call
+        cdef Command command = <Command>request.command
+        cdef Py_ssize_t replied = call.reply.size
+        cdef int64_t changes = call.changes
+        call.argv, call.argc, call.slot = request.argv, request.argc, request.slot
+        call.propagated.size = 0
+        try:
+            if command.run(call) == DECLINED:
+                call.reply.size = replied
+                return False
+        except Exception as error:
+            call.reply.size, call.propagated.size = replied, 0
+            reply = encode(self._runner.failed(command.entry, error), call.resp)
+            append(&call.reply, slice_of(reply))
+        if call.is_propagating and call.changes != changes:
+            self._record(request)
+        return True
+
+    cdef int _time(self, const Request* last, int calls) except -1:
+        """Count consecutive calls of one command. If they were slow together, the last one is logged."""
+        cdef int64_t now_ns = self._clock_ns(), elapsed_ns = now_ns - self._timed_from_ns
+        self._last_command, self._timed_from_ns = <Command>last.command, now_ns
+        self.is_share_over |= now_ns > self._share_ends_ns
+        self.commands.count(self._last_command, calls, elapsed_ns)
+        if elapsed_ns >= self._slow_after_ns:
+            argv = [to_bytes(last.argv[index]) for index in range(last.argc)]
+            self._timer.record_slow(self._session, self._last_command.entry, argv, elapsed_ns // 1000)
+
+    # --- what follows ------------------------------------------------------------------------------
+
+    cdef int _record(self, const Request* request) except -1:
+        cdef int index
+        self._has_written = True
+        if self._call.propagated.size:
+            append(&self._writes, contents(&self._call.propagated))
+        elif request.encoded.data is not NULL:
+            append(&self._writes, request.encoded)
+        else:
+            write_array(&self._writes, request.argc)
+            for index in range(request.argc):
+                write_bulk(&self._writes, request.argv[index])
+
+    cdef int end_client(self) except -1:
+        """Queue the client's replies. The caller checks its output limits."""
+        cdef Buffer* reply = &self._call.reply
+        cdef list out
+        session, self._session = self._session, None
+        if self._last_command is not None:
+            session.last_entry, self._last_command = self._last_command.entry, None
+        if self._has_written:
+            self._writers.append(session)
+            self._has_written = False
+        if reply.size:
+            out = session.out
+            if not out:
+                self._outgoing.append(session)
+            out.append(to_bytes(contents(reply)))
+            session.out_bytes += reply.size
+            reply.size = 0
+
+    cdef bint propagate(self) except -1:
+        """Send the recorded writes to the AOF and the replicas. Returns whether there were any."""
+        if not self._writes.size:
+            return False
+        writes, writers = to_bytes(contents(&self._writes)), self._writers
+        self._writes.size, self._writers = 0, []
+        self._propagation.send_encoded(self._call.db.index, writes, writers)
+        return True
+
+    cdef int _leave_database(self) except -1:
+        if self._call.db is not None:
+            self.propagate()
+            self._call.end()
+
+    cdef int end(self) except -1:
+        self._leave_database()
+        self.commands.publish()
+        _trim(&self._writes)
+        _trim(&self._call.reply)
+        _trim(&self._call.propagated)
+
+
+cdef inline void _trim(Buffer* buffer) noexcept:
+    if buffer.capacity > MAX_KEPT_BYTES:
+        release(buffer)
+
+
+cdef inline Py_ssize_t _header_bytes(Py_ssize_t length) noexcept:
+    return 4 if length < 10 else 1 + _header_bytes(length // 10)
