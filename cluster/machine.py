@@ -238,17 +238,20 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
 def _publish(context: Context, event: PublishToCluster) -> None:
     """Forward a Pub/Sub message to all nodes, or to our shard.
 
-    Nodes that support it get the light header: 16 bytes instead of 2,256. That header has no sender id, and a
-    receiver closes the link unless it already knows the sender. So we use it only after the node has shown
-    that it knows us. The first PING on our link has identified the link as ours.
+    Nodes that support it get the light header: 16 bytes instead of 2,256. That header has no sender id.
+    Valkey drops the message and closes the link, unless it got a full header on that link while it already
+    knew the sender. Our first PING may have arrived before that. So each link carries one more message with a
+    full header after the node has shown that it knows us.
     """
     full = Publish(context.header(), event.channel, event.payload, event.sharded)
     light = Publish(None, event.channel, event.payload, event.sharded)
     primary = context.myself.shard_primary
     members = (primary, *primary.replicas) if event.sharded else context.view.nodes.values()
     for node in members:
-        if not node.is_myself and not node.handshake:
-            context.send(node.link, light if node.light_header_publish and node.knows_us else full)
+        link = node.link
+        if link is not None and link.connected and not node.handshake:
+            context.send(link, light if node.light_header_publish and link.is_identified else full)
+            link.is_identified = node.knows_us
 
 
 def _apply_settings(context: Context) -> None:

@@ -22,6 +22,7 @@ class Link:
 
     The machine gives outbound links positive ids, and the driver gives inbound links negative ids. `node` is
     None while the peer of an inbound link is unknown. `sender_id` is the id in the peer's last header.
+    `is_identified` is set once the peer can tell that an outbound link is ours (see `machine._publish`).
     """
 
     id: int
@@ -29,6 +30,7 @@ class Link:
     created_ms: int
     connected: bool = False
     sender_id: str = ""
+    is_identified: bool = False
 
     @property
     def is_outbound(self) -> bool:

@@ -250,10 +250,35 @@ def test_a_light_publish_goes_only_to_nodes_that_support_it_and_know_us() -> Non
     stage.receive(A, stage.ping(A, flags=reader), inbound=True)
     stage.receive(C, stage.ping(C, flags=reader), inbound=True)
     stage.view.nodes[C].knows_us = False
+    stage.step(ev.PublishToCluster(b"news", b"identifies the links"))
     stage.step(ev.PublishToCluster(b"news", b"hello"))
     assert [message.header is None for message in stage.sent(Publish, to=A)] == [True]
     assert [message.header is None for message in stage.sent(Publish, to=C)] == [False]
     assert [message.header is None for message in stage.sent(Publish, to=D)] == [False]
+
+
+def test_each_link_carries_a_full_header_after_the_peer_knows_us_and_before_any_light_one() -> None:
+    stage = Stage(B)
+    reader = NodeFlag.PRIMARY | NodeFlag.LIGHT_HEADER_PUBLISH
+    stage.receive(A, stage.ping(A, flags=reader))
+    peer = stage.view.nodes[A]
+
+    def publish_twice() -> list[str]:
+        headers = []
+        for _ in range(2):
+            stage.step(ev.PublishToCluster(b"news", b"hello"))
+            headers += ["full" if message.header else "light" for message in stage.sent(Publish, to=A)]
+        return headers
+
+    peer.knows_us = False
+    assert publish_twice() == ["full", "full"]
+    stage.receive(A, stage.ping(A, MessageType.PONG, flags=reader), inbound=True)
+    assert publish_twice() == ["full", "light"]
+    stage.step(ev.LinkClosed(peer.link.id))
+    stage.wait(100)
+    assert publish_twice() == []
+    stage.step(ev.LinkConnected(peer.link.id))
+    assert publish_twice() == ["full", "light"]
 
 
 def test_support_for_the_light_header_is_advertised() -> None:

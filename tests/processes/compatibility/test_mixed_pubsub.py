@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -27,7 +28,7 @@ from tests.processes.mixed_cluster import (
     share_slots,
     started,
 )
-from tests.processes.nodes import HOST, SHOAL, Node, wait_until
+from tests.processes.nodes import HOST, SHOAL, Node, running_node, wait_until
 
 pytestmark = [
     pytest.mark.processes,
@@ -192,3 +193,31 @@ def _redirects_to(listener: Listener, channel: str, owner: Node) -> bool:
     return str(listener.connection.receive()).startswith(
         f"MOVED {key_slot(channel.encode())} {owner.address}"
     )
+
+
+@needs(VALKEY8_SERVER)
+def test_valkey_gets_messages_on_a_link_that_was_opened_before_it_knew_the_sender(tmp_path: Path) -> None:
+    options = (
+        "--cluster-enabled",
+        "yes",
+        "--cluster-node-timeout",
+        "600000",
+        "--enable-debug-command",
+        "yes",
+    )
+    with running_node(tmp_path / "valkey", *options, command=(str(VALKEY8_SERVER),)) as valkey:
+        valkey.ask("DEBUG", "DROP-CLUSTER-PACKET-FILTER", 0)  # a later PING would identify the link
+        ours, theirs, saved = "a" * 40, valkey.ask("CLUSTER", "MYID"), tmp_path / "nodes.conf"
+        saved.write_text(
+            f"{ours} {HOST}:0@0 myself,master - 0 0 1 connected\n"
+            f"{theirs} {valkey.address}@{valkey.port + 10000} master - 0 0 0 connected\n"
+            "vars currentEpoch 1 lastVoteEpoch 0\n"
+        )
+        with running_node(tmp_path / "shoal", *options, "--cluster-config-file", str(saved)) as shoal:
+            wait_until(lambda: "disconnected" not in shoal.ask("CLUSTER", "NODES"), "the link is up")
+            valkey.ask("CLUSTER", "MEET", HOST, shoal.port)
+            wait_until(lambda: ours in valkey.ask("CLUSTER", "NODES"), "Valkey knows the sender")
+            with listening([valkey], "SUBSCRIBE", "news") as (listener,):
+                shoal.ask("PUBLISH", "news", "first")
+                shoal.ask("PUBLISH", "news", "second")
+                assert listener.messages(2) == {"first", "second"}
