@@ -17,12 +17,14 @@ cdef enum:
 ctypedef uint64_t Cell  # an entry's address followed by its tag, or 0
 ctypedef Slice (*KeyOf)(const void* entry) noexcept
 ctypedef int (*Visitor)(void* entry, void* context) except -1
+ctypedef void (*EntryAction)(void* entry) noexcept
 
 
 cdef struct Segment:
     Cell* cells
     uint16_t capacity, size
     uint8_t depth  # the number of leading hash bits that its entries share
+    uint16_t sharers  # the number of other indexes that use it
 
 
 cdef struct Directory:
@@ -47,6 +49,10 @@ cdef uint64_t hash_of(Slice key) noexcept
 cdef int insert(HashIndex* index, KeyOf key_of, uint64_t key_hash, void* entry) except -1
 cdef void remove(HashIndex* index, uint64_t key_hash, Cell* cell) noexcept
 cdef void release(HashIndex* index) noexcept
+cdef int reserve(HashIndex* index, Py_ssize_t size) except -1
+cdef int share(HashIndex* index, HashIndex* copy, EntryAction retain) except -1
+cdef int unshare(HashIndex* index, uint64_t key_hash, EntryAction retain) except -1
+cdef void release_with_entries(HashIndex* index, EntryAction drop) noexcept
 cdef void* next_entry(HashIndex* index, Walk* walk) noexcept
 cdef int64_t scan(
     HashIndex* index, KeyOf key_of, uint64_t cursor, Py_ssize_t count, Visitor visit, void* context

@@ -13,7 +13,8 @@ changes a hash, so a scan returns every entry that stays in the index exactly on
 """
 
 from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Realloc
-from libc.string cimport memset
+from libc.stdint cimport UINT16_MAX
+from libc.string cimport memcpy, memset
 
 from shoal.node.dataset.structures.invariants import ensure
 
@@ -70,11 +71,21 @@ cdef void remove(HashIndex* index, uint64_t key_hash, Cell* cell) noexcept:
 
 cdef void release(HashIndex* index) noexcept:
     """Empty the index. The entries are neither read nor freed."""
+    release_with_entries(index, NULL)
+
+
+cdef void release_with_entries(HashIndex* index, EntryAction drop) noexcept:
+    """Empty the index, and call `drop` for the entries of each segment that no other index uses."""
     cdef Py_ssize_t position = 0
     cdef Segment* segment
     while position < _positions(index):
         segment = _segment_at(index, position)
         position += _span(index, segment)
+        if segment.sharers:
+            segment.sharers -= 1
+            continue
+        if drop is not NULL:
+            _for_each_entry(segment, drop)
         PyMem_Free(segment.cells)
         if segment != &index.only:
             PyMem_Free(segment)
@@ -84,13 +95,84 @@ cdef void release(HashIndex* index) noexcept:
     memset(index, 0, sizeof(HashIndex))
 
 
+cdef int reserve(HashIndex* index, Py_ssize_t size) except -1:
+    """Prepare a new index for `size` entries.
+
+    Without this, entries that arrive in the order of a scan crowd together at one end of each segment.
+    """
+    cdef int depth = 0
+    cdef uint64_t prefix, key_hash
+    cdef Segment larger
+    while size >> depth > MAX_SEGMENT_SIZE * 7 // 8:
+        depth += 1
+    for prefix in range(<uint64_t>1 << depth):
+        key_hash = _first_hash(prefix, depth)
+        while _segment_of(index, key_hash).depth < depth:
+            _split(index, NULL, key_hash)
+        larger = _allocate(size >> depth, depth)
+        if larger.cells is NULL:
+            raise MemoryError
+        PyMem_Free(_segment_of(index, key_hash).cells)
+        _segment_of(index, key_hash)[0] = larger
+    return 0
+
+
+# --- copy-on-write -----------------------------------------------------------------------------------
+
+
+cdef int share(HashIndex* index, HashIndex* copy, EntryAction retain) except -1:
+    """Make the new index `copy` use the same segments. From now on, both need `unshare` before each change."""
+    cdef Py_ssize_t position
+    if index.directory is NULL:
+        _create_directory(index)
+    for position in range(_positions(index)):
+        if _segment_at(index, position).sharers == UINT16_MAX:
+            unshare(index, _first_hash(position, index.directory.depth), retain)
+    cdef Directory* directory = <Directory*>PyMem_Calloc(1, sizeof(Directory))
+    cdef Segment** segments = <Segment**>PyMem_Calloc(_positions(index), sizeof(Segment*))
+    if directory is NULL or segments is NULL:
+        PyMem_Free(directory)
+        PyMem_Free(segments)
+        raise MemoryError
+    for position in range(_positions(index)):
+        segments[position] = _segment_at(index, position)
+        if position % _span(index, segments[position]) == 0:
+            segments[position].sharers += 1
+    directory[0] = Directory(segments, index.directory.depth, index.directory.deepest)
+    copy.size, copy.directory = index.size, directory
+    return 0
+
+
+cdef int unshare(HashIndex* index, uint64_t key_hash, EntryAction retain) except -1:
+    """Copy the segment of this hash if it is shared. Returns whether it did, which invalidates its cells.
+
+    Its entries are then in one more segment, so `retain` is called for each.
+    """
+    cdef Segment* shared = _segment_of(index, key_hash)
+    if not shared.sharers:
+        return False
+    cdef Segment* segment = <Segment*>PyMem_Calloc(1, sizeof(Segment))
+    cdef Cell* cells = <Cell*>PyMem_Calloc(shared.capacity, sizeof(Cell))
+    if segment is NULL or cells is NULL:
+        PyMem_Free(segment)
+        PyMem_Free(cells)
+        raise MemoryError
+    if shared.size:
+        memcpy(cells, shared.cells, shared.capacity * sizeof(Cell))
+    segment[0] = Segment(cells, shared.capacity, shared.size, shared.depth, 0)
+    shared.sharers -= 1
+    _for_each_entry(segment, retain)
+    _register(index, segment, _prefix(key_hash, segment.depth))
+    return True
+
+
 # --- one segment -------------------------------------------------------------------------------------
 
 
 cdef Segment _allocate(int size, int depth) noexcept:
     """Return an empty segment with room for more than `size` entries. On failure, its `cells` is NULL."""
     cdef int capacity = min((size * 7 // 4 + 3) & ~1, MAX_CAPACITY)
-    return Segment(<Cell*>PyMem_Calloc(capacity, sizeof(Cell)), capacity, 0, depth)
+    return Segment(<Cell*>PyMem_Calloc(capacity, sizeof(Cell)), capacity, 0, depth, 0)
 
 
 cdef inline void _place(Segment* segment, void* entry, uint16_t tag) noexcept:
@@ -137,6 +219,14 @@ cdef void _move_entries(Segment* source, Segment* target, int last_bit) noexcept
     PyMem_Free(source.cells)
 
 
+cdef void _for_each_entry(Segment* segment, EntryAction action) noexcept:
+    cdef int position
+    for position in range(segment.capacity):
+        _prefetch_ahead(segment, position)
+        if segment.cells[position]:
+            action(entry_in(segment.cells + position))
+
+
 cdef inline void _prefetch_ahead(const Segment* segment, Py_ssize_t cell) noexcept:
     if cell + PREFETCH_DISTANCE < segment.capacity and segment.cells[cell + PREFETCH_DISTANCE]:
         prefetch_memory(entry_in(segment.cells + cell + PREFETCH_DISTANCE))
@@ -147,6 +237,10 @@ cdef inline void _prefetch_ahead(const Segment* segment, Py_ssize_t cell) noexce
 
 cdef inline Py_ssize_t _positions(const HashIndex* index) noexcept:
     return 1 if index.directory is NULL else <Py_ssize_t>1 << index.directory.depth
+
+
+cdef inline uint64_t _first_hash(uint64_t prefix, int bits) noexcept:
+    return prefix << 1 << (63 - bits)
 
 
 cdef inline Segment* _segment_at(HashIndex* index, Py_ssize_t position) noexcept:
@@ -254,7 +348,7 @@ cdef bint _join(HashIndex* index, uint64_t key_hash) noexcept:
         return False
     cdef Py_ssize_t prefix = _prefix(key_hash, segment.depth)
     cdef Segment* neighbor = _segment_at(index, (prefix ^ 1) * _span(index, segment))
-    if neighbor.depth != segment.depth or segment.size + neighbor.size > MAX_JOINED_SIZE:
+    if neighbor.sharers or neighbor.depth != segment.depth or segment.size + neighbor.size > MAX_JOINED_SIZE:
         return False
     cdef Segment joined = _allocate(segment.size + neighbor.size, segment.depth - 1)
     if joined.cells is NULL:
