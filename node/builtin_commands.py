@@ -14,4 +14,5 @@ def load() -> None:
     """Register every built-in command. A second call changes nothing."""
     for package in PACKAGES:
         for module in walk_packages(import_module(package).__path__, f"{package}."):
-            import_module(module.name)
+            if ".native." not in module.name:  # these declare nothing, and may not be built
+                import_module(module.name)
