@@ -217,7 +217,7 @@ def parse_short(data: bytes) -> Arguments | None:
     """
     parts = data.split(b"\r\n")
     args = parts[2::2]
-    if args and parts[0] == _ARRAY_HEADERS[len(args)] and not parts[-1]:
+    if args and parts[0] == _ARRAY_HEADERS[len(args)] and len(parts) % 2 == 0 and not parts[-1]:
         return args if parts[1:-1:2] == [_BULK_HEADERS[len(arg)] for arg in args] else None
     return None
 

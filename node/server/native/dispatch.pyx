@@ -165,7 +165,8 @@ cdef class NativeDispatcher:
         cdef Request request
         for request in self.batch.requests[:self.batch.count]:
             if (<Command>request.command).has_keys:
-                keys[count], slots[count] = request.argv[1], request.slot
+                keys[count] = request.argv[1]
+                slots[count] = request.slot
                 count += 1
         self._call.prefetch(keys, slots, count)
 

@@ -218,3 +218,9 @@ def test_a_real_server_finds_the_same_error_before_authentication(stream, guarde
 
 def as_one_line(error: str | None) -> str | None:
     return error.replace("\r", " ") if error else None
+
+
+def test_an_empty_last_argument_is_incomplete_without_its_line_end() -> None:
+    parser = CommandParser()
+    assert parser.feed(b"*2\r\n$3\r\nGET\r\n$0\r\n") == []
+    assert parser.feed(b"\r\n") == [[b"GET", b""]]

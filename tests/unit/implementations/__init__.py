@@ -1,0 +1,1 @@
+"""The compiled implementation behaves like the one in pure Python."""

@@ -1,0 +1,103 @@
+"""Random commands for the comparison. Every command with a compiled handler needs a pattern here.
+
+A word that starts with `$` is replaced by one of its choices. Results must not depend on randomness or on the
+order of a large table, which differ between the implementations.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from shoal.node.resp.writer import encode_command
+from tests.unit.server.client import NOW_MS
+
+KEYS = {
+    "$string": ["{b}s", "{b}n", "b", "a", "", "{}b", "{b}" + "k" * 300],
+    "$hash": ["{b}h", "{b}h2"],
+    "$set": ["{b}set", "{b}set2"],
+    "$list": ["{b}l", "{b}l2"],
+    "$zset": ["{b}z", "{b}z2"],
+    "$stream": ["{b}x"],
+}
+"""In cluster mode, the node serves the slot of `b` but not that of `a`."""
+CHOICES = KEYS | {
+    "$key": [key for keys in KEYS.values() for key in keys],
+    "$value": ["v", "", "0", "7", "-1", "007", "9223372036854775807", "a\r\nb", "\0", "w" * 70, "w" * 5000],
+    "$member": ["a", "b", "c", "", "1", "2", "-0", "300", "m" * 70],
+    "$integer": ["0", "1", "-1", "5", "+1", "x", "9223372036854775807", "-9223372036854775808", "9" * 19],
+    "$index": ["0", "0", "1", "2", "-1", "-1", "-2", "100", "-100"],
+    "$score": ["0", "1", "2", "-0", "1.5", "0.1", "1e300", "inf", "-inf", "nan", "9007199254740993", " 1"],
+    "$bound": ["0", "1", "(1", "2", "(2", "-inf", "+inf", "("],
+    "$ttl": ["1", "2", "5", "1500", "100000", "0", "-1"],
+    "$time": [str(NOW_MS + offset) for offset in (-1, 0, 3, 2000, 10**9)],
+    "$when": ["NX", "xx", "GT", "lt"],
+    "$set-option": ["NX", "xx", "GET", "keepttl"],
+}
+
+
+def _patterns(text: str) -> list[str]:
+    return [pattern.strip() for pattern in text.split(";")]
+
+
+BY_TYPE = {
+    "string": _patterns("""
+        GET $string; SET $string $value; SET $string $value $set-option; SET $string $value PX $ttl;
+        SET $string $value ex $ttl $set-option; SET $string $value $set-option PXAT $time; STRLEN $string;
+        SETEX $string $ttl $value; PSETEX $string $ttl $value; SETNX $string $value; APPEND $string $value;
+        INCR $string; DECR $string; INCRBY $string $integer; DECRBY $string $integer; MGET $string $key;
+        MSET $string $value $string $value; GETDEL $string; GETSET $string $value"""),
+    "hash": _patterns("""
+        HSET $hash $member $value; HSET $hash $member $value $member $value; HMSET $hash $member $value;
+        HGET $hash $member; HMGET $hash $member $member; HDEL $hash $member $member; HLEN $hash;
+        HEXISTS $hash $member; HINCRBY $hash $member $integer; HGETALL $hash; HSETNX $hash $member $value;
+        HPEXPIRE $hash $ttl FIELDS 1 $member"""),
+    "set": _patterns("""
+        SADD $set $member; SADD $set $member $member; SREM $set $member $member; SISMEMBER $set $member;
+        SCARD $set; SMEMBERS $set; SADD {b}single only; SPOP {b}single; SMOVE $set $set $member"""),
+    "list": _patterns("""
+        LPUSH $list $value; RPUSH $list $value $value; LPOP $list; RPOP $list; LPOP $list $index; LLEN $list;
+        LINDEX $list $index; LRANGE $list $index $index; LTRIM $list $index $index; BLPOP $list 0.004"""),
+    "zset": _patterns("""
+        ZADD $zset $score $member; ZADD $zset $score $member $score $member; ZADD $zset $when $score $member;
+        ZSCORE $zset $member; ZINCRBY $zset $score $member; ZREM $zset $member; ZCARD $zset; ZPOPMIN $zset;
+        ZPOPMAX $zset; ZPOPMIN $zset $index; ZRANK $zset $member; ZREVRANK $zset $member;
+        ZRANGE $zset $index $index; ZRANGE $zset $index $index REV WITHSCORES; ZREVRANGE $zset $index $index;
+        ZRANGE $zset $bound $bound BYSCORE; ZRANGEBYSCORE $zset $bound $bound LIMIT $index $index;
+        ZREVRANGEBYSCORE $zset $bound $bound withscores; BZPOPMIN $zset 0.004"""),
+    "stream": _patterns("""
+        XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;
+        XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $"""),
+    "generic": _patterns("""
+        DEL $key $key; UNLINK $key; EXISTS $key $key; EXPIRE $key $ttl; PEXPIRE $key $ttl; TTL $key;
+        PEXPIRE $key $ttl $when; PEXPIREAT $key $time; PTTL $key; PERSIST $key; TYPE $key; RENAME $key $key;
+        OBJECT IDLETIME $key; OBJECT FREQ $key; OBJECT ENCODING $key; PING; PING $value; ECHO $value"""),
+}
+
+CONDITIONS = _patterns("""
+    MULTI; EXEC; EXEC; WATCH $key; WATCH $key; SELECT 1; SELECT 0; SWAPDB 0 1; FLUSHDB; HELLO 3; HELLO 2;
+    MONITOR; CLIENT TRACKING ON; CLIENT TRACKING ON BCAST; CLIENT NO-TOUCH ON; CLIENT REPLY SKIP; READONLY;
+    CLIENT PAUSE 3 WRITE; CLIENT PAUSE 3 ALL; RESET; AUTH reader secret; ACL SETUSER default -set; WAIT 0 0;
+    ACL SETUSER default +@all; CONFIG SET notify-keyspace-events KEA; CONFIG SET notify-keyspace-events Em;
+    CONFIG SET notify-keyspace-events En; CONFIG SET slowlog-log-slower-than 0; CONFIG RESETSTAT;
+    CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0; CONFIG SET maxmemory-policy allkeys-lru;
+    CONFIG SET min-replicas-to-write 1; CONFIG SET min-replicas-to-write 0;
+    CONFIG SET commandlog-request-larger-than 60; CONFIG SET commandlog-reply-larger-than 60;
+    EVAL redis.call('INCR',KEYS[1]) 1 $string""")
+"""These change what the compiled handlers may do."""
+
+
+def command(rng: Random, patterns: list[str]) -> bytes:
+    """One encoded command. A few have a wrong type of key, a wrong arity or an unusual spelling."""
+    name, *words = rng.choice(patterns).split()
+    arguments = [rng.choice([name, name, name.lower(), name.title()])]
+    for word in words:
+        is_any_key = word in KEYS and rng.random() < 0.05
+        arguments.append(rng.choice(CHOICES.get("$key" if is_any_key else word, [word])))
+    mistake = rng.random()
+    if mistake < 0.02 and words:
+        arguments.pop()
+    elif mistake < 0.03 and all(map(str.isalnum, arguments)):
+        return " ".join(arguments).encode() + b"\r\n"
+    elif mistake < 0.04 and name != "SADD":
+        arguments.append("1")
+    return encode_command([argument.encode() for argument in arguments])

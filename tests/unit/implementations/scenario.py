@@ -1,0 +1,95 @@
+"""Runs the scenario of a seed on this process's implementation. As a program, it prints pickled outcomes."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from collections.abc import Iterator
+from random import Random
+
+from shoal.node.dataset.dataset_check import check_dataset
+from shoal.node.dataset.digest import keyspace_digest
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.persistence.aof_state import AofMode
+from tests.cluster.stage import A
+from tests.unit.implementations.grammar import BY_TYPE, CONDITIONS, command
+from tests.unit.server.client import World
+from tests.unit.server.cluster.test_pubsub import Member
+
+CLIENTS = 3
+TURNS = 40
+
+
+def turns(rng: Random) -> Iterator[list[tuple[int, bytes]]]:
+    """The reads of each turn, by client. Some end in the middle of a command."""
+    patterns = [pattern for kind in rng.sample(sorted(BY_TYPE), 2) for pattern in BY_TYPE[kind]]
+    disturbance = rng.choice([0, 0.02, 0.1])
+    unsent = [b""] * CLIENTS
+    for _ in range(TURNS):
+        reads = []
+        for client in rng.sample(range(CLIENTS), rng.randint(1, CLIENTS)):
+            sources = rng.choices(
+                [patterns, BY_TYPE["generic"], CONDITIONS],
+                [1, 0.2, disturbance],
+                k=rng.choice([1, 1, 2, 4, 20]),
+            )
+            data = unsent[client] + b"".join(command(rng, source) for source in sources)
+            cut = rng.randint(1, len(data)) if rng.random() < 0.15 else len(data)
+            reads.append((client, data[:cut]))
+            unsent[client] = data[cut:]
+        yield reads
+
+
+def outcomes(seed: int) -> Iterator[dict[str, object]]:
+    """What each turn leaves behind, and finally the statistics."""
+    rng = Random(seed)
+    world = Member(A) if rng.random() < 0.3 else World(databases=2)
+    server, history = world.server, world.server.replication.history
+    if server.cluster is not None:
+        world.set_cluster_ok(True)
+    if rng.random() < 0.8:
+        history.keep_backlog(1 << 24)
+        server.aof.record(AofMode.ON, recording=True)
+    server.active_expiry.is_on = False  # keys that expire together are deleted in any order
+    sessions, listener = [world.client().session for _ in range(CLIENTS)], world.client()
+    listener("ACL", "SETUSER", "reader", "on", ">secret", "~{b}s*", "+@read", "+reset")
+    listener("PSUBSCRIBE", "*")
+    for reads in turns(rng):
+        offset = history.offset
+        server.receive_all([(sessions[client], data) for client, data in reads])
+        world.pass_time(rng.choice([0, 1, 3, 1000]))
+        yield {
+            "reads": reads,
+            "replies": [_take_output(session) for session in (*sessions, listener.session)],
+            "replication stream": history.backlog.read_from(offset + 1, 1 << 24) if history.backlog else b"",
+            "AOF": server.aof.take(),
+            "keyspace": [getattr(server.keyspace, name) for name in ("hits", "misses", "changes", "expired")],
+            "clients": [(s.last_entry and s.last_entry.spec.name, s.last_seen_ms) for s in sessions],
+            "have written": [session.write_offset > offset for session in sessions],
+        }
+    check_dataset(server.keyspace)
+    entries, logs = server.dispatcher.all_entries, server.command_logs.by_type
+    yield {
+        "data": keyspace_digest(server.keyspace),
+        "calls": {
+            entry.spec.name: (entry.calls, entry.failed_calls, entry.rejected_calls) for entry in entries
+        },
+        "errors": server.statistics.error_counts,
+        "input": (server.statistics.reads, server.statistics.input_bytes),
+        "logs": {name: [entry.arguments for entry in log.entries] for name, log in logs.items()},
+    }
+
+
+def _take_output(session) -> bytes:
+    output = b"".join(session.out)
+    assert session.out_bytes == len(output)
+    session.out.clear()
+    session.out_bytes = 0
+    return output
+
+
+if __name__ == "__main__":
+    assert not IS_COMPILED
+    for line in sys.stdin:
+        pickle.dump(list(outcomes(int(line))), sys.stdout.buffer)
+        sys.stdout.flush()

@@ -1,0 +1,53 @@
+"""Both implementations get the same bytes, split at arbitrary points, and must agree after every turn."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from shoal.node.implementation import IS_COMPILED
+from tests.unit.implementations import scenario
+from tests.unit.implementations.grammar import BY_TYPE
+from tests.unit.server.client import World
+
+pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
+
+
+@pytest.fixture(scope="module")
+def pure_outcomes():
+    """A process has only one implementation, so the reference runs in another."""
+    with subprocess.Popen(
+        [sys.executable, "-m", scenario.__name__],
+        cwd=Path(__file__).parents[3],
+        env=os.environ | {"SHOAL_PURE": "1"},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as process:
+
+        def outcomes(seed):
+            process.stdin.write(b"%d\n" % seed)
+            process.stdin.flush()
+            return pickle.load(process.stdout)
+
+        yield outcomes
+
+
+@settings(phases=[Phase.explicit, Phase.generate])
+@given(seed=st.integers(0, 1 << 32))
+def test_replies_data_propagation_and_statistics_are_the_same(pure_outcomes, seed):
+    for compiled, pure in zip(scenario.outcomes(seed), pure_outcomes(seed), strict=True):
+        for name, expected in pure.items():
+            assert compiled[name] == expected, (name, pure.get("reads"))
+
+
+def test_the_grammar_has_every_command_with_a_compiled_handler():
+    compiled = {entry.spec.name for entry in World().server.table.all_entries if entry.is_compiled}
+    assert "PING" in compiled
+    assert compiled - {pattern.split()[0] for patterns in BY_TYPE.values() for pattern in patterns} == set()
