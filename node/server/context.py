@@ -46,7 +46,7 @@ class ServerContext:
 
         self.effects: list[ServerEffect] = []
         self.outgoing: list[Session] = []
-        """The clients with new output, in the order in which it was queued."""
+        """The clients with new output, replicas first."""
         self.closing: list[Session] = []
         """The clients to close once their output is sent."""
 

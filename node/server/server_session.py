@@ -45,7 +45,9 @@ class ServerSession(Session):
 
     def send_bytes(self, data: bytes) -> None:
         if not self.out:
-            self.server.outgoing.append(self)
+            # Replicas come first, so that a write is on its way to them before it is acknowledged.
+            outgoing = self.server.outgoing
+            outgoing.insert(0 if self._is_replica_link else len(outgoing), self)
         self.out.append(data)
         self.out_bytes += len(data)
         if self.out_bytes > self.server.client_limits.credit_bytes:

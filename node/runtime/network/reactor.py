@@ -2,7 +2,7 @@
 
 A task per client would cost a wake-up and a scheduling round per request. Instead, one epoll object holds all
 client sockets. trio waits for it like any other descriptor, so other tasks run between turns.
-`without_epoll.py` is the fallback for other systems.
+`without_epoll.py` is the fallback for other systems. `runtime/native/event_loop.pyx` is the compiled loop.
 
 Back-pressure bounds each client's memory without disconnecting it:
 
@@ -21,32 +21,34 @@ import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from gc import get_count
-from time import perf_counter
+from time import perf_counter, perf_counter_ns
 from typing import Protocol
 
 import trio
 
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.runtime.network import without_epoll
 from shoal.node.runtime.network.connection import READ_SIZE, Connection
 from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE
 from shoal.node.runtime.process.clock import both_ms
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD, collect_young
+from shoal.node.runtime.process.task_timer import TaskTimer
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
 from shoal.node.server.session import Session
 
-TURNS_PER_WAKE = 16
-"""Yielding to trio costs more than a turn, so a busy server runs this many turns before other tasks run."""
+if IS_COMPILED:
+    from shoal.node.runtime.native.event_loop import EventLoop
 
-TURNS_WHILE_SAVING = 4
-"""A snapshot gets half a millisecond per wake-up, so this gives it a tenth of the time under any load. It
-should finish soon, because every key that changes before it is saved costs time and memory.
+SHORT_STAY_SECONDS, LONG_STAY_SECONDS = 0.001, 0.005
+"""How long a busy reactor runs turns before it yields to other tasks. Yielding costs more than a turn, so it
+stays longer while they have nothing to do.
 """
 
-MAX_WAKE_SECONDS = 0.01
-"""Slow turns yield to other tasks after this long."""
+IDLE_PASS_SECONDS = 0.0002
+"""If the reactor is back within this time, the other tasks had nothing to do."""
 
 LINGER_SECONDS = 0.001
 """How long to wait in epoll for a busy client's next command.
@@ -85,35 +87,41 @@ class Reactor:
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
         self.epoll = select.epoll() if use_epoll else None
+        self._event_loop: EventLoop | None = None
+        if self.epoll is not None and server.native_input is not None:
+            self._event_loop = EventLoop(self, server.native_input, self.epoll.fileno())
 
     async def run(self) -> None:
         """Serve until cancelled. Without epoll, each connection has its own task instead."""
+        server, lingers = self.server, False
+        trio.lowlevel.add_instrument(TaskTimer(server.statistics, trio.lowlevel.current_task()))
         if self.epoll is None:
             return
-        fd = self.epoll.fileno()
-        lingers = False
+        serve = self._serve if self._event_loop is None else self._event_loop.serve
         while True:
-            if self.server.wants_turn:
+            left = perf_counter()
+            if server.wants_turn or lingers:
                 await trio.lowlevel.checkpoint()
             else:
-                asleep = perf_counter()
-                await trio.lowlevel.wait_readable(fd)
-                lingers = lingers or perf_counter() - asleep < LINGER_SECONDS
-            lingers = self._serve(self.epoll.poll, lingers=lingers)
+                await trio.lowlevel.wait_readable(self.epoll.fileno())
+                lingers = perf_counter() - left < LINGER_SECONDS
+            is_alone = perf_counter() - left < IDLE_PASS_SECONDS and not server.is_saving
+            lingers = serve(LONG_STAY_SECONDS if is_alone else SHORT_STAY_SECONDS, lingers)
 
-    def _serve(self, poll: Callable[[float], list[tuple[int, int]]], *, lingers: bool) -> bool:
-        """Run turns while there is work. Return whether to linger next time."""
-        server, began = self.server, perf_counter()
-        until = began + LINGER_SECONDS if lingers else 0.0
-        for _ in range(TURNS_WHILE_SAVING if server.is_saving else TURNS_PER_WAKE):
+    def _serve(self, seconds: float, lingers: bool) -> bool:
+        """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
+        assert self.epoll is not None
+        server = self.server
+        until = perf_counter() + min(seconds, SHORT_STAY_SECONDS)  # any command may have woken another task
+        while perf_counter() < until:
             wants_turn = server.wants_turn
-            lingers_now = lingers and not wants_turn and perf_counter() < until
-            ready = poll(LINGER_SECONDS if lingers_now else 0)
+            ready = self.epoll.poll(LINGER_SECONDS if lingers and not wants_turn else 0)
             if not ready and not wants_turn:
-                return lingers and not lingers_now
+                return False
+            began_ns = perf_counter_ns()
             self.turn(ready)
-            if perf_counter() - began > MAX_WAKE_SECONDS:
-                break
+            elapsed_ns = perf_counter_ns() - began_ns
+            server.statistics.time_turns(elapsed_ns, elapsed_ns)
         return lingers
 
     # --- a turn ------------------------------------------------------------------------------------
@@ -126,19 +134,11 @@ class Reactor:
         """
         server = self.server
         server.begin_turn(*both_ms())
-        connections, busy = self.connections, server.input.busy
+        busy = server.input.busy
         received: list[tuple[Session, bytes]] = []
         for fd, events in ready:
-            connection = connections.get(fd)
-            if connection is None:
-                if fd in self.callbacks:
-                    self.callbacks[fd]()
-                continue
-            if events & WRITABLE:
-                self._send_more(connection)
-                if events == WRITABLE or fd not in connections:
-                    continue
-            if busy and connection.session in busy:
+            connection = self.handle_event(fd, events)
+            if connection is None or connection.session in busy:
                 continue
             try:
                 data = connection.receive(READ_SIZE)
@@ -148,17 +148,27 @@ class Reactor:
                 self._close(connection)
                 continue
             if not data:
-                self._handle_eof(connection)
+                self.handle_eof(connection)
             elif len(data) < READ_SIZE:
                 received.append((connection.session, data))
             else:
-                self._receive_full_read(connection, data)
+                self.handle_full_read(connection, data)
         server.receive_all(received)
-        if server.client_limits.deferred:
-            self._mute_flooding_clients()
         self.finish_turn()
 
-    def _receive_full_read(self, connection: Connection, data: bytes) -> None:
+    def handle_event(self, fd: int, events: int) -> Connection | None:
+        """Do all that an event calls for, except reading a client. Return the client if it is readable."""
+        connection = self.connections.get(fd)
+        if connection is None:
+            if fd in self.callbacks:
+                self.callbacks[fd]()
+        elif events & WRITABLE:
+            self._send_more(connection)
+            if events == WRITABLE or fd not in self.connections:
+                return None
+        return connection
+
+    def handle_full_read(self, connection: Connection, data: bytes) -> None:
         """Process a full read at once, because keeping one for every client would take much memory."""
         self.server.receive(connection.session, data)
         self._read_large_argument(connection)
@@ -183,34 +193,20 @@ class Reactor:
     def finish_turn(self) -> None:
         """Perform the turn's effects, then send its replies. No reply leaves before its effects."""
         server = self.server
+        if server.client_limits.deferred:
+            self._mute_flooding_clients()
         self.node.perform_effects()
         if server.tracking.has_broadcasts:
             server.tracking.broadcast()
-        by_session, written = self.by_session, 0
         while server.outgoing:
-            outgoing = server.outgoing.copy()
-            server.outgoing.clear()
-            server.statistics.writes += len(outgoing)
             if server.client_eviction.limit:
-                server.client_eviction.touched.update(outgoing)
-            for session in outgoing:
-                connection = by_session.get(session.id)
-                if connection is None:
-                    session.out.clear()
-                    continue
-                pending = session.out_bytes
-                if not connection.send():
-                    self._close(connection)
-                    continue
-                written += pending - session.out_bytes
-                if connection.unsent:
-                    self._handle_partial_send(connection)
-        server.statistics.output_bytes += written
+                server.client_eviction.touched.update(server.outgoing)
+            self._send_replies()
         if server.closing:
             closing = server.closing.copy()
             server.closing.clear()
             for session in closing:
-                connection = by_session.get(session.id)
+                connection = self.by_session.get(session.id)
                 if connection is not None and not connection.unsent:
                     self._close(connection)
         if self.muted:
@@ -220,6 +216,34 @@ class Reactor:
             self.node.perform_effects()
         if get_count()[0] > END_OF_TURN_THRESHOLD:
             collect_young()
+
+    def _send_replies(self) -> None:
+        if self._event_loop is not None:
+            self._event_loop.send_replies()
+            return
+        outgoing = self.server.outgoing.copy()
+        self.server.outgoing.clear()
+        for session in outgoing:
+            self.send(session)
+
+    def send(self, session: Session) -> bool:
+        """Send a client's output. Return whether its socket took all of it."""
+        connection, statistics, pending = (
+            self.by_session.get(session.id),
+            self.server.statistics,
+            session.out_bytes,
+        )
+        if connection is None:
+            session.out.clear()
+            return False
+        statistics.writes += 1
+        if not connection.send():
+            self._close(connection)
+            return False
+        statistics.output_bytes += pending - session.out_bytes
+        if connection.unsent:
+            self._handle_partial_send(connection)
+        return not connection.unsent
 
     def _handle_partial_send(self, connection: Connection) -> None:
         """Handle a partial send: wait until the socket is writable, or close a client over its limit."""
@@ -301,7 +325,7 @@ class Reactor:
                 self.muted.discard(connection)
                 self._watch(connection)
 
-    def _handle_eof(self, connection: Connection) -> None:
+    def handle_eof(self, connection: Connection) -> None:
         """Handle EOF. Pending commands still run and get replies, but a blocked client is closed."""
         session = connection.session
         is_done = not session.has_input and not session.out_bytes

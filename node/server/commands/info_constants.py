@@ -57,7 +57,6 @@ CONSTANTS = (
         "stats",
         "a turn is not timed, which would cost as much as a small command",
         {
-            "eventloop_duration_sum": 0,
             "eventloop_duration_cmd_sum": 0,
             "instantaneous_eventloop_duration_usec": 0,
         },

@@ -333,6 +333,8 @@ def _stats(server: Server) -> Fields:
         ("total_reads_processed", statistics.reads),
         ("total_writes_processed", statistics.writes),
         ("eventloop_cycles", statistics.turns),
+        ("eventloop_duration_sum", statistics.turns_ns // 1000),
+        ("eventloop_duration_max", statistics.longest_turn_ns // 1000),
         ("instantaneous_eventloop_cycles_per_sec", round(statistics.turns_rate.per_second)),
         *[(f"acl_access_denied_{reason.label}", count) for reason, count in server.acl.denied.items()],
     ]

@@ -59,6 +59,7 @@ class Statistics:
         self.clients_evicted = 0
         self.scripts_evicted = 0
         self.turns = 0
+        self.turns_ns = self.longest_turn_ns = 0
         self.query_limit_disconnections = 0
         self.output_limit_disconnections = 0
         self.input_bytes = 0
@@ -69,6 +70,12 @@ class Statistics:
         self.reads = 0
         self.writes = 0
         self.error_counts: Counter[str] = Counter()
+
+    def time_turns(self, total_ns: int, longest_ns: int) -> None:
+        """Record how long one or more turns took."""
+        self.turns_ns += total_ns
+        if longest_ns > self.longest_turn_ns:
+            self.longest_turn_ns = longest_ns
 
     def count_error(self, error: CommandError) -> None:
         """For INFO errorstats. Scripts can make up any number of codes, so theirs are limited."""

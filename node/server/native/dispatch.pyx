@@ -161,9 +161,10 @@ cdef class NativeDispatcher:
     cdef void _prefetch(self) noexcept:
         cdef Slice[MAX_BATCH_COMMANDS] keys
         cdef int[MAX_BATCH_COMMANDS] slots
-        cdef int count = 0
-        cdef Request request
-        for request in self.batch.requests[:self.batch.count]:
+        cdef int index, count = 0
+        cdef const Request* request
+        for index in range(self.batch.count):
+            request = &self.batch.requests[index]
             if (<Command>request.command).has_keys:
                 keys[count] = request.argv[1]
                 slots[count] = request.slot

@@ -1,0 +1,215 @@
+"""Runs turns without calling Python, as long as all their commands have compiled handlers.
+
+How it arises: without pipelining, a turn often holds a single GET. `Server.begin_turn` and
+`Reactor.finish_turn` then cost far more than the command.
+The rule: a *full* turn calls both. A *quick* turn only reads, runs, propagates and replies. The next turn is
+full whenever the millisecond has changed, Python has handled anything, or much input has arrived.
+Why it is safe: all timers count milliseconds, so none can become due in between. All other work arises from
+Python code, except that of `maxmemory`, which follows the input. A quick turn still performs its effects
+before it replies.
+"""
+
+cimport cython
+from cpython.exc cimport PyErr_SetFromErrno
+from libc.errno cimport EAGAIN, EINTR, errno
+from libc.stdint cimport int64_t
+from posix.time cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
+from posix.types cimport clockid_t
+
+from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
+from shoal.node.runtime.native.system cimport EPOLLIN, epoll_event, epoll_wait, recv, send
+from shoal.node.server.native.client_input cimport NativeInput
+
+from shoal.node.runtime.network import connection as connection_module
+from shoal.node.runtime.process import clock
+
+cdef object Connection = connection_module.Connection
+cdef Py_ssize_t READ_SIZE = connection_module.READ_SIZE
+cdef Py_ssize_t MAX_SEND_BYTES = connection_module.MAX_SEND_BYTES
+
+cdef enum:
+    # More ready sockets wait for the next turn, which keeps it short. epoll rotates through them.
+    MAX_EVENTS = 256
+    LINGER_MS = 1
+
+
+@cython.final
+cdef class EventLoop:
+    """The compiled counterpart of `Reactor.turn` and the loop around it."""
+
+    cdef object _reactor, _server
+    cdef NativeInput _input
+    cdef dict _connections, _by_session
+    cdef list _outgoing
+    cdef set _busy
+    cdef int _epoll_fd
+    cdef epoll_event[MAX_EVENTS] _events
+    cdef bytearray _read_buffer
+
+    cdef bint _needs_full_turn, _wants_turn
+    cdef int64_t _turn_ms
+    # Not yet in the server's statistics
+    cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
+
+    def __cinit__(self, reactor, NativeInput native_input not None, int epoll_fd):
+        self._reactor, self._server, self._input = reactor, reactor.server, native_input
+        self._connections, self._by_session = reactor.connections, reactor.by_session
+        self._outgoing, self._epoll_fd = reactor.server.outgoing, epoll_fd
+        self._read_buffer = bytearray(READ_SIZE)
+
+    def serve(self, double seconds, bint lingers):
+        """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
+        cdef int64_t began_ns, now_ns = _read_ns(CLOCK_MONOTONIC), until_ns = now_ns + <int64_t>(seconds * 1e9)
+        cdef int count
+        self._needs_full_turn, self._wants_turn = True, self._server.wants_turn
+        while now_ns < until_ns:
+            count = self._wait(LINGER_MS if lingers and not self._wants_turn else 0)
+            if not count and not self._wants_turn:
+                lingers = False
+                break
+            began_ns = _read_ns(CLOCK_MONOTONIC)
+            self._turn(count)
+            now_ns = _read_ns(CLOCK_MONOTONIC)
+            self._total_ns += now_ns - began_ns
+            self._longest_ns = max(self._longest_ns, now_ns - began_ns)
+            if self._needs_full_turn:  # Python may have woken another task
+                until_ns = min(until_ns, now_ns + LINGER_MS * 1_000_000)
+        self._hand_over()
+        return lingers
+
+    cdef int _wait(self, int timeout_ms) except -1:
+        cdef int count
+        with nogil:
+            count = epoll_wait(self._epoll_fd, self._events, MAX_EVENTS, timeout_ms)
+        if count < 0 and errno != EINTR:
+            PyErr_SetFromErrno(OSError)
+        return max(count, 0)
+
+    cdef int _turn(self, int count) except -1:
+        cdef int64_t now_ms = _read_ns(CLOCK_REALTIME) // 1_000_000
+        cdef bint is_full = self._needs_full_turn or now_ms != self._turn_ms or self._input.input_bytes > READ_SIZE
+        cdef int index
+        if is_full:
+            self._hand_over()
+            self._server.begin_turn(*clock.both_ms())
+            self._turn_ms, self._busy = now_ms, self._server.input.busy
+        else:
+            self._quick_turns += 1
+        self._needs_full_turn = self._input.used_python = False
+        for index in range(count):
+            self._read(self._events[index].fd, self._events[index].events)
+        self._needs_full_turn |= self._input.used_python
+        if not (is_full or self._needs_full_turn):
+            self._finish_quick_turn()
+            if not self._needs_full_turn:
+                return 0
+        self._publish()
+        self._input.end()
+        self._reactor.finish_turn()
+        self._wants_turn = self._server.wants_turn
+        self._needs_full_turn |= self._wants_turn or len(self._busy) > 0
+
+    cdef int _finish_quick_turn(self) except -1:
+        if self._input.dispatcher.propagate():
+            self._reactor.node.perform_effects()
+            # A failed write to the AOF closes a gate.
+            self._needs_full_turn = self._server.gates.aof_error is not None
+        self._send_replies()
+
+    cdef int _hand_over(self) except -1:
+        """Bring the server up to date, because Python code runs next."""
+        self._needs_full_turn = True
+        self._publish()
+        self._input.end()
+
+    cdef int _publish(self) except -1:
+        statistics = self._server.statistics
+        if self._total_ns:
+            statistics.turns += self._quick_turns
+            statistics.time_turns(self._total_ns, self._longest_ns)
+            self._quick_turns = self._total_ns = self._longest_ns = 0
+        if self._writes:
+            statistics.writes += self._writes
+            statistics.output_bytes += self._output_bytes
+            self._writes = self._output_bytes = 0
+
+    # --- reading -----------------------------------------------------------------------------------
+
+    cdef int _read(self, int fd, unsigned events) except -1:
+        cdef char* buffer = self._read_buffer
+        cdef Py_ssize_t size
+        connection = self._connections.get(fd)
+        if connection is None or events != EPOLLIN:
+            self._hand_over()
+            connection = self._reactor.handle_event(fd, events)
+            if connection is None:
+                return 0
+        if self._busy and connection.session in self._busy:
+            return 0
+        if type(connection) is not Connection:
+            return self._read_through(connection)
+        size = recv(fd, buffer, READ_SIZE, 0)
+        if size >= 0:
+            self._receive(connection, Slice(buffer, size))
+        elif errno != EAGAIN and errno != EINTR:
+            self._hand_over()
+            self._reactor.close_session(connection.session)
+
+    cdef int _read_through(self, connection) except -1:
+        """Read from a connection that decodes its input, as TLS does."""
+        try:
+            data = connection.receive(READ_SIZE)
+        except BlockingIOError:
+            return 0
+        except OSError:
+            self._hand_over()
+            self._reactor.close_session(connection.session)
+        else:
+            self._receive(connection, slice_of(<bytes?>data))
+
+    cdef int _receive(self, connection, Slice data) except -1:
+        if 0 < data.size < READ_SIZE:
+            return self._input.feed(connection.session, data)
+        self._hand_over()
+        if data.size:
+            self._reactor.handle_full_read(connection, to_bytes(data))
+        else:
+            self._reactor.handle_eof(connection)
+
+    # --- replying ----------------------------------------------------------------------------------
+
+    def send_replies(self):
+        """Send the output of every client in `Server.outgoing`."""
+        self._send_replies()
+        self._publish()
+
+    cdef int _send_replies(self) except -1:
+        outgoing = self._outgoing[:]
+        del self._outgoing[:]
+        for session in outgoing:
+            if not self._send_at_once(session) and not self._reactor.send(session):
+                self._needs_full_turn = True
+
+    cdef bint _send_at_once(self, session) except -1:
+        """Try to send all of a client's output in one call. What is left stays in the session."""
+        connection = self._by_session.get(session.id)
+        if type(connection) is not Connection or connection.unsent or <Py_ssize_t>session.out_bytes > MAX_SEND_BYTES:
+            return False
+        cdef list out = session.out
+        cdef bytes data = out[0] if len(out) == 1 and type(out[0]) is bytes else b"".join(out)
+        cdef Py_ssize_t sent = send(connection.fd, <const char*>data, len(data), 0)
+        if sent < 0:
+            return False
+        self._writes += 1
+        self._output_bytes += sent
+        session.out_bytes = len(data) - sent
+        del out[:]
+        if sent < len(data):
+            out.append(data[sent:])
+        return not out
+
+
+cdef inline int64_t _read_ns(clockid_t clock_id) noexcept:
+    cdef timespec now
+    clock_gettime(clock_id, &now)
+    return <int64_t>now.tv_sec * 1_000_000_000 + now.tv_nsec

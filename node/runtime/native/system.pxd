@@ -1,0 +1,26 @@
+# The system calls of the event loop.
+
+cdef extern from "<sys/socket.h>" nogil:
+    ssize_t recv(int fd, void* buffer, size_t size, int flags)
+    ssize_t send(int fd, const void* data, size_t size, int flags)
+
+
+cdef extern from * nogil:
+    """
+    #ifdef __linux__
+    #include <sys/epoll.h>
+    #else
+    /* Other systems never run this loop, but it has to compile there. */
+    struct epoll_event { unsigned events; struct { int fd; } data; };
+    #define EPOLLIN 1
+    #define epoll_wait(fd, events, count, timeout_ms) (errno = ENOSYS, -1)
+    #endif
+    """
+    struct epoll_event:
+        unsigned events
+        int fd "data.fd"
+
+    enum:
+        EPOLLIN
+
+    int epoll_wait(int fd, epoll_event* events, int count, int timeout_ms)
