@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 from importlib import import_module
-from pkgutil import walk_packages
+from pkgutil import iter_modules
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 
@@ -13,6 +13,10 @@ PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 def load() -> None:
     """Register every built-in command. A second call changes nothing."""
     for package in PACKAGES:
-        for module in walk_packages(import_module(package).__path__, f"{package}."):
-            if ".native." not in module.name:  # these declare nothing, and may not be built
-                import_module(module.name)
+        _import_all(package)
+
+
+def _import_all(name: str) -> None:
+    for child in iter_modules(getattr(import_module(name), "__path__", [])):
+        if child.name != "native":  # declares no commands, and may not be built
+            _import_all(f"{name}.{child.name}")

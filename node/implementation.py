@@ -5,8 +5,16 @@ each other's memory.
 """
 
 import os
-from importlib.util import find_spec
 
-IS_COMPILED = os.environ.get("SHOAL_PURE", "0") in ("", "0") and bool(
-    find_spec("shoal.node.resp.native.writer")
-)
+from shoal.node.build_record import why_unusable
+
+
+def _is_set(variable: str) -> bool:
+    return os.environ.get(variable, "") not in ("", "0")
+
+
+FALLBACK_REASON = None if _is_set("SHOAL_PURE") else why_unusable()
+"""Why pure Python runs although the user did not ask for it."""
+MAY_FALL_BACK = not _is_set("SHOAL_REQUIRE_COMPILED")
+IS_COMPILED = not _is_set("SHOAL_PURE") and FALLBACK_REASON is None
+NAME = "compiled" if IS_COMPILED else "python"

@@ -31,7 +31,7 @@ def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
     options: dict[str, object] = {}
     monkeypatch.setattr(setuptools, "setup", lambda **settings: options.update(settings))
     monkeypatch.chdir(root)
-    runpy.run_path("setup.py")
+    runpy.run_path("setup.py", run_name="__main__")
     packages, folders = options["packages"], options["package_dir"]
     assert isinstance(packages, Sequence) and isinstance(folders, Mapping)
     found: dict[str, bytes] = {}
