@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from shoal.node import implementation
 from tests.processes.launcher import forking
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.
@@ -50,6 +51,13 @@ def _fork_nodes() -> Iterator[None]:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "exhaustive: tries thousands of inputs; not part of the quick run")
+    if implementation.FALLBACK_REASON and not implementation.MAY_FALL_BACK:
+        raise pytest.UsageError(f"SHOAL_REQUIRE_COMPILED is set, but {implementation.FALLBACK_REASON}")
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if reason := implementation.FALLBACK_REASON:
+        terminalreporter.write_line(f"These tests ran in pure Python, because {reason}.", yellow=True)
 
 
 def pytest_collection_finish() -> None:
