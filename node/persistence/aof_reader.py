@@ -6,7 +6,11 @@ annotations, such as timestamps, and are skipped.
 
 from __future__ import annotations
 
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.errors import AofError, NeedMore
+
+if IS_COMPILED:
+    from shoal.node.resp.native.parser import parse_at
 
 Arguments = list[bytes]
 
@@ -57,6 +61,8 @@ class AofReader:
 
     def _read_item(self, buffer: bytes, position: int) -> tuple[Arguments, int]:
         """Return the command at `position` (empty for an annotation) and its end."""
+        if IS_COMPILED and (command := parse_at(buffer, position)):
+            return command
         if buffer[position] == _ANNOTATION:
             end = buffer.find(b"\n", position)
             if end >= 0:

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import sys
+from collections import deque
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
-from shoal.node.server.command_entry import RUN_INSIDE_MULTI
+from shoal.node.server.command_entry import RUN_INSIDE_MULTI, UNKNOWN
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.session import Session
+
+if TYPE_CHECKING:
+    from shoal.node.server.native.dispatch import NativeDispatcher
 
 
 def errors_in(reply: Reply) -> list[CommandError]:
@@ -29,13 +35,23 @@ class Replay:
         runner: CommandRunner,
         suspension: Suspension,
         new_session: Callable[[int, str, Callable[[Reply], None]], Session],
+        native: NativeDispatcher | None,
     ) -> None:
+        self._native = native
         self._table = table
         self._runner = runner
         self.suspension = suspension
         self.knows = table.can_replay
         self.new_session = new_session
         """Takes an ID, an address, and a callback for the reply of a command that was suspended."""
+
+    def apply_compiled(self, session: Session, waiting: deque[Arguments]) -> int:
+        """Run and remove leading commands that have a compiled handler. Returns their size in RESP."""
+        if self._native is None or session.transaction is not None:
+            return 0
+        if not self._table.entries.get(waiting[0][0], UNKNOWN).is_compiled:
+            return 0
+        return self._native.run_leading(session, waiting, sys.maxsize)
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run a command, or queue it inside MULTI. Returns NO_REPLY if it is suspended."""

@@ -48,10 +48,10 @@ class IncrementalFile:
 
         A partial write is truncated if possible, so that the file ends with a complete command.
         """
-        written, view = 0, memoryview(data)
+        written = 0
         try:
             while written < len(data):
-                written += self._disk.write(self.fd, view[written:])
+                written += self._disk.write(self.fd, memoryview(data)[written:] if written else data)
         except OSError as error:
             if written:
                 try:
@@ -114,10 +114,18 @@ class AofAppender:
         self.server.aof.appended += len(data)
         self.flush()
 
+    def append_pending(self) -> bool:
+        """Append the turn's writes if that is all they need. Returns whether they may be acknowledged now."""
+        state = self.server.aof
+        if state.syncs_always:
+            return False
+        self.append(state.take())
+        return state.write_error is None
+
     def flush(self, *, force: bool = False) -> None:
         """Write the buffer, unless a late fsync postpones that."""
         state, data, increment = self.server.aof, self._unwritten, self.increment
-        if not data or increment is None or (not force and self._is_postponed()):
+        if not data or increment is None or (increment.is_syncing and not force and self._is_postponed()):
             state.unwritten_bytes = len(data)
             return
         if state.flush_sleep_seconds:
@@ -136,15 +144,13 @@ class AofAppender:
             self._recovered()
 
     def _is_postponed(self) -> bool:
-        """Whether to keep the buffer in memory for now.
+        """Whether to keep the buffer in memory while an fsync is running.
 
         On Linux, a write blocks during an fsync of the same file. With `everysec`, a busy disk would stall
         the node. So writes are postponed, for at most two seconds.
         """
-        increment, now = self.increment, self._clock()
-        if increment is None or not increment.is_syncing or self._policy != "everysec":
-            return False
-        if now - self._synced_at < LATE_AFTER_SECONDS:
+        now = self._clock()
+        if self._policy != "everysec" or now - self._synced_at < LATE_AFTER_SECONDS:
             return False
         if self._postponed_since is None:
             self._postponed_since = now
@@ -192,8 +198,7 @@ class AofAppender:
 
     def _record_latency(self, event: str, started: float) -> None:
         threshold_ms = self.server.config.latency_monitor_threshold
-        milliseconds = int((self._clock() - started) * 1000)
-        if 0 < threshold_ms <= milliseconds:
+        if threshold_ms and (milliseconds := int((self._clock() - started) * 1000)) >= threshold_ms:
             self.server.latency.record(event, self.server.keyspace.now_ms // 1000, milliseconds)
 
     def _skips_fsync(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from pathlib import Path
 
 from shoal.node.persistence.aof_manifest import ManifestEntry, ManifestError
@@ -114,12 +115,7 @@ class AofLoader:
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)
-                    commands = reader.feed(chunk)
-                    for argv, end in commands:
-                        self._run(cursor, argv, end)
-                        while self._server.gates.is_script_suspended:
-                            yield 0
-                    yield len(commands)
+                    yield from self._run_all(cursor, reader.feed(chunk))
         except AofError as error:
             raise LoadingFailed(_describe(error, path)) from None
         except RdbError as error:
@@ -131,6 +127,20 @@ class AofLoader:
         if cursor.in_transaction:
             self._log.warning(f"Revert incomplete MULTI/EXEC transaction in AOF file {name}")
         return not (reader.unfinished_bytes or cursor.in_transaction), size
+
+    def _run_all(self, cursor: ReplayCursor, commands: list[tuple[Arguments, int]]) -> Slices[None]:
+        """Run commands, each given with its end offset."""
+        waiting = deque([argv for argv, _ in commands])
+        while waiting:
+            argv = None if cursor.run_compiled(waiting) else waiting.popleft()
+            _, end = commands[-1 - len(waiting)]
+            if argv is None:
+                cursor.shift(end - cursor.position)
+            else:
+                self._run(cursor, argv, end)
+            while self._server.gates.is_script_suspended:
+                yield 0
+        yield len(commands)
 
     def _run(self, cursor: ReplayCursor, argv: Arguments, end: int) -> None:
         self._command_offset = cursor.position

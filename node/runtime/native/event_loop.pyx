@@ -5,8 +5,8 @@ How it arises: without pipelining, a turn often holds a single GET. `Server.begi
 The rule: a *full* turn calls both. A *quick* turn only reads, runs, propagates and replies. The next turn is
 full whenever the millisecond has changed, Python has handled anything, or much input has arrived.
 Why it is safe: all timers count milliseconds, so none can become due in between. All other work arises from
-Python code, except that of `maxmemory`, which follows the input. A quick turn still performs its effects
-before it replies.
+Python code, except that of `maxmemory`, which follows the input. The only effect of a quick turn is the
+write to the AOF, which precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
 """
 
 cimport cython
@@ -110,11 +110,11 @@ cdef class EventLoop:
         self._needs_full_turn |= self._wants_turn or len(self._busy) > 0
 
     cdef int _finish_quick_turn(self) except -1:
-        if self._input.dispatcher.propagate():
-            self._reactor.node.perform_effects()
-            # A failed write to the AOF closes a gate.
-            self._needs_full_turn = self._server.gates.aof_error is not None
-        self._send_replies()
+        must_append = self._input.dispatcher.propagate() and self._server.aof.pending
+        if must_append and not self._reactor.node.append_only.appender.append_pending():
+            self._needs_full_turn = True
+        else:
+            self._send_replies()
 
     cdef int _hand_over(self) except -1:
         """Bring the server up to date, because Python code runs next."""

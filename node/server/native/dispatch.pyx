@@ -133,7 +133,9 @@ cdef class NativeDispatcher:
                     if slot_of(argv[position]) != slot:
                         return False
                     position += command.key_step
-        self.batch.requests[self.batch.count] = Request(<void*>command, argv, argc, slot, encoded)
+        cdef Request* request = &self.batch.requests[self.batch.count]
+        request.command, request.argv, request.argc, request.slot = <void*>command, argv, argc, slot
+        request.encoded = encoded
         self.batch.count += 1
         self.batch.arguments_used += argc
         return True

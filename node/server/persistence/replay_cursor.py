@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import weakref
+from collections import deque
 from collections.abc import Callable
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
@@ -61,6 +62,14 @@ class ReplayCursor:
         elif self.session.transaction is None:
             self.committed = end
         return errors_in(reply)
+
+    def run_compiled(self, waiting: deque[Arguments]) -> int:
+        """Run and remove leading commands that have a compiled handler. The caller then calls `shift`.
+
+        Returns their size as `encode_command` spells them, which is 0 if none ran.
+        """
+        self._keyspace.expiry_mode = ExpiryMode.IGNORE
+        return self._replay.apply_compiled(self.session, waiting)
 
     def _script_ended(self, reply: Reply) -> None:
         self.is_suspended = False

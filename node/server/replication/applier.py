@@ -9,17 +9,21 @@ from typing import Protocol
 from shoal.cluster.effects import Level
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.replication.stream import (
     command_size,
 )
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_commands
 from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.replay_cursor import ReplayCursor
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication.replication_stream import ReplicationStream
 
 _ARRAY = ord("*")
+_MAX_CHECKED_BYTES = 1 << 20
+"""The check copies the commands, which is too costly for a large value."""
 
 
 class LinkControl(Protocol):
@@ -76,7 +80,11 @@ class ReplicationApplier:
 
     def _run_waiting(self) -> None:
         cursor, waiting, failure = self.cursor, self._waiting, None
+        may_compile = IS_COMPILED and self._are_all_plain()
         while waiting and not cursor.is_suspended:
+            if may_compile and (size := cursor.run_compiled(waiting)):
+                cursor.shift(size)
+                continue
             argv, committed = waiting.popleft(), cursor.committed
             end = cursor.position + command_size(argv)
             if self._raw[cursor.position] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":
@@ -99,6 +107,13 @@ class ReplicationApplier:
             failure = f"the primary's stream breaks the protocol: {parser.error}"
         if failure is not None:
             self._link.drop(failure)
+
+    def _are_all_plain(self) -> bool:
+        """Check the spelling of all waiting commands, because compiled handlers run several at a time."""
+        raw = self._raw
+        return len(raw) <= _MAX_CHECKED_BYTES and raw.startswith(
+            encode_commands(self._waiting), self.cursor.position
+        )
 
     def _end_batch(self) -> None:
         """Hide expired keys from clients again, and forward what was applied."""
