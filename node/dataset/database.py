@@ -37,7 +37,7 @@ from shoal.node.dataset.slot_tables import (
 from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.lfu import LfuTable
 from shoal.node.dataset.structures.table import MAX_DICT_SIZE
-from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, PackedHash, WideHash
+from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
@@ -159,10 +159,10 @@ class Database(SlotTables):
 
     def read_hash(self, key: bytes) -> HashValue | None:
         value = self.read(key)
-        if value is None or type(value) is PackedHash or type(value) is HashValue or type(value) is WideHash:
-            return value
         if isinstance(value, ExpiringHash):
             return for_reading(self, key, value)
+        if value is None or isinstance(value, HashValue):
+            return value
         raise CommandError(WRONG_TYPE)
 
     # --- writing -----------------------------------------------------------------------------------
@@ -215,10 +215,10 @@ class Database(SlotTables):
 
     def change_hash(self, key: bytes) -> HashValue | None:
         value = self.for_change(key)
-        if value is None or type(value) is PackedHash or type(value) is HashValue or type(value) is WideHash:
-            return value
         if isinstance(value, ExpiringHash):
             return for_changing(self, key, value)
+        if value is None or isinstance(value, HashValue):
+            return value
         raise CommandError(WRONG_TYPE)
 
     def set(self, key: bytes, value: Value, *, keep_expiry: bool = False) -> None:

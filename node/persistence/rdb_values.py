@@ -17,11 +17,15 @@ from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import SetValue, Value
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.errors import DuplicateElementError, NeedMore, RdbError
 from shoal.node.persistence.rdb_encodings import intset, listpack, ziplist, zipmap
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_streams import StreamReader
+
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_strings import read_short_strings
 
 
 class ValueReader:
@@ -62,6 +66,8 @@ class ValueReader:
         read_element = _ELEMENTS[kind]
         items = self._items
         while self._remaining:
+            if IS_COMPILED and read_element is _string:
+                self._remaining -= read_short_strings(source, items, self._remaining - 1)
             before = source.position
             try:
                 read_element(source, items)

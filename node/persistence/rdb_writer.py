@@ -20,6 +20,7 @@ from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import SetValue, Value
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.lzf import CAN_COMPRESS
@@ -31,6 +32,11 @@ from shoal.node.persistence.rdb_primitives import (
     encode_string,
 )
 from shoal.node.persistence.rdb_streams import encode_stream
+
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_strings import encode_each as _encode_each
+else:
+    _encode_each = map
 
 _PIECE_ELEMENTS = 1000
 _PIECE_NODES = 20
@@ -215,15 +221,15 @@ def _encoded_elements(
         case Stream():
             return _STREAM, encode_stream(value, string)
         case ListValue():
-            kind, elements = _LIST, map(string, value)
+            kind, elements = _LIST, _encode_each(string, value)
         case SetValue():
-            kind, elements = _SET, map(string, value)
+            kind, elements = _SET, _encode_each(string, value)
         case ExpiringHash() if value.expiries.at and for_valkey:
             return _VALKEY_EXPIRING_HASH, _expiring_hash_for_valkey(value, string)
         case ExpiringHash() if value.expiries.at:
             return _EXPIRING_HASH, _expiring_hash(value, string)
         case HashValue():
-            kind, elements = _HASH, map(string, chain.from_iterable(value.pairs()))
+            kind, elements = _HASH, _encode_each(string, value.flattened())
         case SortedSet():
             kind = _SORTED_SET
             elements = (string(member) + pack("<d", score) for score, member in reversed(value.order))

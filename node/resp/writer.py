@@ -8,7 +8,7 @@ Source: the RESP protocol specification.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.bulk_strings import NEXT_HEADERS, PART, frame
@@ -36,6 +36,7 @@ from shoal.node.resp.replies import (
 if IS_COMPILED:
     from shoal.node.resp.native.writer import encode_common
 
+T = TypeVar("T")
 Encoder = Callable[[Any], bytes]
 
 
@@ -49,6 +50,13 @@ def encode(reply: Reply, resp: int) -> bytes:
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         # A handler returned an invalid value, but the client still needs a reply.
         return _error(CommandError(f"ERR internal error: a reply that cannot be encoded: {error!r}"))
+
+
+def allow_as_reply(kinds: Iterable[type[T]], to_reply: Callable[[T], Reply]) -> None:
+    """Let commands return instances of these classes from a higher layer."""
+    for kind in kinds:
+        _RESP2[kind] = lambda value: encode(to_reply(value), 2)
+        _RESP3[kind] = lambda value: encode(to_reply(value), 3)
 
 
 def encode_command(words: Sequence[bytes]) -> bytes:

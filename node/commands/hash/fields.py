@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from fractions import Fraction
-from itertools import chain
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import command
@@ -233,7 +232,7 @@ def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
 )
 def hgetall(call: Call, key: bytes) -> Reply:
     value = call.db.read_hash(key)
-    return BulkPairs(() if value is None else chain.from_iterable(value.pairs()))
+    return BulkPairs(() if value is None else value.flattened())
 
 
 @command(

@@ -17,6 +17,10 @@ T = TypeVar("T")
 Sortable = TypeVar("Sortable", bytes, int, tuple[float, bytes])
 
 
+def let_threads_run() -> None:
+    """For compiled loops: the interpreter can switch threads whenever it enters a Python function."""
+
+
 def in_parts(items: Iterable[T]) -> Iterator[T]:
     """Iterate over the items so that a consumer in C returns to the interpreter once per batch."""
     return chain.from_iterable(_parts(items))

@@ -8,7 +8,7 @@ either would stall all clients for 100 ms or more.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import chain, islice
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self
@@ -119,6 +119,9 @@ class Table(dict[bytes, V], Generic[V]):
         if count * 3 > len(self):
             return rng.choices(list(self), k=count)
         return [self.random_key(rng) for _ in range(count)]
+
+    def keys_also_in(self, other: Container[bytes]) -> Iterator[bytes]:
+        return filter(other.__contains__, self)
 
     def check(self) -> None:
         """Raise InvariantError if an invariant is broken."""

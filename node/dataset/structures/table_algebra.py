@@ -21,7 +21,7 @@ def common_keys(few: Table[Any], many: Table[Any]) -> Iterator[bytes]:
     """The keys of `few` that `many` holds as well, in no order. Neither may change meanwhile."""
     if isinstance(few, WideTable) and isinstance(many, WideTable) and len(many) < MAX_SIZE_RATIO * len(few):
         return chain.from_iterable(_common_by_bucket(few.directory, many.directory))
-    return filter(many.__contains__, few)
+    return few.keys_also_in(many)
 
 
 def _common_by_bucket(few: Directory[Any], many: Directory[Any]) -> Iterator[set[bytes]]:

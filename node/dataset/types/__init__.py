@@ -1,7 +1,7 @@
-"""The values that a key can hold. Start with `values.py`, which lists them and defines sets.
+"""The values that a key can hold. Start with `values.py`, which lists them.
 
-- `hashes.py`, `lists.py`, `sorted_sets.py`, `streams.py`: one type each. Modules with the same prefix
-  hold its parts.
+- `hashes.py`, `lists.py`, `sets.py`, `sorted_sets.py`, `streams.py`: one type each. Modules with the same
+  prefix hold its parts. Those that start with `pure_` have a compiled counterpart in `dataset/native`.
 - `hyperloglog.py`: sketches, which are stored as strings.
 - `encodings.py`, `sizes.py`, `lazy_freeing.py`: figures for OBJECT ENCODING, MEMORY USAGE and INFO.
 

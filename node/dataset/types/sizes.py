@@ -9,12 +9,14 @@ from collections.abc import Iterable
 from itertools import islice
 from sys import getsizeof
 
-from shoal.node.dataset.types.hashes import HashValue, PackedHash
+from shoal.node.dataset.types.hashes import HashValue
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.pure_hashes import PackedHash
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import SetValue, Value
+from shoal.node.implementation import IS_COMPILED
 
 FLOAT_BYTES = getsizeof(0.5)
 POINTER_BYTES = 8
@@ -33,6 +35,8 @@ def value_bytes(value: Value, samples: int = 0) -> int:
             return getsizeof(value)
         case ListValue():
             return _list_bytes(value, samples)
+        case HashValue() | SetValue() if IS_COMPILED:
+            return getsizeof(value)
         case PackedHash():
             return getsizeof(value) + getsizeof(value.packed)
         case HashValue():

@@ -7,32 +7,14 @@ their methods.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from shoal.node.dataset.structures.table import Table, WideTable
-from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, PackedHash, WideExpiringHash, WideHash
+from shoal.node.dataset.types.hashes import HASH_CLASSES, HashValue
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sets import SET_CLASSES
+from shoal.node.dataset.types.sets import SetValue as SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
-
-
-class SetValue(Table[int]):
-    """A set, stored as a table whose values are all 0."""
-
-    __slots__ = ()
-
-    @classmethod
-    def of(cls, members: Iterable[bytes]) -> SetValue:
-        return cls.holding(dict.fromkeys(members, 0))
-
-
-class WideSet(WideTable[int], SetValue):
-    """A set of many members."""
-
-    __slots__ = ()
-
-
-SetValue.wide = WideSet
+from shoal.node.resp.replies import BulkPairs, SetReply
+from shoal.node.resp.writer import allow_as_reply
 
 StringValue = bytes | bytearray
 Value = bytes | bytearray | ListValue | HashValue | SetValue | SortedSet | Stream
@@ -63,13 +45,11 @@ _TYPE_NAMES: dict[type, bytes] = {
     bytes: b"string",
     bytearray: b"string",
     ListValue: b"list",
-    HashValue: b"hash",
-    PackedHash: b"hash",
-    ExpiringHash: b"hash",
-    WideHash: b"hash",
-    WideExpiringHash: b"hash",
-    SetValue: b"set",
-    WideSet: b"set",
+    **dict.fromkeys(HASH_CLASSES, b"hash"),
+    **dict.fromkeys(SET_CLASSES, b"set"),
     SortedSet: b"zset",
     Stream: b"stream",
 }
+
+allow_as_reply(HASH_CLASSES, lambda value: BulkPairs(value.flattened()))
+allow_as_reply(SET_CLASSES, lambda value: SetReply(list(value)))

@@ -16,6 +16,7 @@ cdef enum:
     MAX_STRING_BYTES = 64 * 1024
 
 cdef object OK = replies.OK, BulkStrings = replies.BulkStrings, BulkPairs = replies.BulkPairs
+cdef object SetReply = replies.SetReply
 
 
 def encode_common(reply, int resp):
@@ -57,6 +58,9 @@ cdef bint _write(Buffer* out, reply, int resp, int depth) except -1:
     elif kind is list or kind is tuple or kind is BulkStrings:
         write_array(out, len(reply))
         return _write_all(out, reply, resp, depth + 1)
+    elif kind is SetReply and type(reply.members) is list:
+        write_set(out, len(reply.members), resp)
+        return _write_all(out, reply.members, resp, depth + 1)
     elif kind is BulkPairs and len(reply) % 2 == 0:
         write_map(out, len(reply) // 2, resp)
         return _write_all(out, reply, resp, depth + 1)

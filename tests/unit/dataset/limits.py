@@ -11,7 +11,10 @@ import pytest
 
 from shoal.node.dataset import database, snapshot
 from shoal.node.dataset.structures import extendible_hashing, table
-from shoal.node.dataset.types import hash_shapes, hashes
+from shoal.node.dataset.types import hash_shapes, pure_hashes
+from shoal.node.implementation import IS_COMPILED
+
+pure_only = pytest.mark.skipif(IS_COMPILED, reason="examines the layout of the pure implementation")
 
 IN_ONE_DICT = 16
 IN_BUCKET = 8
@@ -43,7 +46,7 @@ def low_limits() -> Iterator[None]:
             "JOIN_THRESHOLD": IN_BUCKET // 4,
         },
         extendible_hashing: {"MAX_BUCKET_SIZE": IN_BUCKET, "JOIN_THRESHOLD": IN_BUCKET // 4},
-        hashes: {"MAX_PACKED_BYTES": 64},
+        pure_hashes: {"MAX_PACKED_BYTES": 64},
         hash_shapes: {"MAX_FIELDS": 6, "MAX_SHAPES": 20, "MAX_SEEN": 40},
         snapshot: {"LARGE_VALUE_ELEMENTS": 12, "MAX_KEYS_AHEAD": 3, "MAX_KEYS_PER_BATCH": 4},
     }

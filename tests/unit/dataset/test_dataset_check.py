@@ -14,13 +14,15 @@ from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.invariants import InvariantError
 from shoal.node.dataset.structures.lfu import LfuSettings
-from shoal.node.dataset.types.hashes import ExpiringHash, PackedHash, hash_of
+from shoal.node.dataset.types.hashes import ExpiringHash, hash_of
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.pure_sets import WideSet
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import SetValue, WideSet
+from shoal.node.dataset.types.values import SetValue
+from shoal.node.implementation import IS_COMPILED
 from tests.unit.samples import NOW_MS
 from tests.unit.server.client import World
 
@@ -46,7 +48,7 @@ def a_dataset() -> Keyspace:
         b"list": ListValue(MANY),
         b"stream": stream,
         b"hash": hash_of([word for member in MANY for word in (member, b"value")]),
-        b"packed": next(made for _ in range(3) if type(made := hash_of([b"a", b"b"])) is PackedHash),
+        b"packed": [hash_of([b"a", b"b"]) for _ in range(3)][-1],  # repeated fields get a shape
         b"expiring": hash_of([b"f", b"1", b"g", b"2"]).expiring(),
     }
     for key, value in values.items():
@@ -82,7 +84,6 @@ def cut_a_node(value: ListValue) -> None:
 
 
 BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
-    "set": (lose_a_member, "the size is that of all buckets together"),
     "sorted set": (change_a_score, "the order holds each member once, with its score"),
     "sorted set ": (disorder, "each pair is greater than the one before"),
     "list": (cut_a_node, "a node of bytes is a fixed number of framed elements"),
@@ -93,14 +94,18 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
         "each pending entry is one consumer's",
     ),
     "small set": (lambda value: value.clear(), "only strings and streams may be empty"),
-    "packed": (lambda value: setattr(value, "packed", b""), "the mark stands behind each value"),
     "expiring": (lambda value: value.expiries._heap.clear(), "the heap holds the moment of every name"),
     "expiring ": (
         lambda value: value.expiries.set(b"g", 1),
         "it is known when the next field of a hash expires",
     ),
-    "hash": (lambda value: delattr(value, "directory"), "AttributeError"),
 }
+if not IS_COMPILED:  # Python code cannot reach into a compiled structure
+    BROKEN |= {
+        "set": (lose_a_member, "the size is that of all buckets together"),
+        "packed": (lambda value: setattr(value, "packed", b""), "the mark stands behind each value"),
+        "hash": (lambda value: delattr(value, "directory"), "AttributeError"),
+    }
 
 
 @pytest.mark.parametrize(("name", "broken", "rule"), [(name, *each) for name, each in BROKEN.items()])
@@ -150,8 +155,9 @@ def test_debug_check_dataset_reports_corruption() -> None:
     client("RPUSH", "list", *MANY)
     assert client("DEBUG", "CHECK-DATASET") == "OK"
     value = world.server.keyspace.databases[0].stored(b"large")
-    assert isinstance(value, WideSet)
-    lose_a_member(value)
+    assert isinstance(value, SetValue)
+    for member in MANY:
+        value.discard(member)
     answer = client("DEBUG", "CHECK-DATASET")
     assert answer.startswith("ERR The dataset is corrupted: database 0, key b'large': not true: ")
 

@@ -14,8 +14,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from shoal.node.dataset.structures.extendible_hashing import JOIN_THRESHOLD, MAX_BUCKET_SIZE, Directory
 from shoal.node.dataset.structures.table import MAX_DICT_SIZE, Table
-from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, WideExpiringHash, WideHash, new_hash
-from shoal.node.dataset.types.values import SetValue, WideSet, copy_value
+from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, new_hash
+from shoal.node.dataset.types.pure_hashes import WideExpiringHash, WideHash
+from shoal.node.dataset.types.pure_sets import WideSet
+from shoal.node.dataset.types.values import SetValue, copy_value
+from tests.unit.dataset.limits import pure_only
 
 KINDS: list[type[Table[int]]] = [Table, SetValue]
 
@@ -164,7 +167,8 @@ def test_a_scan_returns_each_remaining_key_once_despite_changes(
     assert max(found[key] for key in staying) == 1
     if not changes:
         assert sorted(found) == sorted(table)
-        assert rounds >= len(table) // count
+        surplus = 0 if isinstance(table, Table) else 2  # a compiled scan ends with a whole range of hashes
+        assert rounds >= len(table) // (count + surplus)
 
 
 def test_a_scan_returns_the_requested_count() -> None:
@@ -176,14 +180,16 @@ def test_a_scan_returns_the_requested_count() -> None:
 
 
 @pytest.mark.parametrize("cursor", [(1 << 48) - 1, 1 << 48, (1 << 64) - 1])
-def test_an_invalid_cursor_ends_the_scan(cursor: int) -> None:
-    table = table_of(5 * MAX_DICT_SIZE)
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_invalid_cursor_ends_the_scan(kind: type[Table[int]], cursor: int) -> None:
+    table = table_of(5 * MAX_DICT_SIZE, kind)
     assert table.scan(cursor, 10) == (0, [])
 
 
 @pytest.mark.parametrize("left", [1, 3, 2 * JOIN_THRESHOLD, MAX_BUCKET_SIZE, 2 * MAX_DICT_SIZE])
-def test_sampling_stays_uniform_after_removals(left: int) -> None:
-    table = table_of(4 * MAX_DICT_SIZE)
+@pytest.mark.parametrize("kind", KINDS)
+def test_sampling_stays_uniform_after_removals(kind: type[Table[int]], left: int) -> None:
+    table = table_of(4 * MAX_DICT_SIZE, kind)
     while len(table) > left:
         _, keys = table.scan(0, len(table) - left)
         for key in keys[: len(table) - left]:
@@ -219,6 +225,7 @@ def test_a_wide_table_takes_less_memory_than_a_dict() -> None:
     assert getsizeof(wide) < 10_000
 
 
+@pure_only
 def test_a_wide_hash_gains_field_expiry_in_place() -> None:
     value = new_hash()
     fields = [b"%d" % number for number in range(2 * MAX_DICT_SIZE)]
@@ -246,6 +253,7 @@ def test_a_wide_hash_gains_field_expiry_in_place() -> None:
     assert len(expiring) == len(fields)
 
 
+@pure_only
 def test_a_hash_that_expires_becomes_wide_as_well() -> None:
     value: HashValue = new_hash().expiring()
     for number in range(2 * MAX_DICT_SIZE):
@@ -256,6 +264,7 @@ def test_a_hash_that_expires_becomes_wide_as_well() -> None:
     assert not value.expiries.at
 
 
+@pure_only
 def test_a_wide_set_is_built_at_once_and_copied_independently() -> None:
     value = SetValue.of(b"%d" % (number % 2000) for number in range(5000))
     assert type(value) is WideSet

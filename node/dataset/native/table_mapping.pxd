@@ -1,0 +1,16 @@
+from shoal.node.dataset.native.table_layout cimport TableData
+
+cdef enum Parts:
+    KEYS = 1
+    VALUES = 2
+    KEYS_AND_VALUES = 3
+
+
+cdef class TableMapping:
+    # It has no cdef methods, because they would add a pointer to every instance.
+    cdef TableData data
+
+
+cdef bint put_object(TableMapping mapping, key, value, Py_ssize_t keys_to_come) except -1
+cdef object iterate(TableMapping mapping, Parts parts, TableMapping within)
+cdef int share_interpreter(Py_ssize_t steps_done) except -1

@@ -1,0 +1,124 @@
+"""Compiled sets and hashes. `types/pure_sets.py` and `types/pure_hashes.py` document their methods."""
+
+cimport cython
+from cpython.object cimport PyTypeObject
+from cpython.ref cimport Py_INCREF
+
+from shoal.node.dataset.native cimport table
+from shoal.node.dataset.native.table_mapping cimport (
+    KEYS_AND_VALUES, VALUES, iterate, put_object, share_interpreter
+)
+
+from shoal.node.dataset.structures.aliases import attribute_alias
+from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
+from shoal.node.dataset.structures.invariants import ensure
+
+cdef extern from "Python.h":
+    void Py_SET_TYPE(object instance, PyTypeObject* kind)
+
+
+@cython.no_gc
+cdef class SetValue(TableMapping):
+    @classmethod
+    def of(cls, members):
+        cdef SetValue result = <SetValue?>cls()
+        cdef list listed = members if type(members) is list else list(members)
+        cdef Py_ssize_t done
+        for done, member in enumerate(listed, 1):
+            put_object(result, member, None, len(listed) - done)
+            share_interpreter(done)
+        return result
+
+
+@cython.no_gc
+cdef class HashValue(TableMapping):
+    def __cinit__(self):
+        self.data.has_values = True
+
+    def replace(self, field, content):
+        return put_object(self, field, content, 0)
+
+    def put_pairs(self, words):
+        cdef Py_ssize_t index, added = 0, count = len(words) // 2
+        if len(words) % 2:
+            raise ValueError("the last field has no value")
+        for index in range(count):
+            added += put_object(self, words[2 * index], words[2 * index + 1], count - index - 1)
+            if self.expiries is not None:
+                self.expiries.discard(words[2 * index])
+            share_interpreter(index + 1)
+        return added
+
+    def flattened(self):
+        return iterate(self, KEYS_AND_VALUES, None)
+
+    def pairs(self):
+        strings = iterate(self, KEYS_AND_VALUES, None)
+        return zip(strings, strings)
+
+    def contents(self):
+        return list(iterate(self, VALUES, None))
+
+    def expiring(self):
+        if type(self) is HashValue:
+            self.expiries = ExpiryHeap()
+            # Extension types forbid assigning to `__class__`. These two have the same layout, so it is safe.
+            Py_INCREF(ExpiringHash)
+            Py_SET_TYPE(self, <PyTypeObject*>ExpiringHash)
+        return <ExpiringHash?>self
+
+    # Aliases for plug-ins.
+    deadlines = attribute_alias("expiries")
+    put_words = attribute_alias("put_pairs")
+
+
+@cython.no_gc
+cdef class ExpiringHash(HashValue):
+    # It must not add attributes: see `expiring`.
+
+    def __cinit__(self):
+        self.expiries = ExpiryHeap()
+
+    def put(self, key, value):
+        is_new = put_object(self, key, value, 0)
+        self.expiries.discard(key)
+        return is_new
+
+    def discard(self, key):
+        existed = TableMapping.discard(self, key)
+        self.expiries.discard(key)
+        return existed
+
+    def clear(self):
+        self.expiries = ExpiryHeap()
+        TableMapping.clear(self)
+
+    def copied(self):
+        result = TableMapping.copied(self)
+        result.expiries = self.expiries.copy()
+        return result
+
+    def __reduce__(self):
+        return type(self), (self.copy(),), (None, {"expiries": self.expiries.copy()})
+
+    def take_due(self, now_ms):
+        expired = []
+        while (field := self.expiries.pop_due(now_ms)) is not None:
+            TableMapping.discard(self, field)
+            expired.append(field)
+        return expired
+
+    def at_time(self, now_ms):
+        cdef HashValue left = HashValue()
+        cdef Py_ssize_t done
+        table.copy(&self.data, &left.data)
+        for done, (field, at_ms) in enumerate(self.expiries.at.items(), 1):
+            if at_ms <= now_ms:
+                left.discard(field)
+            share_interpreter(done)
+        return left
+
+    def check(self):
+        TableMapping.check(self)
+        self.expiries.check()
+        ensure(all(map(self.__contains__, self.expiries.at)), "only fields that are there expire")
