@@ -17,7 +17,7 @@ from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connecte
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster, expect_list, expect_text, open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.readiness import parse_info
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.reports import report
 from shoal.cluster.slots import key_slot
 

@@ -6,7 +6,6 @@ import os
 import shlex
 import shutil
 import signal
-import sys
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +15,7 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, require_free_ports
+from shoal.cli.local.processes import own_server
 from shoal.cli.local.state import LocalCluster, load_state, save_state
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, Address
 from shoal.cli.network.client import Client, Credentials, Links, connect
@@ -72,10 +72,7 @@ def find_server(given: str | None) -> list[str]:
         if found is None:
             raise CliError(f"there is no program {named}; correct --server or SHOAL_SERVER")
         return [str(Path(found).absolute())]
-    sibling = Path(sys.executable).with_name("shoal-server")
-    if sibling.exists():
-        return [str(sibling)]
-    return [sys.executable, "-m", "shoal.node.runtime.main"]
+    return own_server()
 
 
 async def run_up(
@@ -90,13 +87,19 @@ async def run_up(
     """Start the nodes, form the cluster if it is new, and supervise it unless `detach` is set."""
     require_free_ports(cluster.addresses)
     started = trio.current_time()
+    cluster = replace(
+        cluster,
+        program=tuple(command.program),
+        directives=tuple(command.directives),
+        run_id=os.urandom(8).hex(),
+    )
     nodes = LocalNodes(cluster, directory, command)
     leave_running = False
     # Catch signals before the first node starts, so that no node is left running.
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
         try:
             save_state(directory, cluster)
-            cluster = replace(cluster, processes=tuple(nodes.start()))
+            cluster = replace(cluster, processes=tuple(nodes.start(cluster.ports)))
             save_state(directory, cluster)
             ready = await first_of(
                 lambda: _bring_up(cluster, credentials, nodes),

@@ -3,27 +3,31 @@
 from __future__ import annotations
 
 import errno
+import random
 import signal
 import socket
-import subprocess
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
 
 import trio
 
 from shoal.cli.errors import CliError
-from shoal.cli.local.settings import SETTINGS_FILE, write_settings
+from shoal.cli.local.processes import Child, Launch, spawn
+from shoal.cli.local.settings import write_settings
 from shoal.cli.local.state import (
     CONFIG_FILE,
     LOG_FILE,
     OUTPUT_FILE,
+    SETTINGS_FILE,
     LocalCluster,
     ProcessIdentity,
     is_saving,
+    locked,
     log_tail,
     node_directory,
+    require_state,
     start_of,
     writing_to,
 )
@@ -32,6 +36,8 @@ from shoal.cli.tasks import POLL_SECONDS, until
 
 STOP_TIMEOUT = 15.0
 SAVE_STALLED_SECONDS = 60.0
+_RANDOM_PORTS = range(10_000, 20_000)
+"""These ports and their bus ports are below the range that outgoing connections use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,29 +56,31 @@ class LocalNodes:
         self._cluster = cluster
         self._directory = directory
         self._command = command
-        self._children: dict[int, subprocess.Popen[bytes]] = {}
+        self._children: dict[int, Child] = {}
 
-    def start(self) -> list[ProcessIdentity]:
-        """Start all nodes. Raises CliError if the program cannot run or the directory is not writable."""
-        for port in self._cluster.ports:
-            with writing_to(self._directory):
-                output = self._prepare(port)
-            with output:
-                self._children[port] = self._start_one(port, output)
-        return [ProcessIdentity(child.pid, start_of(child.pid) or "") for child in self._children.values()]
+    def start(self, ports: Sequence[int]) -> list[ProcessIdentity]:
+        """Start these nodes. Raises CliError if the program cannot run or the directory is not writable."""
+        with writing_to(self._directory):
+            launches = [self._prepare(port) for port in ports]
+        try:
+            children = spawn(self._command.program, launches)
+        except OSError as problem:
+            raise CliError(
+                f"cannot run {self._command.program[0]} ({problem.strerror}); "
+                "name the server with --server or SHOAL_SERVER"
+            ) from problem
+        self._children.update(zip(ports, children, strict=True))
+        return [ProcessIdentity(child.pid, start_of(child.pid) or "") for child in children]
 
-    def _prepare(self, port: int) -> BinaryIO:
-        """Create the node's directory and configuration file, and open its output file. Raises OSError."""
+    def _prepare(self, port: int) -> Launch:
+        """Create the node's directory and files. Raises OSError."""
         home = node_directory(self._directory, port)
         home.mkdir(parents=True, exist_ok=True)
+        (home / OUTPUT_FILE).write_bytes(b"")
         settings = home / SETTINGS_FILE
         # A file left by an interrupted first start may have different settings, so replace it.
         if not (self._cluster.formed and settings.exists()):
             write_settings(settings, self._command.settings)
-        return (home / OUTPUT_FILE).open("wb")
-
-    def _start_one(self, port: int, output: BinaryIO) -> subprocess.Popen[bytes]:
-        home = node_directory(self._directory, port)
         place = {
             "port": str(port),
             "bind": self._cluster.host,
@@ -82,21 +90,7 @@ class LocalNodes:
             "cluster-config-file": CONFIG_FILE,
         }
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
-        try:
-            # In a new session, the node does not get Ctrl-C. This process does, and stops the nodes cleanly.
-            return subprocess.Popen(
-                [*self._command.program, str(home / SETTINGS_FILE), *directives, *self._command.directives],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=subprocess.STDOUT,
-                cwd=home,
-                start_new_session=True,
-            )
-        except OSError as problem:
-            raise CliError(
-                f"cannot run {self._command.program[0]} ({problem.strerror}); "
-                "name the server with --server or SHOAL_SERVER"
-            ) from problem
+        return Launch([str(settings), *directives, *self._command.directives], home)
 
     def exited(self) -> dict[int, int]:
         """Map the port of each exited node to its exit status. A negative status is a signal."""
@@ -107,14 +101,14 @@ class LocalNodes:
         """Wait for the first node to exit, then raise CliError with the tail of its log."""
         await until(lambda: bool(self.exited()))
         port, status = next(iter(self.exited().items()))
-        tail = log_tail(self._directory, port)
+        tail = log_tail(node_directory(self._directory, port))
         below = "the end of its log is below" if tail else "it wrote no log"
         raise CliError(f"node {port} ended during start-up with status {status}; {below}", tail)
 
     async def until_all_exited(self, report: Callable[[int, int], None]) -> None:
         """Wait for all nodes to exit, calling `report` with the port and status of each."""
         reported: set[int] = set()
-        while len(reported) < len(self._children):
+        while len(reported) < len(self._children) or self._recorded():
             for port, status in self.exited().items():
                 if port not in reported:
                     reported.add(port)
@@ -122,16 +116,37 @@ class LocalNodes:
             await trio.sleep(POLL_SECONDS)
 
     async def stop(self) -> None:
-        """Send SIGTERM to all nodes, then SIGKILL to any that hang (see `until_stopped`)."""
-        for child in self._children.values():
-            if child.poll() is None:
-                child.send_signal(signal.SIGTERM)
+        """Stop all nodes, including those that `shoal restart` has replaced."""
+        running = [child for child in self._children.values() if child.poll() is None]
+        own = {ProcessIdentity(child.pid, start_of(child.pid) or "") for child in running}
         with trio.CancelScope(shield=True):
-            await until_stopped(self._directory, lambda: len(self.exited()) == len(self._children))
-        for child in self._children.values():
-            if child.poll() is None:
-                child.kill()
-                child.wait()
+            await stop_processes(self._directory, list(own.union(self._recorded())))
+        for child in running:
+            child.wait()
+
+    def _recorded(self) -> list[ProcessIdentity]:
+        """The running nodes in cluster.json, unless a later `shoal up` has started them."""
+        with locked(self._directory), suppress(CliError):
+            recorded = require_state(self._directory)
+            if recorded.run_id == self._cluster.run_id:
+                return recorded.alive
+        return []
+
+
+async def stop_processes(directory: Path, processes: Sequence[ProcessIdentity]) -> int:
+    """Send SIGTERM to the nodes, then SIGKILL to any that hang. Returns how many were killed."""
+    for process in processes:
+        process.terminate()
+    await until_stopped(directory, lambda: not any(process.is_alive() for process in processes))
+    hanging = [process for process in processes if process.is_alive()]
+    await kill_processes(hanging)
+    return len(hanging)
+
+
+async def kill_processes(processes: Sequence[ProcessIdentity]) -> None:
+    for process in processes:
+        process.signal(signal.SIGKILL)
+    await until(lambda: not any(process.is_alive() for process in processes))
 
 
 async def until_stopped(directory: Path, have_exited: Callable[[], bool]) -> None:
@@ -145,6 +160,15 @@ async def until_stopped(directory: Path, have_exited: Callable[[], bool]) -> Non
             return
         if not is_saving(directory, SAVE_STALLED_SECONDS):
             return
+
+
+def find_free_ports(host: str, count: int) -> int:
+    """Return the first of `count` consecutive free ports. If there are none, starting will say why."""
+    for first in random.sample(_RANDOM_PORTS, 100):
+        with suppress(CliError):
+            require_free_ports([Address(host, port) for port in range(first, first + count)])
+            break
+    return first
 
 
 def require_free_ports(addresses: Sequence[Address]) -> None:

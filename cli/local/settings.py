@@ -13,7 +13,6 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.network.client import Credentials
 
-SETTINGS_FILE = "server.conf"
 _DEFAULT_NODE_TIMEOUT_MS = 5000
 _PLAIN = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")
 

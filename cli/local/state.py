@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import signal
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -19,6 +20,7 @@ STATE_FILE = "cluster.json"
 LOG_FILE = "node.log"
 OUTPUT_FILE = "output.log"
 CONFIG_FILE = "nodes.conf"
+SETTINGS_FILE = "server.conf"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +32,14 @@ class ProcessIdentity:
 
     def is_alive(self) -> bool:
         return start_of(self.pid) == self.started
+
+    def is_paused(self) -> bool:
+        return _inspect(self.pid) == ("T", self.started)
+
+    def terminate(self) -> None:
+        """Ask the process to exit, even if it is paused."""
+        self.signal(signal.SIGTERM)
+        self.signal(signal.SIGCONT)
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal, unless the process has exited or its pid was reused."""
@@ -50,6 +60,11 @@ class LocalCluster:
     replicas: int
     formed: bool = False
     processes: tuple[ProcessIdentity, ...] = field(default=())
+    program: tuple[str, ...] = ()
+    """The command of the last `shoal up`, for `shoal restart`. Version 0.1.0 did not record it."""
+    directives: tuple[str, ...] = ()
+    run_id: str = ""
+    """Identifies the last `shoal up`."""
 
     @property
     def addresses(self) -> list[Address]:
@@ -99,6 +114,9 @@ def load_state(directory: Path) -> LocalCluster | None:
             replicas=int(fields["replicas"]),
             formed=bool(fields["formed"]),
             processes=processes,
+            program=tuple(map(str, fields.get("program", ()))),
+            directives=tuple(map(str, fields.get("directives", ()))),
+            run_id=str(fields.get("run_id", "")),
         )
     except FileNotFoundError:
         return None
@@ -109,13 +127,26 @@ def load_state(directory: Path) -> LocalCluster | None:
 
 
 def save_state(directory: Path, cluster: LocalCluster) -> None:
-    """Write cluster.json atomically."""
+    """Write cluster.json atomically. Only its owner can read directives, since they may hold a password."""
     path = directory / STATE_FILE
     temporary = path.with_suffix(".tmp")
     with writing_to(directory):
         directory.mkdir(parents=True, exist_ok=True)
+        temporary.unlink(missing_ok=True)
+        temporary.touch(0o600 if cluster.directives else 0o666)
         temporary.write_text(json.dumps(asdict(cluster), indent=2) + "\n")
         temporary.replace(path)
+
+
+@contextmanager
+def locked(directory: Path) -> Iterator[None]:
+    """Wait until no other command is replacing a process of this cluster, and keep others from doing so."""
+    with ExitStack() as cleanup:
+        with suppress(OSError):  # the directory was deleted, or its file system has no locks
+            descriptor = os.open(directory, os.O_RDONLY)
+            cleanup.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
 
 
 @contextmanager
@@ -131,25 +162,29 @@ def writing_to(directory: Path) -> Iterator[None]:
 
 def start_of(pid: int) -> str | None:
     """Return the start time of a process, or None if it does not exist or is a zombie."""
+    found = _inspect(pid)
+    return found[1] if found and found[0] not in "ZX" else None
+
+
+def _inspect(pid: int) -> tuple[str, str] | None:
+    """Return the state letter and the start time of a process."""
     try:
         status = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except FileNotFoundError:
-        return None if Path("/proc/self/stat").exists() else _start_by_ps(pid)
+        return None if Path("/proc/self/stat").exists() else _inspect_by_ps(pid)
     except OSError:
         return None
     # The program's name, in parentheses, may itself hold spaces and parentheses.
     fields = status.rpartition(")")[2].split()
     state, ticks = fields[0], fields[19]
-    if state in "ZX":
-        return None
-    return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{ticks}"
+    return state, f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{ticks}"
 
 
-def _start_by_ps(pid: int) -> str | None:
-    """`start_of` for systems without /proc."""
+def _inspect_by_ps(pid: int) -> tuple[str, str] | None:
+    """`_inspect` for systems without /proc."""
     command = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
     answer = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split(maxsplit=1)
-    return answer[1].strip() if len(answer) == 2 and not answer[0].startswith("Z") else None
+    return (answer[0][0], answer[1].strip()) if len(answer) == 2 else None
 
 
 def node_directory(directory: Path, port: int) -> Path:
@@ -159,7 +194,7 @@ def node_directory(directory: Path, port: int) -> Path:
 def is_saving(directory: Path, within_seconds: float) -> bool:
     """Whether any node has recently written to a temporary snapshot or AOF."""
     since = time.time() - within_seconds
-    for pattern in ("*/temp-*", "*/*/temp-*"):
+    for pattern in ("temp-*", "*/temp-*", "*/*/temp-*"):
         for path in directory.glob(pattern):
             with suppress(FileNotFoundError):  # it was completed and renamed
                 if path.stat().st_mtime >= since:
@@ -167,14 +202,14 @@ def is_saving(directory: Path, within_seconds: float) -> bool:
     return False
 
 
-def log_tail(directory: Path, port: int, lines: int = 15) -> list[str]:
-    """Return the last lines of a node's log, or of its output if it exited before opening the log."""
-    tail: list[str] = []
-    for name in (OUTPUT_FILE, LOG_FILE):
-        path = node_directory(directory, port) / name
-        if path.exists():
-            tail += path.read_text(errors="replace").splitlines()[-lines:]
-    return tail[-lines:]
+def read_log(home: Path) -> str:
+    """Return a node's output, which explains an exit before the log was open, and then its log."""
+    paths = (home / OUTPUT_FILE, home / LOG_FILE)
+    return "".join(path.read_text(errors="replace") for path in paths if path.exists())
+
+
+def log_tail(home: Path, lines: int = 15) -> list[str]:
+    return read_log(home).splitlines()[-lines:]
 
 
 def require_state(directory: Path) -> LocalCluster:

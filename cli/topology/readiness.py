@@ -10,15 +10,10 @@ from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cluster.slots import SLOT_COUNT
 
 SERVING_TIMEOUT = 15.0
-
-
-def parse_info(text: str) -> dict[str, str]:
-    """The `name:value` lines of INFO and CLUSTER INFO."""
-    pairs = (line.partition(":") for line in text.split("\r\n") if not line.startswith("#"))
-    return {name: value for name, colon, value in pairs if colon}
 
 
 async def read_state(link: Client) -> dict[str, str]:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import trio
 
-from shoal.cluster.events import Event, Tick
+from shoal.cluster.events import Event, MessageReceived, Tick
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
 from shoal.node.runtime.network.heartbeat import Heartbeat
@@ -26,15 +26,27 @@ class ClusterDriver:
         self._next_tick_ms = 0
         self._deadline_moved = trio.Event()
         self._heartbeat: Heartbeat | None = None
+        self.unreachable_ids: set[str] = set()
+        """The nodes behind a simulated partition. Their packets are dropped."""
 
     # --- events from the bus -----------------------------------------------------------------------
 
     def cluster_event(self, event: Event) -> None:
         """Step the state machine and perform its effects."""
         assert self.server.cluster is not None
+        if self.unreachable_ids and self._sender_of(event) in self.unreachable_ids:
+            return
         update_clocks(self.server.keyspace)
         self.server.cluster.step(event)
         self._finish_turn()
+
+    def _sender_of(self, event: Event) -> str | None:
+        if not isinstance(event, MessageReceived) or self.server.cluster is None:
+            return None
+        if event.message.header is not None:
+            return event.message.header.sender
+        link = self.server.cluster.view.links.get(event.link)
+        return link.sender_id if link is not None else None
 
     def is_member(self, node_id: str) -> bool:
         return self.server.cluster is not None and node_id in self.server.cluster.view.nodes

@@ -13,14 +13,21 @@ if TYPE_CHECKING:
     from shoal.node.dataset.keyspace import Keyspace
 
 _STARTED_AHEAD_NS = time_ns() - monotonic_ns()
+_wall_ahead_ms = 0
+
+
+def set_ahead(milliseconds: int) -> None:
+    """Run the wall clock ahead of the system's, so that a test need not wait for an expiry."""
+    global _wall_ahead_ms
+    _wall_ahead_ms = milliseconds
 
 
 def unix_ms() -> int:
-    return time_ns() // 1_000_000
+    return time_ns() // 1_000_000 + _wall_ahead_ms
 
 
 def unix_us() -> int:
-    return time_ns() // 1_000
+    return time_ns() // 1_000 + _wall_ahead_ms * 1000
 
 
 def steady_ms() -> int:
@@ -29,7 +36,7 @@ def steady_ms() -> int:
 
 def both_ms() -> tuple[int, int]:
     """Return `unix_ms` and `steady_ms`. Inlined because every turn needs both."""
-    return time_ns() // 1_000_000, (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000
+    return time_ns() // 1_000_000 + _wall_ahead_ms, (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000
 
 
 def update_clocks(keyspace: Keyspace) -> None:
