@@ -170,9 +170,9 @@ def flag_names(flags: NodeFlag) -> str:
 
 
 def _auxiliary_fields(node: SavedNode, tls_cluster: bool) -> Iterator[tuple[str, str]]:
-    if tls_cluster:
+    if tls_cluster and node.tcp_port:
         yield "tcp-port", str(node.tcp_port)
-    elif node.tls_port:
+    elif not tls_cluster and node.tls_port:
         yield "tls-port", str(node.tls_port)
     if node.human_name:
         yield "nodename", node.human_name

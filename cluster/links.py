@@ -163,6 +163,7 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
             set_address(context, known, ip, port, bus_port, header)
         return False
     context.view.rename(node, header.sender)
+    _set_secondary_port(context, node, header.secondary_port)
     node.handshake = node.meet = False
     node.is_primary = header.replica_of is None
     node.is_replica = not node.is_primary
@@ -194,9 +195,11 @@ def set_address(
 ) -> None:
     """Record an address. If it changed, reconnect the bus link and, for our primary, the primary link."""
     known_port = node.tls_port if context.settings.tls_cluster else node.tcp_port
+    known_ports = node.tcp_port, node.tls_port
     if header is not None:
         _set_secondary_port(context, node, header.secondary_port)
-    if (node.ip, known_port, node.bus_port) == (ip, port, bus_port):
+    is_same = known_port == port and known_ports == (node.tcp_port, node.tls_port)
+    if is_same and (node.ip, node.bus_port) == (ip, bus_port):
         return
     node.ip, node.bus_port, node.noaddr = ip, bus_port, False
     _set_port(context, node, port)

@@ -35,6 +35,9 @@ from shoal.cluster.messages import (
 )
 from shoal.cluster.view import Link, Node
 
+MAX_HANDSHAKES = 256
+"""Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
+
 
 def receive(context: Context, event: MessageReceived) -> None:
     message = event.message
@@ -89,6 +92,8 @@ def _on_ping(
     if message.kind is MessageType.MEET or not context.myself.ip:
         links.learn_own_ip(context, event.local_ip)
     if message.kind is MessageType.MEET:
+        if sender is None and sum(node.handshake for node in context.view.others()) >= MAX_HANDSHAKES:
+            return
         _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))

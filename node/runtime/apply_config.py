@@ -13,16 +13,19 @@ from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.sockets import ListeningFailed
+from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.file_limit import allow_clients
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.title import set_title
-from shoal.node.server.config.config import Config
+from shoal.node.server.cluster.settings import bus_port_of, check_cluster_ports
+from shoal.node.server.config.config import DIRECTIVES, Config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 
 PORT_TAKEN = "Unable to listen on this port. Check server logs."
+TLS_FAILED = "Unable to update TLS configuration. Check server logs."
 ADDRESS_TAKEN = "Failed to bind to specified addresses."
 
 
@@ -58,17 +61,39 @@ def register_node_hooks(
     config.on_change(["log-format", "log-timestamp-format"], apply_log_format)
     config.on_change(["dir"], lambda: _apply_dir(config))
     config.on_change(["port"], lambda: _apply_port(config, listeners, log))
-    config.on_change(["tls-port", "tls-cluster", "tls-replication"], lambda: refuse_tls(config))
+    config.on_change(["tls-port"], lambda: _rebind(listeners, log, PORT_TAKEN))
     config.on_change(["bind"], lambda: _rebind(listeners, log, ADDRESS_TAKEN))
     config.on_change(["maxclients"], lambda: _apply_maxclients(config))
     config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], apply_bus)
     config.on_change(["oom-score-adj", "oom-score-adj-values"], apply_oom_score)
 
 
-def refuse_tls(config: Config) -> None:
-    """Raise DirectiveError if TLS is enabled. Ignoring it would pass off plain connections as encrypted."""
-    if config.tls_port or config.tls_cluster or config.tls_replication:
-        raise DirectiveError("TLS is not supported: tls-port, tls-cluster and tls-replication cannot be used")
+def register_tls_hooks(server: Server, log: Log, certificates: Certificates, bus: Bus) -> None:
+    """Register these last: old certificate files may be gone, so a reload cannot be undone."""
+    config, bus_port = server.config, bus_port_of(server.config)
+
+    def apply_tls() -> None:
+        check_cluster_ports(config)
+        if config.cluster_enabled and bus_port_of(config) != bus_port:
+            raise DirectiveError("the bus port would move: start the node with cluster-port to allow this")
+        try:
+            certificates.load()
+        except DirectiveError as error:
+            log.warning(str(error))
+            raise DirectiveError(TLS_FAILED) from None
+
+    config.on_change([name for name in DIRECTIVES if name.startswith("tls-")], apply_tls)
+    config.on_change(["tls-cluster", "cluster-secret"], bus.drop_links)
+    config.on_change(["tls-replication"], lambda: _apply_tls_replication(server))
+
+
+def _apply_tls_replication(server: Server) -> None:
+    """Move a replica in a cluster to its primary's other port. Elsewhere, REPLICAOF names the port."""
+    primary = server.cluster.view.myself.primary if server.cluster is not None else None
+    if primary is not None and primary.ip:
+        server.follow_primary(
+            primary.ip, primary.tls_port if server.config.tls_replication else primary.tcp_port
+        )
 
 
 def _apply_dir(config: Config) -> None:

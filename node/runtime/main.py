@@ -17,7 +17,7 @@ import trio
 from shoal import __version__
 from shoal.node import builtin_commands
 from shoal.node.persistence.errors import RdbError
-from shoal.node.runtime.apply_config import refuse_tls, register_process_hooks
+from shoal.node.runtime.apply_config import register_process_hooks
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
@@ -26,6 +26,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.runtime.host import RealHost
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
+from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process import plug_ins, systemd, title
 from shoal.node.runtime.process.clock import unix_ms, unix_us
@@ -35,6 +36,7 @@ from shoal.node.runtime.process.file_limit import allow_clients
 from shoal.node.runtime.process.garbage_collector import tune_collector
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.acl.lines import AclError
+from shoal.node.server.cluster.settings import check_cluster_ports
 from shoal.node.server.command_table import CommandTable, RenamingError
 from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
 from shoal.node.server.config.config import Config
@@ -95,11 +97,15 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     _log_start(config, log)
     limit_clients(config, log)
     try:
-        refuse_tls(config)
+        check_cluster_ports(config)
+        certificates = Certificates(config, log)
+        certificates.load()
         server.acl.load_at_startup()
         sockets = cleanup.enter_context(closing(open_sockets(config)))
         if config.cluster_enabled:
-            nodes_file = NodesFile(Path(config.cluster_config_file).absolute(), disk)
+            nodes_file = NodesFile(
+                Path(config.cluster_config_file).absolute(), disk, tls_cluster=config.tls_cluster
+            )
             saved = nodes_file.load(log.warning)
     except (DirectiveError, AclError, ListeningFailed, NodesFileError, OSError, ValueError) as error:
         refuse_to_start(log, error)
@@ -112,7 +118,7 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     node = NodeRuntime(server, log, nodes_file, append_only)
     status = 1
     try:
-        status = trio.run(partial(node.run, sockets, saved), strict_exception_groups=True)
+        status = trio.run(partial(node.run, sockets, certificates, saved), strict_exception_groups=True)
     except* CannotPersist:
         pass  # already logged; the writes that failed were never acknowledged
     except* (LoadingFailed, RdbError) as failures:
@@ -126,7 +132,7 @@ def _log_start(config: Config, log: Log) -> None:
     log.notice(f"Compatible with Redis version={REDIS_VERSION}")
     if config.always_show_logo:
         mode = "cluster" if config.cluster_enabled else "standalone"
-        log.notice(f"Running in {mode} mode, Port: {config.port}, PID: {os.getpid()}")
+        log.notice(f"Running in {mode} mode, Port: {config.port or config.tls_port}, PID: {os.getpid()}")
     for name, why in config.without_effect():
         log.warning(f"{name} has no effect: {why}")
     if reason := systemd.why_unsupervised(config.supervised):

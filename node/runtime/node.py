@@ -17,7 +17,7 @@ import trio
 from shoal.cluster.effects import CloseLink, Connect, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import SavedConfig
-from shoal.node.runtime.apply_config import register_node_hooks
+from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
 from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
@@ -26,6 +26,7 @@ from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
+from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.listener import accept_forever
@@ -34,6 +35,8 @@ from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.resolver import Resolver
 from shoal.node.runtime.network.sockets import Sockets
+from shoal.node.runtime.network.tls.certificates import Certificates
+from shoal.node.runtime.network.tls.clients import TlsClients
 from shoal.node.runtime.process import systemd
 from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.log import Log
@@ -100,7 +103,7 @@ class NodeRuntime:
         self.config_saves: NodesFileSaves | None = None
         """None outside cluster mode."""
 
-    async def run(self, sockets: Sockets, saved: SavedConfig | None) -> int:
+    async def run(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> int:
         """Load the dataset, then serve until shutdown. Return the exit status.
 
         Clients can connect during loading. Raises LoadingFailed or RdbError if the files are damaged.
@@ -110,13 +113,16 @@ class NodeRuntime:
         async with trio.open_nursery() as nursery:
             self.nursery = nursery
             self.reactor = Reactor(self.server, self, nursery)
-            self.bus = Bus(self.cluster_driver, nursery)
-            self.migrations = MigrateConnections(self.server, self.reactor, nursery)
-            self.primary_connection = PrimaryConnection(self.server, self.finish_turn, nursery)
+            self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
+            self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
+            self.primary_connection = PrimaryConnection(self.server, self.finish_turn, nursery, certificates)
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
-            listeners = ClientListeners(self.server.config, nursery, sockets.clients, self.reactor.accept)
+            tls = TlsClients(self.reactor, certificates, self.log)
+            listeners = ClientListeners(self.server.config, nursery, sockets, self.reactor.accept, tls.accept)
             register_node_hooks(self.server, self.log, self.append_only, listeners, self.bus, self.oom_score)
+            register_tls_hooks(self.server, self.log, certificates, self.bus)
+            nursery.start_soon(certificates.watch_files)
             nursery.start_soon(self.reactor.run)
             nursery.start_soon(self._run_cron)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)

@@ -134,7 +134,9 @@ class GateChecks:
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":
                 session.end_transaction()
-            raise CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
+            raise CommandError(
+                decision.error_text(cluster.settings.preferred_endpoint_type, tls=session.is_tls)
+            )
 
     def _touches_migrating_key(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
         """Whether a write names a key in flight, or names none and may change any, as FLUSHALL does."""

@@ -59,6 +59,7 @@ class Session(Call, ABC):
         "fd",
         "id",
         "in_exec",
+        "is_tls",
         "last_entry",
         "last_seen_ms",
         "lib_name",
@@ -106,6 +107,8 @@ class Session(Call, ABC):
         self.fd = -1
         """The socket's descriptor, for CLIENT LIST."""
         self.address = self.local_address = ""
+        self.is_tls = False
+        """Whether the client uses TLS, so that redirects must name TLS ports."""
         self.name = self.lib_name = self.lib_version = b""
         self.created_ms = self.last_seen_ms = keyspace.steady_ms
         self.resp = 2

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import ssl
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -44,13 +45,21 @@ def wait_until(condition: Callable[[], object], what: str, seconds: float = DEAD
     raise AssertionError(f"not within {seconds} s: {what}")
 
 
-def ask(port: int, *args: str | int | bytes) -> Any:
+def connect(
+    port: int, tls: ssl.SSLContext | None = None, session: ssl.SSLSession | None = None
+) -> socket.socket:
+    connection = socket.create_connection((HOST, port), timeout=DEADLINE_SECONDS)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection if tls is None else tls.wrap_socket(connection, server_hostname=HOST, session=session)
+
+
+def ask(port: int, *args: str | int | bytes, tls: ssl.SSLContext | None = None) -> Any:
     """Run one command on a new connection. Strings in the reply are decoded with `surrogateescape`.
 
     Raises hiredis.ReplyError when the reply is an error.
     """
     reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")
-    with socket.create_connection((HOST, port), timeout=DEADLINE_SECONDS) as connection:
+    with connect(port, tls) as connection:
         connection.sendall(encode_command([w if isinstance(w, bytes) else str(w).encode() for w in args]))
         while (reply := reader.gets()) is False:
             data = connection.recv(65536)
@@ -64,7 +73,7 @@ def ask(port: int, *args: str | int | bytes) -> Any:
     return reply
 
 
-def check_dataset(port: int, pid: int) -> None:
+def check_dataset(port: int, pid: int, tls: ssl.SSLContext | None = None) -> None:
     """Fail if a Shoal node's dataset is corrupt. Call this before killing the node.
 
     Skips a node that cannot reply because it has exited, is stopped or requires a password.
@@ -72,7 +81,7 @@ def check_dataset(port: int, pid: int) -> None:
     with contextlib.suppress(OSError):
         if Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "TZ":
             try:
-                ask(port, "DEBUG", "CHECK-DATASET")
+                ask(port, "DEBUG", "CHECK-DATASET", tls=tls)
             except hiredis.ReplyError as error:
                 assert str(error).split()[0] in {"NOAUTH", "NOPERM", "BUSY"}, f"node {port}: {error}"
 
@@ -86,6 +95,8 @@ class Node:
     directives: tuple[str, ...] = ()
     command: tuple[str, ...] = SHOAL
     process: Process | None = None
+    tls: ssl.SSLContext | None = None
+    """How to connect, if `port` is a TLS port."""
 
     @property
     def address(self) -> str:
@@ -142,7 +153,7 @@ class Node:
 
     def ask(self, *args: str | int | bytes) -> Any:
         """One command; raises hiredis.ReplyError for an error."""
-        return ask(self.port, *args)
+        return ask(self.port, *args, tls=self.tls)
 
     def info(self, section: str = "default") -> dict[str, str]:
         """The fields of INFO."""
@@ -181,7 +192,7 @@ class Node:
         """Check the dataset, then kill the process."""
         try:
             if self.process is not None and self.command == SHOAL:
-                check_dataset(self.port, self.pid)
+                check_dataset(self.port, self.pid, self.tls)
         finally:
             self.kill()
 

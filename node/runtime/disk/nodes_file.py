@@ -37,8 +37,9 @@ class NodesFile:
     the next reserve.
     """
 
-    def __init__(self, path: Path, disk: Disk) -> None:
+    def __init__(self, path: Path, disk: Disk, *, tls_cluster: bool = False) -> None:
         self.path = path
+        self._tls_cluster = tls_cluster
         self._disk = disk
         self._locked_fd = -1
         self._reserve = path.with_name(f"{path.name}.reserve")
@@ -52,7 +53,13 @@ class NodesFile:
         data = self._disk.read(self.path)
         try:
             text = text_of(data).encode("utf-8", "surrogateescape")
-            saved = parse_config(text, warn=lambda what: warn(f"{self.path}: {what}")) if data else None
+            saved = (
+                parse_config(
+                    text, tls_cluster=self._tls_cluster, warn=lambda what: warn(f"{self.path}: {what}")
+                )
+                if data
+                else None
+            )
         except NotText as error:
             raise NodesFileError(f"{self.path}: {error.strerror}. {ADVICE}") from None
         except NodesConfError as error:
@@ -62,7 +69,7 @@ class NodesFile:
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
         """Replace the file atomically, and durably if `fsync` is set."""
-        data = format_config(saved)
+        data = format_config(saved, tls_cluster=self._tls_cluster)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
         try:
             self._replace(self._disk.create(temporary), temporary, data, fsync=fsync)

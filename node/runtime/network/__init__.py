@@ -3,9 +3,11 @@
 - Clients: start with `reactor.py`, the event loop. It uses `connection.py` and `without_epoll.py`.
 - Listening: `sockets.py` opens the configured addresses with `listener.py`; `client_listeners.py` rebinds.
 - Cluster bus: `cluster_bus.py`, and `heartbeat.py` for the time during a long command.
+  `bus_guard.py` authenticates a link, with `secret_handshake.py`.
 - Replication: `primary_connection.py`. On the primary, a replica is an ordinary client.
 - MIGRATE: `migrate_connections.py` caches the connections; `migrate_exchange.py` speaks to the target.
-- Host names: `resolver.py`.
+- Outbound connections: `dial.py`, and `resolver.py` for host names.
+- TLS: `tls/`. Limits before authentication: `unknown_peers.py`.
 
 May import `runtime.process`, `runtime.disk` and the pure packages.
 """

@@ -1,7 +1,8 @@
 """The sockets of the cluster bus: one outbound link per node and any number of inbound links.
 
 A link is a socket, a packet reader and a send buffer. The cluster state machine interprets the packets. A
-framing error closes the link; a malformed packet is dropped.
+framing error closes the link; a malformed packet is dropped. No packet is read or sent before `BusGuard` has
+authenticated the link.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import math
 import socket
 from contextlib import suppress
 from threading import Lock
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
@@ -20,6 +21,11 @@ from shoal.cluster.extensions import MalformedPacket
 from shoal.cluster.messages import Message
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.wire import MAX_PACKET_BYTES, FramingError, PacketReader, decode, encode
+from shoal.node.runtime.network.bus_guard import BusGuard
+from shoal.node.runtime.network.unknown_peers import UnknownPeers
+
+if TYPE_CHECKING:
+    from shoal.cluster.link_secret import LinkSigner
 
 READ_SIZE = 256 * 1024
 FIRST_PACKET_SECONDS = 5
@@ -27,8 +33,10 @@ FIRST_PACKET_SECONDS = 5
 UNKNOWN_PEER_PACKET_BYTES = 64 * 1024
 """The packet size limit for unknown peers. A MEET in a cluster of thousands of nodes fits."""
 MAX_UNKNOWN_PEERS = 1000
-"""The limit on links from unknown peers. Members identify themselves at once, so the oldest link is closed.
-"""
+UNKNOWN_PEER_READ_SIZE = 4096
+"""About one packet, so that a flood is handled in short steps."""
+INBOUND_SEND_BUFFER_BYTES = 1024 * 1024
+"""An inbound link carries only our replies. They pile up only if the peer keeps asking and never reads."""
 
 
 class BusHandler(Protocol):
@@ -54,9 +62,11 @@ async def let_links_read() -> None:
 
 
 class BusLink:
-    def __init__(self, link_id: int, sock: socket.socket | None = None) -> None:
+    def __init__(self, link_id: int) -> None:
         self.id = link_id
-        self.socket = sock
+        self.socket: socket.socket | None = None
+        """None until the link is connected and authenticated."""
+        self.signer: LinkSigner | None = None
         self.unsent = bytearray()
         self.cancel_scope = trio.CancelScope()
         self.writable = trio.Event()
@@ -68,7 +78,8 @@ class BusLink:
 class Bus:
     """All links of a node."""
 
-    def __init__(self, handler: BusHandler, nursery: trio.Nursery) -> None:
+    def __init__(self, handler: BusHandler, nursery: trio.Nursery, guard: BusGuard | None = None) -> None:
+        self._guard = guard
         self.handler = handler
         self.nursery = nursery
         self.source_ip = ""
@@ -78,11 +89,11 @@ class Bus:
         """In bytes; 0 means no limit."""
         self._last_message: Message | None = None
         self._last_packet = b""
-        self._unknown_peers: dict[int, BusLink] = {}
-        """Inbound links that have not carried a packet from a member yet, oldest first."""
+        self._unknown_peers = UnknownPeers(MAX_UNKNOWN_PEERS)
+        """Inbound links that have not carried a packet from a member yet."""
         self._next_inbound = -1
-        self._send_lock = Lock()
-        """Held while starting a packet or closing a socket, because `send_heartbeat` runs in a thread."""
+        self._socket_lock = Lock()
+        """Held while using a link's socket, because `send_heartbeat` runs in a thread."""
 
     # --- effects -----------------------------------------------------------------------------------
 
@@ -98,23 +109,31 @@ class Bus:
         if link is not None:
             link.close()
 
+    def drop_links(self) -> None:
+        """Close all links, so that every peer has to authenticate again. LinkClosed follows for each."""
+        for link in self.links.values():
+            link.close()
+
     def send(self, effect: Send) -> None:
         """Send what the socket accepts now, before the next effect, and buffer the rest."""
         link = self.links.get(effect.link)
-        if link is None or link.socket is None:
+        if link is None or link.socket is None or link.cancel_scope.cancel_called:
             return
         if effect.message is not self._last_message:  # a publish goes to every node
             self._last_message, self._last_packet = effect.message, encode(effect.message)
-        with self._send_lock:
+        with self._socket_lock:
             is_sent = self._send_or_buffer(link, self._last_packet)
         if not is_sent:
             link.writable.set()
-            if self.send_buffer_limit and len(link.unsent) > self.send_buffer_limit:
+            unsent = len(link.unsent)
+            if 0 < self.send_buffer_limit < unsent or (link.id < 0 and unsent > INBOUND_SEND_BUFFER_BYTES):
                 self._over_limit(link)
 
     def _send_or_buffer(self, link: BusLink, packet: bytes) -> bool:
         """Send what the socket accepts and buffer the rest. Return whether everything was sent."""
         assert link.socket is not None
+        if link.signer is not None:
+            packet = link.signer.sign(packet)
         sent = 0
         if not link.unsent:
             try:
@@ -134,7 +153,7 @@ class Bus:
         not accept go out with the next packet.
         """
         for link in list(self.links.values()):
-            with self._send_lock:
+            with self._socket_lock:
                 if link.id > 0 and link.socket is not None and not link.unsent:
                     self._send_or_buffer(link, packet)
 
@@ -152,29 +171,39 @@ class Bus:
 
     def accept(self, sock: socket.socket) -> None:
         """Adopt a connected, non-blocking socket as an inbound link."""
-        link = BusLink(self._next_inbound, sock)
+        link = BusLink(self._next_inbound)
         link.cancel_scope.deadline = trio.current_time() + FIRST_PACKET_SECONDS
         self._next_inbound -= 1
-        while len(self._unknown_peers) >= MAX_UNKNOWN_PEERS:
-            self._unknown_peers.pop(next(iter(self._unknown_peers))).close()
-        self.links[link.id] = self._unknown_peers[link.id] = link
+        self._unknown_peers.add(link.cancel_scope)
+        self.links[link.id] = link
         self.nursery.start_soon(self._run_inbound, link, sock)
 
     async def _run_outbound(self, link: BusLink, ip: str, port: int) -> None:
         with link.cancel_scope:
             try:
-                link.socket = await self._open(ip, port)
+                sock = await self._authenticate(link, await self._open(ip, port), ip)
             except (OSError, UnicodeError):  # UnicodeError: an invalid host name
                 self._report_closed(link)
                 return
             self.handler.cluster_event(LinkConnected(link.id))
-            await self._run(link, link.socket)
+            await self._run(link, sock)
         self._finish(link)
 
     async def _run_inbound(self, link: BusLink, sock: socket.socket) -> None:
         with link.cancel_scope:
-            await self._run(link, sock)
+            try:
+                sock = await self._authenticate(link, sock, None)
+            except OSError:
+                pass
+            else:
+                await self._run(link, sock)
         self._finish(link)
+
+    async def _authenticate(self, link: BusLink, sock: socket.socket, host: str | None) -> socket.socket:
+        if self._guard is not None:
+            sock, link.signer = await self._guard.authenticate(sock, host)
+        link.socket = sock
+        return sock
 
     async def _run(self, link: BusLink, sock: socket.socket) -> None:
         """Read and write until the peer disconnects or the link is cancelled."""
@@ -185,9 +214,9 @@ class Bus:
 
     def _finish(self, link: BusLink) -> None:
         if link.socket is not None:
-            with self._send_lock:
+            with self._socket_lock:
                 link.socket.close()
-        self._unknown_peers.pop(link.id, None)
+        self._unknown_peers.discard(link.cancel_scope)
         self._report_closed(link)
 
     async def _open(self, host: str, port: int) -> socket.socket:
@@ -221,7 +250,8 @@ class Bus:
     async def _read(self, link: BusLink, sock: socket.socket) -> None:
         """Read packets until the link closes. Exceptions from the handler are not treated as link errors."""
         reader = PacketReader()
-        if link.id in self._unknown_peers:
+        is_unknown = link.id < 0
+        if is_unknown:
             reader.max_packet_bytes = UNKNOWN_PEER_PACKET_BYTES
         try:
             peer_ip, local_ip = sock.getpeername()[0], sock.getsockname()[0]
@@ -230,12 +260,15 @@ class Bus:
         while True:
             await trio.lowlevel.wait_readable(sock)
             try:
-                data = sock.recv(READ_SIZE)
+                with self._socket_lock:
+                    data = sock.recv(UNKNOWN_PEER_READ_SIZE if is_unknown else READ_SIZE)
+                if not data or link.cancel_scope.cancel_called:
+                    return
+                if link.signer is not None:
+                    data = link.signer.verify(data)
             except BlockingIOError:
                 continue
-            except OSError:
-                return
-            if not data:
+            except (OSError, FramingError):
                 return
             packets = reader.feed(data)
             while True:
@@ -250,8 +283,9 @@ class Bus:
                     break
                 link.cancel_scope.deadline = math.inf
                 self.handler.cluster_event(MessageReceived(link.id, message, peer_ip, local_ip))
-                if link.id in self._unknown_peers and self._is_from_member(message):
-                    del self._unknown_peers[link.id]
+                if is_unknown and self._is_from_member(message):
+                    is_unknown = False
+                    self._unknown_peers.discard(link.cancel_scope)
                     reader.max_packet_bytes = MAX_PACKET_BYTES
                 if link.cancel_scope.cancel_called:
                     return
@@ -267,7 +301,8 @@ class Bus:
             while link.unsent:
                 await trio.lowlevel.wait_writable(sock)
                 try:
-                    sent = sock.send(link.unsent)
+                    with self._socket_lock:
+                        sent = sock.send(link.unsent)
                 except BlockingIOError:
                     continue
                 except OSError:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import trio
 
-ACCEPTS_PER_WAKE = 1000
+ACCEPTS_PER_WAKE = 10
 _RETRY_AFTER_S = 0.1
 MAX_KEEPALIVE_S = 32767
 """The kernel's limit."""
@@ -71,11 +71,18 @@ def keep_alive(sock: socket.socket, seconds: int) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
 
 
-async def accept_forever(listening: socket.socket, on_accept: Callable[[socket.socket], None]) -> None:
-    """Pass every connection to `on_accept`. Back off briefly when descriptors or memory run out."""
-    while True:
+async def accept_forever(
+    listening: socket.socket,
+    on_accept: Callable[[socket.socket], object],
+    per_wake: Callable[[], int] = lambda: ACCEPTS_PER_WAKE,
+) -> None:
+    """Pass every connection to `on_accept`. Back off briefly when descriptors or memory run out.
+
+    Only a few are accepted at a time, so that a flood of connections does not stall the existing clients.
+    """
+    while listening.fileno() != -1:
         await trio.lowlevel.wait_readable(listening)
-        for _ in range(ACCEPTS_PER_WAKE):
+        for _ in range(per_wake()):
             try:
                 sock, _address = listening.accept()
             except BlockingIOError:

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import socket
 from collections import defaultdict
+from contextlib import suppress
 
 import trio
 
+from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.network.migrate_exchange import Exchange, TargetFailed, TargetLink
 from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.cluster.migrate import CONNECT_ERROR
 from shoal.node.server.effects import MigrateKeys
@@ -27,7 +30,10 @@ Target = tuple[str, int]
 class MigrateConnections:
     """The running exchanges, and the idle connections by target address."""
 
-    def __init__(self, server: Server, reactor: Reactor, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, server: Server, reactor: Reactor, nursery: trio.Nursery, certificates: Certificates
+    ) -> None:
+        self._certificates = certificates
         self.server = server
         self.reactor = reactor
         self.nursery = nursery
@@ -61,7 +67,7 @@ class MigrateConnections:
     async def _connect_and_start(self, exchange: Exchange) -> None:
         """Start an exchange on a new connection. Runs outside a turn."""
         request = exchange.request
-        sock = await _connect(request)
+        sock = await _connect(request, self._certificates)
         update_clocks(self.server.keyspace)
         if sock is None:
             self._end(exchange, TargetFailed(CONNECT_ERROR))
@@ -130,14 +136,8 @@ class MigrateConnections:
         link.socket.close()
 
 
-async def _connect(request: MigrateKeys) -> socket.socket | None:
+async def _connect(request: MigrateKeys, certificates: Certificates) -> socket.socket | None:
     """Return a non-blocking socket connected to the target, or None on an error or timeout."""
-    with trio.move_on_after(request.timeout_ms / 1000):
-        try:
-            stream = await trio.open_tcp_stream(request.host, request.port)
-        except (OSError, UnicodeError):  # UnicodeError: an invalid host name
-            return None
-        sock = socket.socket(fileno=stream.socket.detach())
-        sock.setblocking(False)
-        return sock
+    with trio.move_on_after(request.timeout_ms / 1000), suppress(OSError, UnicodeError):
+        return await dial(request.host, request.port, certificates.for_cluster)
     return None

@@ -10,6 +10,8 @@ from contextlib import suppress
 import trio
 
 from shoal.node.runtime.disk.slices import after_loading
+from shoal.node.runtime.network.dial import dial
+from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.replication.primary_link import PrimaryLink
@@ -22,7 +24,14 @@ READ_SIZE = 64 * 1024
 class PrimaryConnection:
     """The current connection to the primary, and any that are still closing."""
 
-    def __init__(self, server: Server, finish_turn: Callable[[], None], nursery: trio.Nursery) -> None:
+    def __init__(
+        self,
+        server: Server,
+        finish_turn: Callable[[], None],
+        nursery: trio.Nursery,
+        certificates: Certificates,
+    ) -> None:
+        self._certificates = certificates
         self.server = server
         self._finish_turn = finish_turn
         self.nursery = nursery
@@ -76,14 +85,11 @@ class PrimaryConnection:
             self._turn(link, lambda primary_link: primary_link.closed(reason))
 
     async def _connect(self, host: str, port: int) -> socket.socket:
-        """Return a non-blocking socket connected to the host's first reachable address. Raises OSError."""
         config = self.server.config
         with trio.fail_after(config.repl_timeout):
-            stream = await trio.open_tcp_stream(host, port, local_address=config.bind_source_addr or None)
-        sock = socket.socket(fileno=stream.socket.detach())
-        sock.setblocking(False)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return sock
+            return await dial(
+                host, port, self._certificates.for_replication, source_ip=config.bind_source_addr
+            )
 
     async def _read(self, link: int, sock: socket.socket) -> None:
         while link in self._scopes:

@@ -180,7 +180,7 @@ class Reactor:
         input would be buffered instead of parsed, so the parser's count of missing bytes would be stale.
         """
         session, budget = connection.session, LARGE_READ_BYTES
-        while budget and session.parser.lacking and not session.closing and not session.has_input:
+        while budget > 0 and session.parser.lacking and not session.closing and not session.has_input:
             try:
                 data = connection.receive(min(session.parser.lacking, budget))
             except OSError:
@@ -337,7 +337,9 @@ class Reactor:
 
     # --- connections -------------------------------------------------------------------------------
 
-    def accept(self, sock: socket.socket) -> None:
+    def accept(
+        self, sock: socket.socket, adopt: Callable[[socket.socket, Session], Connection] = Connection
+    ) -> Session | None:
         """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
         server = self.server
         address = _address_of(sock, peer=True)
@@ -346,12 +348,12 @@ class Reactor:
             with suppress(OSError):
                 sock.send(error_reply)
             sock.close()
-            return
+            return None
         if server.config.tcp_keepalive and sock.family != socket.AF_UNIX:
             with suppress(OSError):  # the peer may have disconnected
                 keep_alive(sock, server.config.tcp_keepalive)
         session = server.connect(address, _address_of(sock, peer=False))
-        connection = Connection(sock, session)
+        connection = adopt(sock, session)
         session.fd = connection.fd
         self.connections[connection.fd] = connection
         self.by_session[session.id] = connection
@@ -359,6 +361,7 @@ class Reactor:
             self.epoll.register(connection.fd, READABLE)
         else:
             self.nursery.start_soon(without_epoll.serve, self, connection)
+        return session
 
     def _watch(self, connection: Connection) -> None:
         """Watch for input unless the client is muted, and for writability while it has unsent output."""

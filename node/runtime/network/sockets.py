@@ -32,6 +32,7 @@ class Sockets:
     """Listening sockets: for clients, and for the cluster bus."""
 
     clients: list[socket.socket] = field(default_factory=list)
+    tls: list[socket.socket] = field(default_factory=list)
     bus: list[socket.socket] = field(default_factory=list)
     unix_file: tuple[Path, os.stat_result] | None = None
     """The path and identity of the Unix socket's file. A newer server may replace the file."""
@@ -39,7 +40,8 @@ class Sockets:
     @property
     def kinds(self) -> list[str]:
         """The kinds of client socket, as the log names them."""
-        return sorted({"unix" if sock.family == socket.AF_UNIX else "tcp" for sock in self.clients})
+        plain = sorted({"unix" if sock.family == socket.AF_UNIX else "tcp" for sock in self.clients})
+        return [*plain, "tls"] if self.tls else plain
 
     def close(self) -> None:
         """Stop listening, and remove the file of the Unix socket."""
@@ -48,7 +50,7 @@ class Sockets:
             with suppress(OSError):
                 if os.path.samestat(path.stat(), created):
                     path.unlink()
-        for sock in (*self.clients, *self.bus):
+        for sock in (*self.clients, *self.tls, *self.bus):
             sock.close()
 
 
@@ -57,6 +59,7 @@ def open_sockets(config: Config) -> Sockets:
     sockets = Sockets()
     try:
         sockets.clients += listen_for_clients(config, config.bind, config.port)
+        sockets.tls += listen_for_clients(config, config.bind, config.tls_port)
         if config.unixsocket:
             sockets.clients.append(_listen_unix(config))
             path = Path(config.unixsocket).absolute()
@@ -69,7 +72,7 @@ def open_sockets(config: Config) -> Sockets:
                     "Use a port below 55536, or set cluster-port."
                 )
             sockets.bus += _listen(config, config.bind, port)
-        if not sockets.clients:
+        if not sockets.clients and not sockets.tls:
             raise ListeningFailed("Configured to not listen anywhere, exiting.")
     except BaseException:
         sockets.close()

@@ -101,6 +101,15 @@ class AccessControl:
             raise CommandError(WRONG_PASSWORD)
         session.become(user)
 
+    def authenticate_by_certificate(self, session: Session, names: Sequence[bytes]) -> None:
+        """Log the client in as the first enabled user that its certificate names, if there is one."""
+        for name in names:
+            user = self.users.get(name)
+            if user is not None and user.enabled:
+                session.become(user)
+                return
+        self._record_denial(session, Reason.TLS_CERT, _log_context(session), b"", names[0])
+
     # --- permissions -------------------------------------------------------------------------------
 
     def check(self, session: Session, spec: CommandSpec, argv: Sequence[bytes]) -> None:

@@ -21,6 +21,7 @@ class Reason(IntEnum):
     KEY = 2
     AUTH = 3
     CHANNEL = 4
+    TLS_CERT = 5
 
     @property
     def label(self) -> str:

@@ -268,5 +268,7 @@ class BlockedOnKeys:
                 blocked.wait.keys[0], readonly=session.readonly, is_write=entry.is_write, view=cluster.view
             )
             if not isinstance(decision, Serve):
-                error = CommandError(decision.error_text(cluster.settings.preferred_endpoint_type))
+                error = CommandError(
+                    decision.error_text(cluster.settings.preferred_endpoint_type, tls=session.is_tls)
+                )
                 self.clients.fail_wait(session, error)

@@ -35,7 +35,8 @@ def record_listed(session: Session, slot: int, keys: list[bytes]) -> None:
 def migration_target(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
     """The node at this address, if the slot is migrating to it."""
     towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
-    return towards if towards is not None and (host, port) == (towards.ip, towards.tcp_port) else None
+    is_there = towards is not None and host == towards.ip and port in (towards.tcp_port, towards.tls_port)
+    return towards if is_there else None
 
 
 def is_emptying(

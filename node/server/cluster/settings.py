@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from shoal.cluster.settings import ClusterSettings
 from shoal.node.server.config.config import DIRECTIVES, Config
+from shoal.node.server.config.directive_types import DirectiveError
 
 BUS_PORT_OFFSET = 10000
 
 _FIELDS = {directive: directive.cluster_field for directive in DIRECTIVES.values() if directive.cluster_field}
 
 CLUSTER_DIRECTIVES = (
+    "tls-port",
     "cluster-announce-port",
+    "cluster-announce-tls-port",
     "cluster-announce-bus-port",
     *(directive.name for directive in _FIELDS),
 )
@@ -19,13 +22,27 @@ CLUSTER_DIRECTIVES = (
 
 def bus_port_of(config: Config) -> int:
     """The port the bus listens on."""
-    return config.cluster_port or config.port + BUS_PORT_OFFSET
+    return config.cluster_port or (config.tls_port if config.tls_cluster else config.port) + BUS_PORT_OFFSET
+
+
+def check_cluster_ports(config: Config) -> None:
+    """Raise DirectiveError if the TLS directives would send other nodes to a port that is not open."""
+    if not config.cluster_enabled:
+        return
+    if (config.tls_cluster or config.tls_replication) and not config.tls_port:
+        raise DirectiveError("a cluster node with tls-cluster or tls-replication needs a tls-port")
+    if config.tls_port and not config.port and not config.tls_cluster:
+        raise DirectiveError("a cluster node that has only a tls-port needs tls-cluster yes")
 
 
 def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     """Update `settings` and return it. Announced ports take precedence over listening ports."""
     for directive, field in _FIELDS.items():
         setattr(settings, field, config.value(directive))
-    settings.tcp_port = config.cluster_announce_port or config.port
+    tcp_port, tls_port = config.cluster_announce_port, config.cluster_announce_tls_port
+    if config.tls_port and not (config.port or tls_port):  # cluster-announce-port can only mean the TLS port
+        tcp_port, tls_port = 0, tcp_port
+    settings.tcp_port = tcp_port or config.port
+    settings.tls_port = tls_port or config.tls_port
     settings.bus_port = config.cluster_announce_bus_port or bus_port_of(config)
     return settings

@@ -37,7 +37,7 @@ def acl_log(session: ServerSession, *args: bytes) -> Reply:
 def _describe(entry: LogEntry, now_ms: int) -> Reply:
     return {
         b"count": entry.count,
-        b"reason": entry.reason.name.lower().encode(),
+        b"reason": entry.reason.name.lower().replace("_", "-").encode(),
         b"context": entry.context,
         b"object": entry.object,
         b"username": entry.user,

@@ -64,7 +64,7 @@ def cluster_info(session: ServerSession) -> Reply:
     tips=("nondeterministic_output",),
 )
 def cluster_nodes(session: ServerSession) -> Reply:
-    return Verbatim(reports.cluster_nodes(cluster_of(session).view))
+    return Verbatim(reports.cluster_nodes(cluster_of(session).view, tls=session.client.is_tls))
 
 
 @command(
@@ -82,7 +82,9 @@ def cluster_nodes(session: ServerSession) -> Reply:
 )
 def cluster_slots(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
-    return reports.cluster_slots(cluster.view, cluster.settings.preferred_endpoint_type)
+    return reports.cluster_slots(
+        cluster.view, cluster.settings.preferred_endpoint_type, tls=session.client.is_tls
+    )
 
 
 @command(
@@ -158,7 +160,7 @@ def cluster_replicas(session: ServerSession, node_id: bytes) -> Reply:
     node = _known_node(session, node_id)
     if not node.is_primary:
         raise CommandError("ERR The specified node is not a master")
-    return reports.cluster_replicas(view, node)
+    return reports.cluster_replicas(view, node, tls=session.client.is_tls)
 
 
 @command(

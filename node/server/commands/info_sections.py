@@ -76,7 +76,7 @@ def _server(server: Server) -> Fields:
         ("process_id", facts.process_id),
         ("process_supervised", config.supervised),
         ("run_id", server.run_id),
-        ("tcp_port", config.port),
+        ("tcp_port", config.port or config.tls_port),
         ("server_time_usec", server.keyspace.unix_us()),
         ("uptime_in_seconds", uptime),
         ("uptime_in_days", uptime // 86400),
@@ -94,11 +94,13 @@ def _server(server: Server) -> Fields:
 def _listeners(server: Server) -> Fields:
     config = server.config
     listeners = []
+    binds = ",".join(f"bind={address}" for address in config.bind)
     if config.port:
-        binds = ",".join(f"bind={address}" for address in config.bind)
         listeners.append(f"name=tcp,{binds},port={config.port}")
     if config.unixsocket:
         listeners.append(f"name=unix,bind={config.unixsocket}")
+    if config.tls_port:
+        listeners.append(f"name=tls,{binds},port={config.tls_port}")
     return [(f"listener{number}", listener) for number, listener in enumerate(listeners)]
 
 

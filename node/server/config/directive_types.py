@@ -25,7 +25,6 @@ ULONG_MAX = (1 << 64) - 1
 
 WRONG_COUNT = "wrong number of arguments"
 NO_EFFECT = "none: "
-NO_TLS = NO_EFFECT + "connections are not encrypted"
 
 
 class DirectiveError(ValueError):

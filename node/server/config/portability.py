@@ -32,7 +32,9 @@ _NEWER = """
 NEWER_DIRECTIVES = frozenset(_NEWER.split())
 """Names that came with later versions of Redis, or with Valkey."""
 
-OWN_DIRECTIVES = frozenset({"cluster-migrate-ahead", "load-commands", "rdb-field-expiry-format"})
+OWN_DIRECTIVES = frozenset(
+    {"cluster-migrate-ahead", "cluster-secret", "load-commands", "rdb-field-expiry-format"}
+)
 """Names that no other server has."""
 
 

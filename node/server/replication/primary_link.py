@@ -137,7 +137,9 @@ class PrimaryLink:
         self._last_input_ms = self._context.keyspace.steady_ms
         self._psync = PsyncClient(
             Introduction(
-                listening_port=config.replica_announce_port or config.port,
+                listening_port=config.replica_announce_port
+                or (config.tls_replication and config.tls_port)
+                or config.port,
                 replid=history.replid if not self._needs_full_sync else "?",
                 next_offset=history.offset + 1 if not self._needs_full_sync else -1,
                 version=VALKEY_VERSION,

@@ -109,6 +109,7 @@ VALUES = {
     },
     "cluster-announce-client-ipv4": "127.0.0.1",
     "cluster-announce-client-ipv6": "::1",
+    "cluster-secret": ("sixteen-or-more-characters",),
     "latency-tracking-info-percentiles": (50.0, 99.25),
     "locale-collate": "C",
     "maxmemory-clients": -5,

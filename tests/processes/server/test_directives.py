@@ -131,16 +131,8 @@ def test_a_node_that_would_listen_nowhere_does_not_start(tmp_path: Path) -> None
         pass
 
 
-def test_tls_is_refused_at_startup_and_in_config_set(tmp_path: Path) -> None:
-    with (
-        pytest.raises(AssertionError, match="TLS is not supported"),
-        running_node(tmp_path / "one", "--tls-port", "1"),
-    ):
-        pass
-    with running_node(tmp_path / "other", "--io-threads", "4") as node:
-        with pytest.raises(hiredis.ReplyError, match="TLS is not supported"):
-            node.ask("CONFIG", "SET", "tls-port", 1)
-        assert node.ask("CONFIG", "GET", "tls-port") == ["tls-port", "0"]
+def test_a_directive_without_effect_is_logged(tmp_path: Path) -> None:
+    with running_node(tmp_path, "--io-threads", "4") as node:
         assert "io-threads has no effect: a node is one thread by design" in node.log
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.server.config.directive_types import (
     INT_MAX,
     LONG_MAX,
-    NO_TLS,
     ULONG_MAX,
     Choice,
     DirectiveError,
@@ -13,10 +14,12 @@ from shoal.node.server.config.directive_types import (
     Memory,
     SignedMemory,
     Text,
+    Words,
     YesNo,
 )
 
 MAX_HOSTNAME_LENGTH = 256
+MIN_SECRET_LENGTH = 16
 _ONE_ADDRESS = "none: clients and nodes are told the same address, cluster-announce-ip"
 _ONE_PORT = "none: clients and nodes are told the same port, cluster-announce-port"
 _KEY_BY_KEY = "none: slots move key by key, with MIGRATE"
@@ -46,6 +49,16 @@ class _OneDatabase(Integer):
         return value
 
 
+class _Secrets(Words):
+    """A recorded handshake lets an attacker test guesses offline, so short secrets are refused."""
+
+    def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
+        secrets = super().read(args, current)
+        if not args or any(len(secret) < MIN_SECRET_LENGTH or " " in secret for secret in secrets):
+            raise DirectiveError(f"a secret must have at least {MIN_SECRET_LENGTH} characters and no spaces")
+        return secrets
+
+
 class ClusterDirectives:
     """Times are in milliseconds unless the declaration says otherwise."""
 
@@ -53,17 +66,18 @@ class ClusterDirectives:
     cluster_config_file = Text("nodes.conf", mutable=False)
     cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
     cluster_port = Integer(0, 0, 65535, mutable=False)
+    cluster_secret = _Secrets((), sensitive=True)
     cluster_databases = _OneDatabase(1, 1, mutable=False, caveat="always 1: a cluster has only database 0")
     cluster_announce_ip = Text(cluster_field="announce_ip")
     cluster_announce_port = Integer(0, 0, 65535)
-    cluster_announce_tls_port = Integer(0, 0, 65535, caveat=NO_TLS)
+    cluster_announce_tls_port = Integer(0, 0, 65535)
     cluster_announce_bus_port = Integer(0, 0, 65535)
     cluster_announce_hostname = Text("", _hostname, cluster_field="announce_hostname")
     cluster_announce_human_nodename = Text("", _human_name, cluster_field="announce_human_name")
     cluster_announce_client_ipv4 = Text(caveat=_ONE_ADDRESS)
     cluster_announce_client_ipv6 = Text(caveat=_ONE_ADDRESS)
     cluster_announce_client_port = Integer(0, 0, 65535, caveat=_ONE_PORT)
-    cluster_announce_client_tls_port = Integer(0, 0, 65535, caveat=NO_TLS)
+    cluster_announce_client_tls_port = Integer(0, 0, 65535, caveat=_ONE_PORT)
     cluster_preferred_endpoint_type = Choice(
         "ip", ("ip", "hostname", "unknown-endpoint"), cluster_field="preferred_endpoint_type"
     )
@@ -96,7 +110,7 @@ class ClusterDirectives:
     cluster_slot_stats_enabled = YesNo(False, caveat="none: nothing is counted by slot but its keys")
     availability_zone = Text(caveat="none: clients are not told of it")
     cluster_bus_port_protected_mode = YesNo(
-        False, caveat="none: the bus listens where the clients' port does"
+        False, caveat="none: tls-cluster or cluster-secret protects the bus"
     )
     cluster_compatibility_sample_ratio = Integer(
         0, 0, 100, caveat="none: commands are not sampled for what a cluster would refuse"

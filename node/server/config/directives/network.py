@@ -5,7 +5,6 @@ from __future__ import annotations
 from shoal.node.server.config.directive_syntax import BindAddresses, BufferLimit, OutputBufferLimits
 from shoal.node.server.config.directive_types import (
     LONG_MAX,
-    NO_TLS,
     UINT_MAX,
     Choice,
     Integer,
@@ -19,7 +18,6 @@ from shoal.node.server.config.directive_types import (
 _NO_THREADS = "none: a node is one thread by design"
 _NO_RDMA = "none: clients connect over TCP and Unix sockets"
 _NO_MPTCP = "none: connections use plain TCP"
-_IN_TURN = "none: who connects is let in between two turns of those who are here, whatever their number"
 
 
 class NetworkDirectives:
@@ -40,8 +38,8 @@ class NetworkDirectives:
     rdma_completion_vector = Integer(-1, -1, 1024, mutable=False, caveat=_NO_RDMA)
 
     maxclients = Integer(10000, 1, UINT_MAX)
-    max_new_connections_per_cycle = Integer(10, 1, 1000, caveat=_IN_TURN)
-    max_new_tls_connections_per_cycle = Integer(1, 1, 1000, caveat=NO_TLS)
+    max_new_connections_per_cycle = Integer(10, 1, 1000)
+    max_new_tls_connections_per_cycle = Integer(1, 1, 1000)
     timeout = Integer(0)
     client_output_buffer_limit = OutputBufferLimits(
         {
@@ -72,27 +70,27 @@ class NetworkDirectives:
         caveat="differs: MODULE LOAD is permitted, but always fails",
     )
 
-    tls_port = Integer(0, 0, 65535, caveat=NO_TLS)
-    tls_cert_file = Text(volatile=True, caveat=NO_TLS)
-    tls_key_file = Text(volatile=True, caveat=NO_TLS)
-    tls_key_file_pass = Text(sensitive=True, caveat=NO_TLS)
-    tls_client_cert_file = Text(volatile=True, caveat=NO_TLS)
-    tls_client_key_file = Text(volatile=True, caveat=NO_TLS)
-    tls_client_key_file_pass = Text(sensitive=True, caveat=NO_TLS)
-    tls_ca_cert_file = Text(volatile=True, caveat=NO_TLS)
-    tls_ca_cert_dir = Text(volatile=True, caveat=NO_TLS)
-    tls_dh_params_file = Text(volatile=True, caveat=NO_TLS)
-    tls_auth_clients = Choice("yes", ("no", "yes", "optional"), caveat=NO_TLS)
-    tls_auth_clients_user = Choice("off", ("CN", "URI", "off"), caveat=NO_TLS)
-    tls_auto_reload_interval = Integer(0, caveat=NO_TLS)
-    tls_replication = YesNo(False, caveat=NO_TLS)
-    tls_cluster = YesNo(False, caveat=NO_TLS)
-    tls_protocols = Text(caveat=NO_TLS)
-    tls_ciphers = Text(caveat=NO_TLS)
-    tls_ciphersuites = Text(caveat=NO_TLS)
-    tls_prefer_server_ciphers = YesNo(False, caveat=NO_TLS)
-    tls_session_caching = YesNo(True, caveat=NO_TLS)
-    tls_session_cache_size = Integer(20 << 10, caveat=NO_TLS)
-    tls_session_cache_timeout = Integer(300, caveat=NO_TLS)
+    tls_port = Integer(0, 0, 65535)
+    tls_cert_file = Text(volatile=True)
+    tls_key_file = Text(volatile=True)
+    tls_key_file_pass = Text(sensitive=True)
+    tls_client_cert_file = Text(volatile=True)
+    tls_client_key_file = Text(volatile=True)
+    tls_client_key_file_pass = Text(sensitive=True)
+    tls_ca_cert_file = Text(volatile=True)
+    tls_ca_cert_dir = Text(volatile=True)
+    tls_dh_params_file = Text(volatile=True)
+    tls_auth_clients = Choice("yes", ("no", "yes", "optional"))
+    tls_auth_clients_user = Choice("off", ("CN", "URI", "off"))
+    tls_auto_reload_interval = Integer(10, caveat="differs: Valkey does not reload by default")
+    tls_replication = YesNo(False, cluster_field="tls_replication")
+    tls_cluster = YesNo(False, cluster_field="tls_cluster")
+    tls_protocols = Text()
+    tls_ciphers = Text()
+    tls_ciphersuites = Text()
+    tls_prefer_server_ciphers = YesNo(False)
+    tls_session_caching = YesNo(True)
+    tls_session_cache_size = Integer(20 << 10)
+    tls_session_cache_timeout = Integer(300)
 
     ignore_warnings = Text(caveat="none: a node starts whatever it warns of")

@@ -12,10 +12,10 @@ from shoal.cluster.effects import Send
 from shoal.cluster.events import Event, LinkClosed, MessageReceived
 from shoal.cluster.messages import Header, NodeFlag, Publish
 from shoal.cluster.wire import encode
-from shoal.node.runtime.network.cluster_bus import UNKNOWN_PEER_PACKET_BYTES, Bus
+from shoal.node.runtime.network.cluster_bus import INBOUND_SEND_BUFFER_BYTES, UNKNOWN_PEER_PACKET_BYTES, Bus
 from tests.patience import DEADLINE_SECONDS
 
-LIMIT = 1_000_000
+LIMIT = 500_000
 MEMBER, STRANGER = "a" * 40, "b" * 40
 MESSAGE = Publish(None, b"channel", b"x" * 100_000)
 
@@ -61,19 +61,22 @@ async def until(fact: Callable[[], bool]) -> None:
             await trio.lowlevel.checkpoint()
 
 
-async def test_a_link_over_the_limit_is_counted_and_closed() -> None:
+@pytest.mark.parametrize("configured", [LIMIT, 0])
+async def test_a_link_over_the_limit_is_counted_and_closed(configured: int) -> None:
     async with trio.open_nursery() as nursery:
         handler = RecordingHandler()
         bus = Bus(handler, nursery)
-        bus.send_buffer_limit = LIMIT
+        bus.send_buffer_limit = configured
         with accept(bus):
             (link,) = bus.links
+            await until(lambda: bus.links[link].socket is not None)
             sent = 0
             while not handler.dropped and sent < 100 * LIMIT:
                 bus.send(Send(link, MESSAGE))
                 sent += len(MESSAGE.payload)
             assert handler.dropped == 1
-            assert bus.link_buffer(link).used > LIMIT
+            excess = bus.link_buffer(link).used - (configured or INBOUND_SEND_BUFFER_BYTES)
+            assert 0 < excess <= len(encode(MESSAGE))
             await until(lambda: link not in bus.links)
             assert handler.events == [LinkClosed(link)]
 

@@ -1,0 +1,65 @@
+"""The I/O of the handshake that `cluster/link_secret.py` describes. A failure raises OSError."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+
+from shoal.cluster.link_secret import GREETING, GREETING_BYTES, NONCE_BYTES, TAG_BYTES, LinkSigner
+
+_NO_SECRET = "the peer does not use cluster-secret"
+_WRONG_SECRET = "the peer has a different cluster-secret"
+
+
+async def as_dialler(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigner:
+    """Prove the first secret."""
+    ours = GREETING + os.urandom(NONCE_BYTES)
+    _send(sock, ours)
+    signer = LinkSigner(secrets[0], ours + await _receive_greeting(sock), is_dialler=True)
+    _send(sock, signer.proof)
+    if not signer.accepts(await _receive(sock, TAG_BYTES)):
+        raise ConnectionError(_WRONG_SECRET)
+    return signer
+
+
+async def as_listener(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigner:
+    """Accept any of the secrets, so that they can be rotated one node at a time."""
+    theirs = await _receive_greeting(sock)
+    ours = GREETING + os.urandom(NONCE_BYTES)
+    _send(sock, ours)
+    proof = await _receive(sock, TAG_BYTES)
+    for secret in secrets:
+        signer = LinkSigner(secret, theirs + ours, is_dialler=False)
+        if signer.accepts(proof):
+            _send(sock, signer.proof)
+            return signer
+    raise ConnectionError(_WRONG_SECRET)
+
+
+async def _receive_greeting(sock: socket.socket) -> bytes:
+    greeting = await _receive(sock, GREETING_BYTES)
+    if len(greeting) != GREETING_BYTES or not greeting.startswith(GREETING):
+        raise ConnectionError(_NO_SECRET)
+    return greeting
+
+
+async def _receive(sock: socket.socket, size: int) -> bytes:
+    """Return `size` bytes, or fewer if the peer closes the link."""
+    received = b""
+    while len(received) < size:
+        await trio.lowlevel.wait_readable(sock)
+        with suppress(BlockingIOError):
+            data = sock.recv(size - len(received))
+            if not data:
+                break
+            received += data
+    return received
+
+
+def _send(sock: socket.socket, data: bytes) -> None:
+    if sock.send(data) < len(data):  # a new socket has room for a few dozen bytes
+        raise ConnectionError("the peer does not read")

@@ -1,0 +1,1 @@
+"""Nodes with TLS, and the protected cluster bus."""
