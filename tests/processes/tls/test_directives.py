@@ -113,7 +113,10 @@ def test_dh_parameters_enable_dhe_ciphers(node, authority, tmp_path):
     cert, key = authority.issue("rsa", is_rsa=True)
     node.ask("CONFIG", "SET", "tls-cert-file", cert, "tls-key-file", key)
     client = with_version(authority, ssl.TLSVersion.TLSv1_2)
-    client.set_ciphers("DHE")
+    try:
+        client.set_ciphers("DHE")
+    except ssl.SSLError:
+        pytest.skip("this OpenSSL has no DHE ciphers")
     assert not is_served(node, client)
     openssl(
         "genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048", "-out", tmp_path / "dh"
