@@ -18,14 +18,23 @@ from posix.types cimport clockid_t
 
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 from shoal.node.runtime.native.system cimport EPOLLIN, epoll_event, epoll_wait, recv, send
+from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.client_input cimport NativeInput
 
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
+from shoal.node.server.session import Session
 
 cdef object Connection = connection_module.Connection
 cdef Py_ssize_t READ_SIZE = connection_module.READ_SIZE
 cdef Py_ssize_t MAX_SEND_BYTES = connection_module.MAX_SEND_BYTES
+
+cdef Attribute SESSION = attribute(Connection, "session")
+cdef Attribute FD = attribute(Connection, "fd")
+cdef Attribute UNSENT = attribute(Connection, "unsent")
+cdef Attribute ID = attribute(Session, "id")
+cdef Attribute OUT = attribute(Session, "out")
+cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 
 cdef enum:
     # More ready sockets wait for the next turn, which keeps it short. epoll rotates through them.
@@ -169,7 +178,7 @@ cdef class EventLoop:
 
     cdef int _receive(self, connection, Slice data) except -1:
         if 0 < data.size < READ_SIZE:
-            return self._input.feed(connection.session, data)
+            return self._input.feed(load(connection, SESSION), data)
         self._hand_over()
         if data.size:
             self._reactor.handle_full_read(connection, to_bytes(data))
@@ -192,17 +201,19 @@ cdef class EventLoop:
 
     cdef bint _send_at_once(self, session) except -1:
         """Try to send all of a client's output in one call. What is left stays in the session."""
-        connection = self._by_session.get(session.id)
-        if type(connection) is not Connection or connection.unsent or <Py_ssize_t>session.out_bytes > MAX_SEND_BYTES:
+        connection = self._by_session.get(load(session, ID))
+        if type(connection) is not Connection or load(connection, UNSENT):
             return False
-        cdef list out = session.out
+        if <Py_ssize_t>load(session, OUT_BYTES) > MAX_SEND_BYTES:
+            return False
+        cdef list out = load(session, OUT)
         cdef bytes data = out[0] if len(out) == 1 and type(out[0]) is bytes else b"".join(out)
-        cdef Py_ssize_t sent = send(connection.fd, <const char*>data, len(data), 0)
+        cdef Py_ssize_t sent = send(load(connection, FD), <const char*>data, len(data), 0)
         if sent < 0:
             return False
         self._writes += 1
         self._output_bytes += sent
-        session.out_bytes = len(data) - sent
+        store(session, OUT_BYTES, len(data) - sent)
         del out[:]
         if sent < len(data):
             out.append(data[sent:])

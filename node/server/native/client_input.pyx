@@ -7,9 +7,22 @@ cimport cython
 
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 from shoal.node.resp.native.parser cimport parse_bulk, parse_header
+from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, Batch
 
+from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
+from shoal.node.server.session import Session
+
+cdef Attribute PLAIN = attribute(Session, "plain")
+cdef Attribute PARSER = attribute(Session, "parser")
+cdef Attribute BLOCKED = attribute(Session, "blocked")
+cdef Attribute CLOSING = attribute(Session, "closing")
+cdef Attribute PENDING = attribute(Session, "pending")
+cdef Attribute READ_AHEAD = attribute(Session, "read_ahead")
+cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
+cdef Attribute LAST_SEEN_MS = attribute(Session, "last_seen_ms")
+cdef Attribute AT_BOUNDARY = attribute(CommandParser, "at_boundary")
 
 cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
 
@@ -35,7 +48,7 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""
-        if self._first_command(data) is None or not session.plain:
+        if self._first_command(data) is None or not load(session, PLAIN):
             return self._pass_on(session, data)
         if self._passed_on:
             self.end()  # clients run in the order of their reads
@@ -67,10 +80,11 @@ cdef class NativeInput:
     cdef bint _may_run(self, session, Py_ssize_t size) except -1:
         return (
             size <= self._max_read_bytes
-            and session.plain
-            and session.parser.at_boundary
-            and session.blocked is None
-            and not (session.out_bytes or session.pending or session.read_ahead or session.closing)
+            and load(session, PLAIN)
+            and load(load(session, PARSER), AT_BOUNDARY)
+            and load(session, BLOCKED) is None
+            and not (load(session, PENDING) or load(session, READ_AHEAD))
+            and not (load(session, OUT_BYTES) or load(session, CLOSING))
         )
 
     cdef int _run(self, session, Slice data) except -1:
@@ -94,7 +108,7 @@ cdef class NativeInput:
         if at < end and not must_wait:
             self.input_bytes += at - data.data
             return self._pass_on(session, Slice(at, end - at))
-        session.last_seen_ms = self._steady_ms
+        store(session, LAST_SEEN_MS, self._steady_ms)
         self._reads += 1
         self.input_bytes += data.size
         if must_wait:

@@ -18,11 +18,19 @@ from shoal.node.commands.native.call cimport DECLINED
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport append, contents, release, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk
+from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport READS_OPEN, WRITES_OPEN
 
 from shoal.node.resp.writer import encode
 from shoal.node.server import command_entry
 from shoal.node.server.monitoring import command_timing
+from shoal.node.server.session import Session
+
+cdef Attribute DB = attribute(Session, "db")
+cdef Attribute RESP = attribute(Session, "resp")
+cdef Attribute LAST_ENTRY = attribute(Session, "last_entry")
+cdef Attribute OUT = attribute(Session, "out")
+cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 
 cdef char SERVED = command_entry.SERVED
 cdef int64_t SHARE_NS = command_timing.SHARE_NS
@@ -108,10 +116,10 @@ cdef class NativeDispatcher:
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
 
     cdef int begin_client(self, session, Py_ssize_t room) except -1:
-        if session.db is not self._call.db:
+        if load(session, DB) is not self._call.db:
             self._leave_database()
             self._call.begin(session)
-        self._session, self._room, self._call.resp = session, room, session.resp
+        self._session, self._room, self._call.resp = session, room, load(session, RESP)
         self._timed_from_ns = self._clock_ns()
         self._share_ends_ns = self._timed_from_ns + SHARE_NS
         self.is_share_over = False
@@ -223,16 +231,17 @@ cdef class NativeDispatcher:
         cdef list out
         session, self._session = self._session, None
         if self._last_command is not None:
-            session.last_entry, self._last_command = self._last_command.entry, None
+            store(session, LAST_ENTRY, self._last_command.entry)
+            self._last_command = None
         if self._has_written:
             self._writers.append(session)
             self._has_written = False
         if reply.size:
-            out = session.out
+            out = load(session, OUT)
             if not out:
                 self._outgoing.append(session)
             out.append(to_bytes(contents(reply)))
-            session.out_bytes += reply.size
+            store(session, OUT_BYTES, <Py_ssize_t>load(session, OUT_BYTES) + reply.size)
             reply.size = 0
 
     cdef bint propagate(self) except -1:
