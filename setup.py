@@ -11,6 +11,7 @@ In that case, the build maps each package to its directory explicitly.
 import os
 import re
 import runpy
+import shlex
 import shutil
 import sys
 from concurrent.futures import ProcessPoolExecutor
@@ -145,7 +146,7 @@ def extensions() -> list[Extension]:
     if is_set("SHOAL_PURE"):
         return []
     # Python's own flags include debug information, which makes the build slower and much larger.
-    flags = C_FLAGS if "CFLAGS" in os.environ else [*C_FLAGS, "-g0"]
+    flags = [*C_FLAGS, "-g0", *shlex.split(os.environ.get("CFLAGS", ""))]  # the user's flags win
     modules = build_record.modules(NODE)
     return [Extension(name, [f"{stem}.pyx"], extra_compile_args=flags) for name, stem in modules.items()]
 

@@ -13,8 +13,9 @@ def _is_set(variable: str) -> bool:
     return os.environ.get(variable, "") not in ("", "0")
 
 
-FALLBACK_REASON = None if _is_set("SHOAL_PURE") else why_unusable()
+WANTS_PURE = _is_set("SHOAL_PURE")
+FALLBACK_REASON = None if WANTS_PURE else why_unusable()
 """Why pure Python runs although the user did not ask for it."""
 MAY_FALL_BACK = not _is_set("SHOAL_REQUIRE_COMPILED")
-IS_COMPILED = not _is_set("SHOAL_PURE") and FALLBACK_REASON is None
+IS_COMPILED = not WANTS_PURE and FALLBACK_REASON is None
 NAME = "compiled" if IS_COMPILED else "python"

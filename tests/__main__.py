@@ -4,6 +4,9 @@
     python -m tests quick        style, types, import contracts and the tests that start no server
     python -m tests -k routing   style, types, import contracts, and pytest with these arguments
 
+The compiled modules are rebuilt first if they are out of date. The full run then repeats the unit and
+differential tests in pure Python. Without a C compiler, set SHOAL_PURE=1.
+
 `quick` also leaves out the tests that search many generated inputs. With your own arguments, pytest uses one
 process unless you add `-n`.
 
@@ -23,15 +26,25 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from shoal.node import implementation
+
 ROOT = Path(__file__).resolve().parent.parent
 STYLE: tuple[tuple[str, ...], ...] = (("ruff", "check", "."), ("ruff", "format", "--check", "."))
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
-TYPES_AND_CONTRACTS = {"mypy": ("-m", "mypy"), "import contracts": ("-c", LINT_IMPORTS)}
+LINT_CYTHON = "from cython_lint.cython_lint import main; raise SystemExit(main())"
+CYTHON_FILES = [str(path) for suffix in ("pyx", "pxd") for path in ROOT.glob(f"node/**/*.{suffix}")]
+STATIC_CHECKS = {
+    "mypy": ("-m", "mypy"),
+    "import contracts": ("-c", LINT_IMPORTS),
+    "cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES),
+}
+BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
 SIMULATOR = {"simulator": ("-m", "tests.sim", "--seeds", "200")}
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE)
 """Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
+PURE_TESTS = ("-n", "3", *BY_FILE, "tests/differential", "tests/unit")
 QUICK_TESTS = (
     *("-n", "2", *BY_FILE, "-m", "not (processes or peers or hypothesis or exhaustive)"),
     *("tests/architecture", "tests/cli", "tests/cluster", "tests/unit"),
@@ -48,15 +61,22 @@ def main(arguments: list[str]) -> int:
     os.environ["PYTHONHASHSEED"] = seed
     if arguments[:1] == ["quick"]:
         arguments = [*QUICK_TESTS, *arguments[1:]]
+    os.environ["SHOAL_REQUIRE_COMPILED"] = "1"
+    if implementation.FALLBACK_REASON and _run("build", BUILD):
+        print("FAILED: build. To test only the pure Python version, set SHOAL_PURE=1.")
+        return 1
+    pytest = ("-m", "pytest", f"--hypothesis-seed={seed}")
     failed = []
     for command in STYLE:
         failed += _run(" ".join(command), ("-m", *command))
-    checks = TYPES_AND_CONTRACTS if arguments else TYPES_AND_CONTRACTS | SIMULATOR
+    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | SIMULATOR
     with ThreadPoolExecutor(1) as background:
         results = [background.submit(_run_buffered, *check) for check in checks.items()]
         if not arguments:
             _compile_tests()
-        failed += _run("pytest", ("-m", "pytest", f"--hypothesis-seed={seed}", *(arguments or ALL_TESTS)))
+        failed += _run("pytest", (*pytest, *(arguments or ALL_TESTS)))
+        if not arguments and not implementation.WANTS_PURE:
+            failed += _run("pytest in pure Python", (*pytest, *PURE_TESTS), SHOAL_PURE="1")
         for result in results:
             failed += result.result()
     print(f"FAILED: {', '.join(failed)}" if failed else "all checks passed", flush=True)
@@ -69,11 +89,11 @@ def _compile_tests() -> None:
     subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
 
 
-def _run(name: str, arguments: Sequence[str]) -> list[str]:
-    """Run Python with these arguments. Returns `[name]` if it fails."""
+def _run(name: str, arguments: Sequence[str], **variables: str) -> list[str]:
+    """Run Python with these arguments and environment variables. Returns `[name]` if it fails."""
     print(f"== {name}", flush=True)
     started = time.monotonic()
-    status = subprocess.run([sys.executable, *arguments], cwd=ROOT, check=False).returncode
+    status = subprocess.run([sys.executable, *arguments], cwd=ROOT, env=os.environ | variables).returncode
     print(_outcome(name, status, started), flush=True)
     return [] if status == 0 else [name]
 

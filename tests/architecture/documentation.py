@@ -50,9 +50,12 @@ FOREIGN = {
 DIRECTIVE_NAMES = {*DIRECTIVES, *OWN_DIRECTIVES}
 DIRECTIVE_VALUES = {value for directive in DIRECTIVES.values() for value in getattr(directive, "choices", ())}
 
+_BENCHMARK_OPTIONS = (ROOT / "tests/bench/report.py", ROOT / "tests/bench/comparison.py")
 _BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"(?:\]\(|^\[[^\]]+\]: )([^)\s]+)", re.MULTILINE)
-_PATH = re.compile(rf"(?:{'|'.join(DIRECTORIES)}|src|\.ci)/[\w./*-]*|[\w./*-]+\.(?:py|lua|md|toml|txt)|\w+/")
+_PATH = re.compile(
+    rf"(?:{'|'.join(DIRECTORIES)}|src|\.ci)/[\w./*-]*|[\w./*-]+\.(?:py|pyx|pxd|pyi|lua|md|toml|txt)|\w+/"
+)
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
 
 
@@ -96,7 +99,7 @@ def _anchors(page: Path) -> set[str]:
 
 
 def _misplaced_definitions(prose: str, page: Path) -> Iterator[str]:
-    for name, target in re.findall(r"\[`([\w.]+)`\]\((\S+\.py)\)", prose):
+    for name, target in re.findall(r"\[`([\w.]+)`\]\((\S+\.(?:py|pyx|pxd))\)", prose):
         if (path := page.parent / target).exists():
             module = SourceIndex()
             module.add(path)
@@ -134,7 +137,9 @@ def _unknown_arguments(argv: list[str]) -> Iterator[str]:
                 yield module
                 return
             names = [*_OPTION.findall(" ".join(rest)), *filter(str.isalpha, rest[:1])]
-            yield from (name for name in names if f'"{name}"' not in path.read_text())
+            shared = _BENCHMARK_OPTIONS if module.startswith("tests.bench") else ()
+            source = "".join(file.read_text() for file in (path, *shared))
+            yield from (name for name in names if f'"{name}"' not in source)
 
 
 @cache
@@ -147,7 +152,12 @@ def _cli_options() -> dict[str, set[str]]:
 @cache
 def _tool_sources() -> str:
     """The files that define the options and environment variables of tests and deployments."""
-    paths = [*files("__main__.py"), *ROOT.glob("tests/*.py"), ROOT / "deploy/compose.yaml"]
+    paths = [
+        *files("__main__.py"),
+        *_BENCHMARK_OPTIONS,
+        *ROOT.glob("tests/*.py"),
+        ROOT / "deploy/compose.yaml",
+    ]
     return "\n".join(path.read_text() for path in paths)
 
 

@@ -1,4 +1,4 @@
-"""The files of the repository and the names that its Python source defines."""
+"""The files of the repository and the names that its source defines."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
+from tests.architecture.cython_source import code_only, definitions
+
 ROOT = Path(__file__).resolve().parents[2]
 PRODUCT = ("cli", "cluster", "node")
 DIRECTORIES = (*PRODUCT, "deploy", "docs", "tests")
@@ -17,6 +19,10 @@ DIRECTORIES = (*PRODUCT, "deploy", "docs", "tests")
 def files(pattern: str, directories: tuple[str, ...] = DIRECTORIES) -> list[Path]:
     found = (path for directory in directories for path in (ROOT / directory).rglob(pattern))
     return sorted(path for path in found if "node_modules" not in path.parts)
+
+
+def cython_files(directories: tuple[str, ...] = PRODUCT) -> list[Path]:
+    return [*files("*.pyx", directories), *files("*.pxd", directories)]
 
 
 class SourceIndex:
@@ -30,12 +36,23 @@ class SourceIndex:
 
     def add(self, path: Path) -> None:
         self.names.add(path.stem)
-        self._visit(ast.parse(path.read_text()), path.stem)
+        if path.suffix == ".py":
+            self._visit(ast.parse(path.read_text()), path.stem)
+        else:
+            self._add_cython(path.read_text(), path.stem)
 
     def has_member(self, owner: str, name: str) -> bool:
         """Whether a class or module of this name defines or inherits the member."""
         bases = self._bases[owner] - {owner}
         return name in self._members[owner] or any(self.has_member(base, name) for base in bases)
+
+    def _add_cython(self, source: str, module: str) -> None:
+        """Cython has many forms of declaration, so every word in a type counts as a member."""
+        self.names.update(re.findall(r"\w+", code_only(source)))
+        for name, is_function, text in definitions(source):
+            self._members[module].add(name)
+            if not is_function:
+                self._members[name].update(re.findall(r"\w+", text))
 
     def _visit(self, parent: ast.AST, owner: str) -> None:
         for node in ast.iter_child_nodes(parent):
@@ -63,7 +80,7 @@ class SourceIndex:
 @cache
 def product_index() -> SourceIndex:
     index = SourceIndex()
-    for path in files("*.py", PRODUCT):
+    for path in (*files("*.py", PRODUCT), *cython_files()):
         index.add(path)
     return index
 
@@ -76,6 +93,6 @@ def _path_suffixes() -> set[str]:
 
 def missing_files(source: str) -> Iterator[str]:
     """The file names in a source text that match no file. Leading directories may be omitted."""
-    for name in re.findall(r"\w[\w/-]*\.(?:py|lua|md|toml)\b(?![.(]\w)", source):
+    for name in re.findall(r"\w[\w/-]*\.(?:py|pyx|pxd|pyi|lua|md|toml)\b(?![.(]\w)", source):
         if name not in _path_suffixes():
             yield name

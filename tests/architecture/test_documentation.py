@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.architecture.documentation import unknown_names, untested_promises
-from tests.architecture.source_index import PRODUCT, ROOT, files, missing_files
+from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files, missing_files
 
 PAGES = [*sorted(ROOT.glob("*.md")), *files("*.md")]
 
@@ -33,6 +33,8 @@ def test_every_name_in_a_page_exists(page: Path) -> None:
         ("[page]({})", "docs/cluster.md#move-slots", "docs/cluster.md#move-keys"),
         ("[page]: {}", "#limits", "#limit"),
         ("[`{}`](node/dataset/database.py)", "Database", "Keyspace"),
+        ("[`{}`](node/commands/native/call.pxd)", "NativeCall.argv", "NativeCall.args"),
+        ("`{}`", "node/resp/native/writer.pyx", "node/resp/native/writers.pyx"),
         ("`{} 5000`", "cluster-node-timeout", "cluster-timeout"),
         ("`{} yes`", "appendonly", "apendonly"),
         ("`{}`", "allkeys-lru", "allkeys-mru"),
@@ -86,7 +88,7 @@ def test_a_promise_without_a_test_is_found(cell: str) -> None:
 
 
 def test_every_file_named_in_the_source_exists() -> None:
-    sources = [*files("*.py", PRODUCT), *files("*.lua", PRODUCT)]
+    sources = [*files("*.py", PRODUCT), *files("*.lua", PRODUCT), *cython_files()]
     assert [(relative(path), name) for path in sources for name in missing_files(path.read_text())] == []
 
 

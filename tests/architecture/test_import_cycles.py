@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import grimp
 
+from tests.architecture.import_graph import import_graph
+
 KNOWN_CYCLES = {
     # A server creates its sessions, and command handlers reach the server through them.
     frozenset({"shoal.node.server.server", "shoal.node.server.server_session"}),
@@ -21,5 +23,4 @@ def cycles(graph: grimp.ImportGraph) -> set[frozenset[str]]:
 
 
 def test_there_are_no_import_cycles_except_the_known_ones():
-    graph = grimp.build_graph("shoal", exclude_type_checking_imports=False, cache_dir=None)
-    assert cycles(graph) == KNOWN_CYCLES
+    assert cycles(import_graph(with_type_checking=True)) == KNOWN_CYCLES

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.architecture.cython_source import code_only, imports
+from tests.architecture.source_index import ROOT, cython_files
+
 PURE_PACKAGES = (
     "cluster",
     "node/resp",
@@ -23,6 +26,11 @@ FORBIDDEN_CALLS = {"open", "print", "input", "eval", "exec", "__import__", "hash
 SEEDED_ONLY = {"Random"}
 MAY_CALL_HASH = [ROOT / "node/dataset/structures" / name for name in ("extendible_hashing.py", "table.py")]
 """These need the randomized hash(): with a predictable one, a client could put all its keys in one bucket."""
+IMPURE_C = re.compile(
+    r"(posix|cpython\.(date)?time|libc\.(time|signal|locale))\b"
+    r"|libc\.stdio(?!\.snprintf)|libc\.stdlib\.(s?rand|getenv|system)|random(?!\.Random)"
+)
+PURE_HEADERS = {"Python.h", "float.h", "limits.h", "math.h", "stddef.h", "stdint.h", "string.h"}
 
 
 def pure_files() -> list[Path]:
@@ -56,3 +64,22 @@ def test_a_pure_module_has_no_async_code_io_or_randomness(path: Path) -> None:
 def test_the_check_finds_planted_violations() -> None:
     planted = "import random\nfrom random import choice\nasync def f():\n    open('x')\n"
     assert len(list(violations(ast.parse(planted)))) == 4
+
+
+def cython_violations(source: str) -> Iterator[str]:
+    """Calls of hash() are allowed, because the native tables derive their secret key from it."""
+    code = code_only(source)
+    yield from re.findall(r"\b(?:async|await)\b", code)
+    yield from set(re.findall(r"(?<![.\w])(\w+)\((?!self)", code)) & (FORBIDDEN_CALLS - {"hash"})
+    yield from filter(IMPURE_C.match, imports(source))
+    yield from set(re.findall(r'(?:extern from|#include) ["<]+([\w/.]+)', source)) - PURE_HEADERS
+
+
+@pytest.mark.parametrize("path", cython_files(PURE_PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
+def test_a_pure_cython_file_has_no_async_code_io_or_randomness(path: Path) -> None:
+    assert list(cython_violations(path.read_text())) == []
+
+
+def test_the_check_finds_planted_violations_in_cython() -> None:
+    planted = 'from libc.time cimport time\ncdef extern from "<unistd.h>": pass\nasync def f(): print(1)\n'
+    assert list(cython_violations(planted)) == ["async", "print", "libc.time.time", "unistd.h"]

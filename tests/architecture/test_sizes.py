@@ -5,8 +5,9 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("cluster", "node", "cli")
+from tests.architecture.cython_source import definitions
+from tests.architecture.source_index import PRODUCT, cython_files, files
+
 FILE_LINES_MAX = 600
 FILE_LINES_USUAL = 300
 FUNCTION_LINES_MAX = 70
@@ -14,7 +15,7 @@ SHARE_OF_LONG_FILES_MAX = 0.15
 
 
 def source_files() -> list[Path]:
-    return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
+    return [*files("*.py", PRODUCT), *cython_files()]
 
 
 def line_count(path: Path) -> int:
@@ -26,20 +27,30 @@ def test_no_file_exceeds_the_line_limit() -> None:
 
 
 def test_most_files_are_short() -> None:
-    files = source_files()
-    long_files = [path for path in files if line_count(path) > FILE_LINES_USUAL]
-    assert len(long_files) <= SHARE_OF_LONG_FILES_MAX * len(files), sorted(map(str, long_files))
+    paths = source_files()
+    long_files = [path for path in paths if line_count(path) > FILE_LINES_USUAL]
+    assert len(long_files) <= SHARE_OF_LONG_FILES_MAX * len(paths), sorted(map(str, long_files))
 
 
 def test_no_function_exceeds_the_line_limit() -> None:
     too_long = {
         f"{path}:{function.lineno} {function.name}": body_lines(function)
-        for path in source_files()
+        for path in files("*.py", PRODUCT)
         for function in ast.walk(ast.parse(path.read_text()))
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
         and body_lines(function) > FUNCTION_LINES_MAX
     }
     assert too_long == {}
+
+
+def test_no_cython_function_exceeds_the_line_limit() -> None:
+    too_long = [
+        f"{path} {name}"
+        for path in cython_files()
+        for name, is_function, text in definitions(path.read_text())
+        if is_function and len(text.splitlines()) > FUNCTION_LINES_MAX
+    ]
+    assert too_long == []
 
 
 def body_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:

@@ -1,0 +1,78 @@
+"""Cython files obey the import contracts, and are where the build looks for them."""
+
+from __future__ import annotations
+
+import tomllib
+from copy import deepcopy
+
+import pytest
+from grimp import ImportGraph
+from importlinter.configuration import configure
+from importlinter.contracts.forbidden import ForbiddenContract
+from importlinter.contracts.layers import LayersContract
+
+from shoal.node import build_record
+from tests.architecture.cython_source import definitions, imports
+from tests.architecture.import_graph import import_graph
+from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files
+
+CONTRACT_TYPES = {"forbidden": ForbiddenContract, "layers": LayersContract}
+EXAMPLE = '''
+from a.b cimport (
+    c as d,  # import nothing
+    e,
+)
+import f, g.h
+
+cdef class Table:
+    cdef int size = count()
+
+    cdef inline Entry *find(
+        self, Slice key
+    ) except? NULL:
+        """Not a definition:
+
+        def hidden(): pass
+        """
+# a comment
+        return NULL
+
+def last(): pass
+'''
+
+
+@pytest.fixture(scope="module")
+def graph() -> ImportGraph:
+    return import_graph(with_type_checking=False)
+
+
+def broken_contracts(graph: ImportGraph) -> list[str]:
+    configure()
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    session = {**settings, "include_external_packages": "True"}
+    contracts = [CONTRACT_TYPES[one["type"]](one["name"], session, one) for one in settings["contracts"]]
+    return [
+        contract.name for contract in contracts if not contract.check(deepcopy(graph), verbose=False).kept
+    ]
+
+
+def test_the_import_contracts_hold_for_cython_files(graph: ImportGraph) -> None:
+    assert graph.chain_exists("shoal.node.resp.writer", "shoal.node.resp.native.buffer")
+    assert broken_contracts(graph) == []
+
+
+def test_a_planted_upward_cimport_is_found(graph: ImportGraph) -> None:
+    planted = deepcopy(graph)
+    planted.add_import(importer="shoal.node.resp.native.buffer", imported="shoal.node.commands.native.call")
+    assert "Each package of a node imports only those below it" in broken_contracts(planted)
+
+
+def test_the_build_tracks_every_source_of_compiled_code() -> None:
+    tracked = {ROOT / "node" / name for name in build_record.sources(str(ROOT / "node"))}
+    assert {*cython_files(), *files("*.pxi", PRODUCT), *files("*.h", PRODUCT)} == tracked
+
+
+def test_imports_and_definitions_are_read() -> None:
+    assert list(imports(EXAMPLE)) == ["a.b.c", "a.b.e", "f", "g.h"]
+    lengths = {found.name: len(found.text.splitlines()) for found in definitions(EXAMPLE)}
+    assert lengths == {"Table": 12, "find": 9, "last": 1}

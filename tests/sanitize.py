@@ -1,0 +1,51 @@
+"""`python -m tests.sanitize [pytest arguments]`: the unit tests under AddressSanitizer and UBSan.
+
+This needs Linux and GCC. The instrumented package goes to build/sanitize, so the normal build stays as it is.
+The first finding aborts the process, which prints the C stack and the Python stack.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+BUILD = Path("build", "sanitize")
+PACKAGES = ROOT / BUILD / "lib"
+SANITIZERS = "-fsanitize=address,undefined"
+COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
+
+
+def main(arguments: list[str]) -> int:
+    build()
+    variables = {
+        "PYTHONPATH": str(PACKAGES),
+        "PYTHONMALLOC": "malloc",  # Python's own allocator would hide the bounds of small blocks
+        # AddressSanitizer must be loaded first, and must find the C++ runtime that greenlet uses.
+        "LD_PRELOAD": " ".join(map(library, ("libasan.so", "libstdc++.so.6"))),
+        # Python does not free everything at exit.
+        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1:abort_on_error=1:malloc_context_size=6",
+        "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
+    }
+    # The default capture mode would lose the report of a process that aborts.
+    command = [sys.executable, "-m", "pytest", "--capture=sys", "-o", "testpaths=tests/unit", *arguments]
+    return subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | variables).returncode
+
+
+def build() -> None:
+    for path in PACKAGES.rglob("*"):
+        if path.suffix in (".py", ".pyx", ".pxd"):
+            path.unlink()  # setuptools would keep the copies of deleted sources
+    flags = {"CFLAGS": f"{SANITIZERS} -fno-sanitize-recover=all -fno-omit-frame-pointer -O1 -g1"}
+    command = [sys.executable, "setup.py", "-q", "build", f"--build-base={BUILD}", f"--build-lib={PACKAGES}"]
+    subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | flags, check=True)
+
+
+def library(name: str) -> str:
+    return subprocess.check_output(["gcc", f"-print-file-name={name}"], text=True).strip()
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
