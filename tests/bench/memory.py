@@ -52,6 +52,10 @@ def member(number: int) -> tuple[bytes, ...]:
     return (b"member:%07d" % number,)
 
 
+def integer(number: int) -> tuple[bytes, ...]:
+    return (b"%d" % number,)
+
+
 def scored_member(number: int) -> tuple[bytes, ...]:
     return b"%d" % number, *member(number)
 
@@ -63,6 +67,7 @@ DATASETS = {
     "distinct_hashes": Dataset("100,000 hashes, each with its own ten fields", b"HSET", field, 10),
     "set": Dataset("A set of a million", b"SADD", member, MILLION),
     "sets": Dataset("100,000 sets of ten", b"SADD", member, 10),
+    "integer_sets": Dataset("100,000 sets of ten integers", b"SADD", integer, 10),
     "list": Dataset("A list of a million", b"RPUSH", member, MILLION),
     "lists": Dataset("100,000 lists of ten", b"RPUSH", member, 10),
     "sorted_set": Dataset("A sorted set of a million", b"ZADD", scored_member, MILLION),

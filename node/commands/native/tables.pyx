@@ -1,4 +1,4 @@
-"""The common commands on hashes and sets. Hashes with field expiry are left to Python."""
+"""The common commands on hashes and sets. A hash with an expired field is left to Python."""
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t
 
@@ -8,8 +8,8 @@ from shoal.node.commands.native.call cimport (
 from shoal.node.dataset.native cimport table
 from shoal.node.dataset.native.table_layout cimport Digits, PairVisitor, TableData, Text, borrow, no_text
 from shoal.node.dataset.native.table_mapping cimport TableMapping
-from shoal.node.dataset.native.table_values cimport HashValue, SetValue
-from shoal.node.resp.native.buffer cimport Buffer, Slice, format_integer, literal, parse_integer
+from shoal.node.dataset.native.table_values cimport ExpiringHash, HashValue, SetValue
+from shoal.node.resp.native.buffer cimport Buffer, Slice, format_integer, literal, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport (
     write_array, write_bulk, write_integer, write_map, write_null, write_ok, write_set
 )
@@ -45,11 +45,12 @@ cdef Outcome hmset(NativeCall call) except FAILED:
 cdef Outcome _set_fields(NativeCall call, Py_ssize_t* added) except FAILED:
     cdef int index
     found = call.find_for_change()
-    if _table_in(found, HashValue) is NULL or call.argc % 2 or call.argc > MAX_ELEMENTS:
+    if _table_in(call, found, HashValue) is NULL or call.argc % 2 or call.argc > MAX_ELEMENTS:
         return DECLINED
     cdef HashValue value = HashValue.__new__(HashValue) if found is None else <HashValue>found
     for index in range(2, call.argc, 2):
         added[0] += table.put(&value.data, borrow(call.argv[index]), borrow(call.argv[index + 1]), 0)
+        _remove_expiry(found, call.argv[index])
     return _finish_write(call, found, value, call.argc // 2 - 1)
 
 
@@ -58,7 +59,7 @@ cdef Outcome hincrby(NativeCall call) except FAILED:
     cdef Text old
     cdef Digits digits
     found = call.find_for_change()
-    cdef TableData* fields = _table_in(found, HashValue)
+    cdef TableData* fields = _table_in(call, found, HashValue)
     if fields is NULL or not parse_integer(call.argv[3], &increment):
         return DECLINED
     if table.find(fields, call.argv[2], &old, &digits) and not parse_integer(old.slice, &number):
@@ -78,7 +79,7 @@ cdef Outcome hget(NativeCall call) except FAILED:
     cdef Text content
     cdef Digits digits
     cdef int index
-    cdef TableData* fields = _table_in(call.find(), HashValue)
+    cdef TableData* fields = _table_in(call, call.find(), HashValue)
     if fields is NULL or call.argc > MAX_ELEMENTS:
         return DECLINED
     for index in range(2, call.argc):
@@ -95,7 +96,7 @@ cdef Outcome hmget(NativeCall call) except FAILED:
 
 
 cdef Outcome hgetall(NativeCall call) except FAILED:
-    cdef TableData* fields = _table_in(call.find(), HashValue)
+    cdef TableData* fields = _table_in(call, call.find(), HashValue)
     if fields is NULL:
         return DECLINED
     write_map(&call.reply, table.size(fields), call.resp)
@@ -120,7 +121,7 @@ cdef Outcome hlen(NativeCall call) except FAILED:
 cdef Outcome sadd(NativeCall call) except FAILED:
     cdef int index, added = 0
     found = call.find_for_change()
-    if _table_in(found, SetValue) is NULL or call.argc > MAX_ELEMENTS:
+    if _table_in(call, found, SetValue) is NULL or call.argc > MAX_ELEMENTS:
         return DECLINED
     cdef SetValue value = SetValue.__new__(SetValue) if found is None else <SetValue>found
     for index in range(2, call.argc):
@@ -132,7 +133,7 @@ cdef Outcome sadd(NativeCall call) except FAILED:
 cdef Outcome spop(NativeCall call) except FAILED:
     """Even a very long member is sent from here. Declining after the draw would make it less likely."""
     cdef Digits digits
-    cdef TableData* members = _table_in(call.find_for_change(), SetValue)
+    cdef TableData* members = _table_in(call, call.find_for_change(), SetValue)
     if members is NULL or call.argc > 2:
         return DECLINED
     if not table.size(members):
@@ -149,7 +150,7 @@ cdef Outcome spop(NativeCall call) except FAILED:
 
 
 cdef Outcome smembers(NativeCall call) except FAILED:
-    cdef TableData* members = _table_in(call.find(), SetValue)
+    cdef TableData* members = _table_in(call, call.find(), SetValue)
     if members is NULL:
         return DECLINED
     write_set(&call.reply, table.size(members), call.resp)
@@ -171,26 +172,40 @@ cdef Outcome scard(NativeCall call) except FAILED:
 # --- both types --------------------------------------------------------------------------------------
 
 
-cdef inline TableData* _table_in(found, type kind) noexcept:
+cdef inline TableData* _table_in(NativeCall call, found, type kind) except? NULL:
     """Return the table in a result of `find`, or NULL to decline. The keyspace keeps it alive."""
     if found is None:
         return &EMPTY
-    return &(<TableMapping>found).data if type(found) is kind else NULL
+    if type(found) is ExpiringHash and kind is HashValue:
+        next_ms = (<HashValue>found).expiries.next_ms()
+        if next_ms is not None and next_ms <= call.now_ms:
+            return NULL
+    elif type(found) is not kind:
+        return NULL
+    return &(<TableMapping>found).data
+
+
+cdef inline int _remove_expiry(found, Slice field) except -1:
+    if type(found) is ExpiringHash:
+        (<HashValue>found).expiries.discard(to_bytes(field))
+    return 0
 
 
 cdef Outcome _remove_keys(NativeCall call, type kind) except FAILED:
     cdef int index, removed = 0
-    cdef TableData* data = _table_in(call.find_for_change(), kind)
+    found = call.find_for_change()
+    cdef TableData* data = _table_in(call, found, kind)
     if data is NULL or call.argc > MAX_ELEMENTS:
         return DECLINED
     for index in range(2, call.argc):
         removed += table.discard(data, call.argv[index])
+        _remove_expiry(found, call.argv[index])
     write_integer(&call.reply, removed)
     return _finish_removal(call, data, removed)
 
 
 cdef Outcome _has_key(NativeCall call, type kind) except FAILED:
-    cdef TableData* data = _table_in(call.find(), kind)
+    cdef TableData* data = _table_in(call, call.find(), kind)
     if data is NULL:
         return DECLINED
     write_integer(&call.reply, table.contains(data, call.argv[2]))
@@ -198,7 +213,7 @@ cdef Outcome _has_key(NativeCall call, type kind) except FAILED:
 
 
 cdef Outcome _count_keys(NativeCall call, type kind) except FAILED:
-    cdef TableData* data = _table_in(call.find(), kind)
+    cdef TableData* data = _table_in(call, call.find(), kind)
     if data is NULL:
         return DECLINED
     write_integer(&call.reply, table.size(data))

@@ -14,6 +14,7 @@ from shoal.node.dataset.structures.long_calls import in_parts
 from shoal.node.dataset.structures.table import LOOKUP_COST
 from shoal.node.dataset.structures.table_algebra import common_keys
 from shoal.node.dataset.types.values import SetValue
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply, SetReply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
@@ -68,7 +69,7 @@ def sinter(call: Call, *keys: bytes) -> Reply:
     tips=("nondeterministic_output_order",),
 )
 def sdiff(call: Call, *keys: bytes) -> Reply:
-    return SetReply(list(difference(_read_sets(call, keys))))
+    return SetReply(list(iter_difference(_read_sets(call, keys))))
 
 
 @command(
@@ -134,16 +135,12 @@ def sinterstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
     arguments=_DESTINATION_AND_KEYS,
 )
 def sdiffstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
-    return store_result(call, destination, _of(difference(_read_sets(call, keys))), "sdiffstore")
+    return store_result(call, destination, SetValue.of(iter_difference(_read_sets(call, keys))), "sdiffstore")
 
 
 def _read_sets(call: Call, keys: Iterable[bytes]) -> list[SetValue]:
     """The sets of these keys, empty ones for missing keys; WRONGTYPE before anything is computed."""
     return [call.db.read_as(key, SetValue) or _EMPTY for key in keys]
-
-
-def _of(members: set[bytes]) -> SetValue:
-    return SetValue.of(in_parts(members))
 
 
 def union(sets: Sequence[SetValue]) -> set[bytes]:
@@ -167,6 +164,17 @@ def intersection(sets: Sequence[SetValue]) -> Iterator[bytes]:
     for other in others[1:]:
         common = filter(other.__contains__, common)
     return common
+
+
+def iter_difference(sets: Sequence[SetValue]) -> Iterator[bytes]:
+    """Yield the difference. Probing compiled sets beats iterating over them, unless most are small."""
+    first, *others = sets
+    if not (IS_COMPILED and 0 < len(first) * len(others) <= 2 * sum(map(len, sets))):
+        return in_parts(difference(sets))
+    left = first.keys_not_in(others[0])
+    for other in others[1:]:
+        left = iter([member for member in left if member not in other])
+    return left
 
 
 def difference(sets: Sequence[SetValue]) -> set[bytes]:

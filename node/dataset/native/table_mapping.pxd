@@ -1,9 +1,11 @@
 from shoal.node.dataset.native.table_layout cimport TableData
 
-cdef enum Parts:
-    KEYS = 1
-    VALUES = 2
-    KEYS_AND_VALUES = 3
+cdef enum Selection:
+    KEYS
+    VALUES
+    KEYS_AND_VALUES
+    KEYS_IN_OTHER
+    KEYS_NOT_IN_OTHER
 
 
 cdef class TableMapping:
@@ -12,5 +14,5 @@ cdef class TableMapping:
 
 
 cdef bint put_object(TableMapping mapping, key, value, Py_ssize_t keys_to_come) except -1
-cdef object iterate(TableMapping mapping, Parts parts, TableMapping within)
+cdef object iterate(TableMapping mapping, Selection wanted, TableMapping other)
 cdef int share_interpreter(Py_ssize_t steps_done) except -1

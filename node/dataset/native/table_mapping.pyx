@@ -14,7 +14,7 @@ from shoal.node.dataset.native.table_layout cimport Digits, Text, no_text, text_
 from shoal.node.resp.native.buffer cimport slice_of
 
 from collections.abc import ItemsView, KeysView, Mapping, MutableMapping, ValuesView
-from itertools import chain, repeat
+from itertools import chain, filterfalse, repeat
 
 from shoal.node.dataset.structures.long_calls import let_threads_run
 from shoal.node.dataset.structures.table import Table
@@ -83,8 +83,13 @@ cdef class TableMapping:
 
     def keys_also_in(self, other):
         if isinstance(other, TableMapping):
-            return iterate(self, KEYS, other)
+            return iterate(self, KEYS_IN_OTHER, other)
         return filter(other.__contains__, self)
+
+    def keys_not_in(self, other):
+        if isinstance(other, TableMapping):
+            return iterate(self, KEYS_NOT_IN_OTHER, other)
+        return filterfalse(other.__contains__, self)
 
     def check(self):
         table.check(&self.data)
@@ -221,24 +226,24 @@ cdef int share_interpreter(Py_ssize_t steps_done) except -1:
 
 cdef struct Collector:
     PyObject* strings
-    Parts parts
-    TableData* within
+    Selection wanted
+    TableData* other
 
 
-cdef object iterate(TableMapping mapping, Parts parts, TableMapping within):
-    """Iterate over strings. Unless `within` is None, skip the keys that it lacks."""
+cdef object iterate(TableMapping mapping, Selection wanted, TableMapping other):
+    """Iterate over strings. `other` is None unless the selection refers to it."""
     if mapping.data.is_indexed:
-        return chain.from_iterable(_batches(mapping, parts, within))
+        return chain.from_iterable(_batches(mapping, wanted, other))
     cdef list strings = []
-    _collect(mapping, 0, table.BATCH_SIZE, parts, within, strings)
+    _collect(mapping, 0, table.BATCH_SIZE, wanted, other, strings)
     return iter(strings)
 
 
-def _batches(TableMapping mapping not None, int parts, TableMapping within):
+def _batches(TableMapping mapping not None, int wanted, TableMapping other):
     cdef uint64_t cursor = 0
     while True:
         strings = []
-        cursor = _collect(mapping, cursor, table.BATCH_SIZE, <Parts>parts, within, strings)
+        cursor = _collect(mapping, cursor, table.BATCH_SIZE, <Selection>wanted, other, strings)
         yield strings
         if not cursor:
             return
@@ -246,21 +251,22 @@ def _batches(TableMapping mapping not None, int parts, TableMapping within):
 
 
 cdef int64_t _collect(
-    TableMapping mapping, uint64_t cursor, Py_ssize_t count, Parts parts, TableMapping within, list strings
+    TableMapping mapping, uint64_t cursor, Py_ssize_t count, Selection wanted, TableMapping other, list out
 ) except -1:
-    cdef Collector collector = Collector(<PyObject*>strings, parts, NULL)
-    if within is not None:
-        collector.within = &within.data
+    cdef Collector collector = Collector(<PyObject*>out, wanted, NULL)
+    if other is not None:
+        collector.other = &other.data
     return table.scan(&mapping.data, cursor, count, _collect_pair, &collector)
 
 
 cdef int _collect_pair(Text key, Text value, void* context) except -1:
     cdef Collector* collector = <Collector*>context
-    if collector.within is not NULL and not table.contains(collector.within, key.slice):
-        return 0
-    if collector.parts & KEYS:
+    if collector.other is not NULL:
+        if table.contains(collector.other, key.slice) != (collector.wanted == KEYS_IN_OTHER):
+            return 0
+    if collector.wanted != VALUES:
         (<list>collector.strings).append(to_object(key))
-    if collector.parts & VALUES:
+    if collector.wanted in (VALUES, KEYS_AND_VALUES):
         (<list>collector.strings).append(to_object(value))
     return 0
 

@@ -7,3 +7,7 @@ cdef class SetValue(TableMapping):
 
 cdef class HashValue(TableMapping):
     cdef public object expiries  # None unless this is an ExpiringHash
+
+
+cdef class ExpiringHash(HashValue):
+    pass  # it must not add attributes: see `HashValue.expiring`

@@ -74,8 +74,6 @@ cdef class HashValue(TableMapping):
 
 @cython.no_gc
 cdef class ExpiringHash(HashValue):
-    # It must not add attributes: see `expiring`.
-
     def __cinit__(self):
         self.expiries = ExpiryHeap()
 

@@ -9,7 +9,7 @@ either would stall all clients for 100 ms or more.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, filterfalse, islice
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self
 
@@ -122,6 +122,9 @@ class Table(dict[bytes, V], Generic[V]):
 
     def keys_also_in(self, other: Container[bytes]) -> Iterator[bytes]:
         return filter(other.__contains__, self)
+
+    def keys_not_in(self, other: Container[bytes]) -> Iterator[bytes]:
+        return filterfalse(other.__contains__, self)
 
     def check(self) -> None:
         """Raise InvariantError if an invariant is broken."""

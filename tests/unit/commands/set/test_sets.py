@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.node.commands.set.algebra import difference, intersection, stored_union, union
+from shoal.node.commands.set.algebra import difference, intersection, iter_difference, stored_union, union
 from shoal.node.dataset.types.values import SetValue
 from shoal.node.resp.replies import CommandError, SetReply
 from tests.unit.commands.client import Client
@@ -129,6 +129,7 @@ def check_algebra(sets: list[set[bytes]]) -> None:
     assert union(values) == set[bytes]().union(*sets)
     assert sorted(intersection(values)) == sorted(sets[0].intersection(*sets))
     assert difference(values) == sets[0].difference(*sets[1:])
+    assert sorted(iter_difference(values)) == sorted(sets[0].difference(*sets[1:]))
     stored = stored_union(values)
     assert sorted(stored) == sorted(set[bytes]().union(*sets))
     stored.check()

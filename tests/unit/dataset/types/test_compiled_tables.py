@@ -87,11 +87,12 @@ def test_the_largest_packed_hash_keeps_its_order() -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_set_is_built_from_repeated_members_and_intersected(size: int) -> None:
+def test_a_set_is_built_from_repeated_members_and_compared(size: int) -> None:
     members = strings(size)
     table = SetValue.of(members * 5)
     assert_matches(table, dict.fromkeys(members, 0))
     assert sorted(common_keys(table, SetValue.of([*members[::2], b"other"]))) == sorted(members[::2])
+    assert sorted(table.keys_not_in(SetValue.of(members[::2]))) == sorted(members[1::2])
 
 
 @pytest.mark.parametrize("size", SIZES[1:])
@@ -197,7 +198,7 @@ def test_memory_is_reported_and_returned(size: int) -> None:
         assert getsizeof(table) == pytest.approx(tracemalloc.get_traced_memory()[0], rel=0.02)
         for _ in range(10):
             original, table = table, table.copied()
-            for key in rng.sample(keys, 200):
+            for key in rng.choices(keys, k=200):
                 table.pop_random(rng)
                 table.put(key, rng.choice(keys))
         del original, table, key

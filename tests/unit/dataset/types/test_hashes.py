@@ -13,9 +13,12 @@ from hypothesis import strategies as st
 from shoal.node.dataset.types.hashes import (
     ExpiringHash,
     HashValue,
+    hash_of,
     new_hash,
 )
-from shoal.node.dataset.types.values import copy_value, type_name
+from shoal.node.dataset.types.values import SetValue, copy_value, type_name
+from shoal.node.resp.replies import SetReply
+from shoal.node.resp.writer import encode
 
 _fields = st.sampled_from([b"a", b"b", b"c", b"d", b"", b"long" * 20])
 _contents = st.one_of(
@@ -106,3 +109,13 @@ def test_enabling_field_expiry_keeps_the_object_and_its_fields(
     assert value.expiries.at == {}
     _assert_same(value, model)
     assert type_name(value) == b"hash"
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+@pytest.mark.parametrize("size", [2, 2000])
+def test_a_hash_or_set_can_be_a_reply(size: int, resp: int) -> None:
+    words = [b"%d" % number for number in range(size)]
+    for value in (hash_of(words), hash_of(words).expiring()):
+        assert encode([value], resp) == encode([dict(value)], resp)
+    members = SetValue.of(words)
+    assert encode(members, resp) == encode(SetReply(list(members)), resp)
