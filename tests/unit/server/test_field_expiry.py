@@ -12,6 +12,7 @@ from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
 from shoal.node.persistence.rdb_writer import RdbWriter
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.resp.parser import CommandParser
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import NOW_MS, Client, World, fields
 
@@ -33,7 +34,12 @@ def propagated(world: World) -> list[tuple[bytes, ...]]:
     """Collects the propagated commands."""
     stream: list[tuple[bytes, ...]] = []
     aof = world.server.aof
-    aof.append = lambda operations, rendered: stream.extend(tuple(args) for _, args in operations)  # type: ignore[method-assign]
+
+    def append(operations, rendered):
+        commands = CommandParser().feed(rendered)
+        stream.extend(tuple(args) for args in commands if args[0] not in (b"MULTI", b"EXEC"))
+
+    aof.append = append  # type: ignore[method-assign]
     aof.record(AofMode.ON, recording=True)
     return stream
 

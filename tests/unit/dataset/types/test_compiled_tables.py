@@ -195,14 +195,14 @@ def test_memory_is_reported_and_returned(size: int) -> None:
     try:
         table = HashValue()
         table.put_all((key + b"!", key + b"?") for key in keys)
-        assert getsizeof(table) == pytest.approx(tracemalloc.get_traced_memory()[0], rel=0.02)
+        assert 0.98 < getsizeof(table) / tracemalloc.get_traced_memory()[0] < 1.02
         for _ in range(10):
             original, table = table, table.copied()
             for key in rng.choices(keys, k=200):
                 table.pop_random(rng)
                 table.put(key, rng.choice(keys))
         del original, table, key
-        assert tracemalloc.get_traced_memory()[0] < 5000
+        assert tracemalloc.get_traced_memory()[0] < 1000
     finally:
         tracemalloc.stop()
     assert [getrefcount(key) for key in keys if len(key) > 1] == references
