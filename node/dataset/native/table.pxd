@@ -70,7 +70,7 @@ cdef inline int _build_index(TableData* table, Py_ssize_t expected_size) except 
     cdef IndexedTable* indexed = indexed_table.create(expected_size)
     try:
         packed_table.visit_all(table, _put_into, indexed)
-    except:
+    except BaseException:
         indexed_table.destroy(indexed)
         raise
     packed_table.release(table)
