@@ -80,7 +80,7 @@ def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tu
             for field, at_ms in value.expiries.at.items():
                 yield b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"1", field
     elif isinstance(value, SortedSet):
-        pairs = ((format_float(score), member) for score, member in value.order)
+        pairs = ((format_float(score), member) for score, member in value)
         yield from _with_elements(b"ZADD", key, chain.from_iterable(pairs), 2)
     else:
         yield b"RESTORE", key, b"0", dump(value)

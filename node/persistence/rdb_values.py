@@ -11,7 +11,6 @@ from math import isnan
 from struct import unpack
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_integer
-from shoal.node.dataset.structures.score_index import ScoreIndex
 from shoal.node.dataset.types.hashes import HashValue, hash_of
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -231,11 +230,9 @@ def _sorted_set_in_text(items: list[bytes]) -> SortedSet:
 def _scored(members: list[bytes], scores: Sequence[float]) -> SortedSet:
     if len(members) != len(scores):
         raise RdbError("a sorted set's last member has no score")
-    value = SortedSet()
-    value.scores.put_all(zip(members, scores, strict=True))
+    value = SortedSet.restored(members, scores)
     if len(value) != len(members):
         raise DuplicateElementError("a sorted set holds a member twice")
-    value.order = ScoreIndex(zip(scores, members, strict=True))
     return value
 
 

@@ -232,7 +232,7 @@ def _encoded_elements(
             kind, elements = _HASH, _encode_each(string, value.flattened())
         case SortedSet():
             kind = _SORTED_SET
-            elements = (string(member) + pack("<d", score) for score, member in reversed(value.order))
+            elements = (string(member) + pack("<d", score) for score, member in reversed(value))
         case bytes() | bytearray():
             raise TypeError("a string has no elements")
     return kind, chain((encode_length(len(value)),), elements)

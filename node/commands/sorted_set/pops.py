@@ -58,10 +58,7 @@ def _pop_one(call: Call, key: bytes, highest: bool) -> Reply:
     if value is None:
         return []
     popped = value.pop(highest)
-    keyspace = db.keyspace
-    keyspace.changes += 1  # `changed`, inlined
-    if keyspace.has_listeners or db.watchers:
-        db.announce(key, "zpopmax" if highest else "zpopmin")
+    db.changed(key, "zpopmax" if highest else "zpopmin")
     if not value.scores:
         db.delete_if_empty(key, value)
     return popped

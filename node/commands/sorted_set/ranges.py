@@ -46,19 +46,19 @@ def _read_by_rank(call: Call, key: bytes, start: bytes, stop: bytes, *, reverse:
     if value is None:
         return []
     ranks = value.ranks_between(first, last)
-    if not reverse:
-        return BulkStrings(value.order.members(ranks.start, ranks.stop))
-    size = len(value.scores)
-    return BulkStrings(reversed(value.order.members(size - ranks.stop, size - ranks.start)))
+    if reverse:
+        highest = len(value) - 1
+        ranks = range(highest - ranks.start, highest - ranks.stop, -1)
+    return BulkStrings(value.members(ranks))
 
 
 def _read_by_score(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     """A fast path of `_read` for an ascending score range without options."""
-    lowest, highest, low_open, high_open = parse_score_range(low, high)
+    scores = parse_score_range(low, high)
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return []
-    return BulkStrings(value.order.members_of_scores(lowest, highest, low_open, high_open))
+    return BulkStrings(value.members_of_scores(scores))
 
 
 @command(

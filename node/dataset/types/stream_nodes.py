@@ -49,6 +49,7 @@ class StreamNode:
         "last_id",
         "more_elements",
         "offsets",
+        "owner",
         "packed",
     )
 
@@ -66,6 +67,8 @@ class StreamNode:
         """The offset of each live entry in `packed`."""
         self.more_elements = 0
         """The additional elements of entries that have their own field names."""
+        self.owner: object = None
+        """The token of the one stream that may change this node."""
 
     def __len__(self) -> int:
         """The number of live entries."""

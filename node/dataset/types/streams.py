@@ -1,7 +1,7 @@
 """A stream: entries in the order of their ids, and the groups that read it.
 
 Entries are in nodes (`stream_nodes.py`), found by their first id in O(log n). Appending fills the last node;
-trimming drops whole nodes from the front.
+trimming drops whole nodes from the front. Copies of a stream share each node until one of them changes it.
 """
 
 from __future__ import annotations
@@ -40,8 +40,9 @@ class Stream:
     """A stream. Unlike other containers, it is not deleted when it becomes empty."""
 
     __slots__ = (
-        "_filler",
+        "_token",
         "entries_added",
+        "filler",
         "groups",
         "last_id",
         "length",
@@ -61,9 +62,11 @@ class Stream:
         """All nodes by their first ids."""
         self.radix_nodes = EMPTY_TREE_NODES
         """Nodes of the radix tree that Redis would keep them in, for XINFO."""
-        self._filler: NodeFiller | None = None
+        self.filler: NodeFiller | None = None
         """Appends to the last node. Created on demand."""
         self.groups: dict[bytes, ConsumerGroup] = {}
+        self._token: object = None
+        """The `owner` of the nodes that no copy shares."""
 
     def __len__(self) -> int:
         return self.length
@@ -72,7 +75,7 @@ class Stream:
 
     def append(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
         """Append an entry. Its id must be greater than `last_id`."""
-        filler = self._filler
+        filler = self.filler
         if filler is None or filler.limits is not limits or not filler.add(entry_id, pairs):
             self._append_slow(entry_id, pairs, limits)
         self.length += 1
@@ -84,7 +87,7 @@ class Stream:
 
         The fast path handles the usual case, where the id is the last one plus 1.
         """
-        filler = self._filler
+        filler = self.filler
         if filler is not None and filler.limits is limits and (text := filler.add_next(now_ms, pairs)):
             self.last_id = filler.node.last_id = self.last_id + 1
             self.length += 1
@@ -96,20 +99,20 @@ class Stream:
 
     def _append_slow(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
         """Append when the filler is missing, has outdated limits, or its node is full."""
-        filler = self._filler
+        filler = self.filler
         if self.nodes and (filler is None or filler.limits is not limits):
-            self._filler = filler = NodeFiller(self.nodes.peekitem()[1], limits)
+            self.filler = filler = NodeFiller(self._unshared(self.nodes.peekitem()[1]), limits)
             if filler.add(entry_id, pairs):
                 return
         node = StreamNode(entry_id, pairs[::2])
         self.add_node(node)
-        self._filler = NodeFiller(node, limits)
-        self._filler.append(entry_id, pairs)
+        self.filler = NodeFiller(node, limits)
+        self.filler.append(entry_id, pairs)
 
     def set_last_id(self, last_id: int) -> None:
         """Set the last id. It may be smaller than the ids of deleted entries."""
         self.last_id = last_id
-        self._filler = None
+        self.filler = None
 
     def delete(self, entry_id: int) -> bool:
         """Delete an entry. Returns False if it does not exist."""
@@ -122,7 +125,7 @@ class Stream:
         if len(node) == 1:
             self._drop_node(node)
         else:
-            node.delete(position, position + 1)
+            self._unshared(node).delete(position, position + 1)
         self.length -= 1
         self.max_deleted_id = max(self.max_deleted_id, entry_id)
         return True
@@ -142,7 +145,7 @@ class Stream:
                 surplus = (
                     node.position(trim.min_id) if trim.max_length is None else self.length - trim.max_length
                 )
-                node.delete(0, surplus)
+                self._unshared(node).delete(0, surplus)
                 self.length -= surplus
             break
         return before - self.length
@@ -168,6 +171,7 @@ class Stream:
                 if only_acknowledged and self.is_referenced(entry_id):
                     position += 1
                     continue
+                node = self._unshared(node)
                 node.delete(position, position + 1)
                 self.length -= 1
                 deleted.append(entry_id)
@@ -187,14 +191,22 @@ class Stream:
 
     def add_node(self, node: StreamNode) -> None:
         """Append a node."""
+        node.owner = self._token
         self.nodes[node.first_id] = node
         self.radix_nodes += nodes_of_key(self.nodes, node.first_id)
+
+    def _unshared(self, node: StreamNode) -> StreamNode:
+        """Return the node for a change. If another stream may share it, it is replaced by a copy first."""
+        if node.owner is not self._token:
+            node = self.nodes[node.first_id] = node.copy()
+            node.owner = self._token
+        return node
 
     def _drop_node(self, node: StreamNode) -> None:
         self.radix_nodes -= nodes_of_key(self.nodes, node.first_id)
         del self.nodes[node.first_id]
-        if self._filler is not None and node is self._filler.node:
-            self._filler = None
+        if self.filler is not None and node is self.filler.node:
+            self.filler = None
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -313,7 +325,7 @@ class Stream:
         ensure(in_order, "each node begins behind the end of the one before")
         ensure(sum(map(len, nodes)) == self.length, "the length is the number of entries")
         ensure(self.top_id <= self.last_id, "no entry has a greater id than the last one given")
-        is_last = self._filler is None or self._filler.node is nodes[-1]
+        is_last = self.filler is None or self.filler.node is nodes[-1]
         ensure(is_last, "entries are added to the last node")
         for node in nodes:
             node.check()
@@ -326,8 +338,8 @@ class Stream:
         other.length, other.last_id = self.length, self.last_id
         other.max_deleted_id, other.entries_added = self.max_deleted_id, self.entries_added
         other.radix_nodes = self.radix_nodes
-        for node in self.nodes.values():
-            copied = node.copy()
-            other.nodes[copied.first_id] = copied
+        other.nodes = self.nodes.copy()
+        self._token, other._token = object(), object()
+        self.filler = None
         other.groups = {name: group.copy() for name, group in self.groups.items()}
         return other

@@ -84,10 +84,6 @@ def cut_a_node(value: ListValue) -> None:
 
 
 BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
-    "sorted set": (change_a_score, "the order holds each member once, with its score"),
-    "sorted set ": (disorder, "each pair is greater than the one before"),
-    "list": (cut_a_node, "a node of bytes is a fixed number of framed elements"),
-    "list ": (lambda value: value.tail.pop(), "the size is that of head, nodes and tail together"),
     "stream": (skip_an_entry, "the length is the number of entries"),
     "stream ": (
         lambda value: value.groups[b"group"].consumers.clear(),
@@ -102,6 +98,10 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
 }
 if not IS_COMPILED:  # Python code cannot reach into a compiled structure
     BROKEN |= {
+        "sorted set": (change_a_score, "the order holds each member once, with its score"),
+        "sorted set ": (disorder, "each pair is greater than the one before"),
+        "list": (cut_a_node, "a node of bytes is a fixed number of framed elements"),
+        "list ": (lambda value: value.tail.pop(), "the size is that of head, nodes and tail together"),
         "set": (lose_a_member, "the size is that of all buckets together"),
         "packed": (lambda value: setattr(value, "packed", b""), "the mark stands behind each value"),
         "hash": (lambda value: delattr(value, "directory"), "AttributeError"),

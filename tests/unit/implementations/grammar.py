@@ -28,6 +28,11 @@ CHOICES = KEYS | {
     "$index": ["0", "0", "1", "2", "-1", "-1", "-2", "100", "-100"],
     "$score": ["0", "1", "2", "-0", "1.5", "0.1", "1e300", "inf", "-inf", "nan", "9007199254740993", " 1"],
     "$bound": ["0", "1", "(1", "2", "(2", "-inf", "+inf", "("],
+    "$decimal": ["007", "+2.", "-.5", ".", "-", "1.2.3", "INF", "1234567.89012345", "1700000000.123456789"],
+    "$range-option": ["REV", "byscore", "WITHSCORES", "LIMIT"],
+    "$operator": ["~", "~", "="],
+    "$id": ["*"] * 5
+    + [f"{NOW_MS + ms}-{end}" for ms in (3000, 9000) for end in (0, 500, -1, "*", 2**64 - 1)],
     "$ttl": ["1", "2", "5", "1500", "100000", "0", "-1"],
     "$time": [str(NOW_MS + offset) for offset in (-1, 0, 3, 2000, 10**9)],
     "$when": ["NX", "xx", "GT", "lt"],
@@ -56,17 +61,23 @@ BY_TYPE = {
         SCARD $set; SMEMBERS $set; SADD {b}single only; SPOP {b}single; SMOVE $set $set $member"""),
     "list": _patterns("""
         LPUSH $list $value; RPUSH $list $value $value; LPOP $list; RPOP $list; LPOP $list $index; LLEN $list;
-        LINDEX $list $index; LRANGE $list $index $index; LTRIM $list $index $index; BLPOP $list 0.004"""),
+        LINDEX $list $index; LRANGE $list $index $index; LTRIM $list $index $index; BLPOP $list 0.004;
+        RPOP $list $integer; LRANGE $list $integer $integer; LINDEX $list $integer"""),
     "zset": _patterns("""
         ZADD $zset $score $member; ZADD $zset $score $member $score $member; ZADD $zset $when $score $member;
         ZSCORE $zset $member; ZINCRBY $zset $score $member; ZREM $zset $member; ZCARD $zset; ZPOPMIN $zset;
         ZPOPMAX $zset; ZPOPMIN $zset $index; ZRANK $zset $member; ZREVRANK $zset $member;
         ZRANGE $zset $index $index; ZRANGE $zset $index $index REV WITHSCORES; ZREVRANGE $zset $index $index;
         ZRANGE $zset $bound $bound BYSCORE; ZRANGEBYSCORE $zset $bound $bound LIMIT $index $index;
-        ZREVRANGEBYSCORE $zset $bound $bound withscores; BZPOPMIN $zset 0.004"""),
+        ZREVRANGEBYSCORE $zset $bound $bound withscores; BZPOPMIN $zset 0.004; ZCOUNT $zset $bound $bound;
+        ZREMRANGEBYSCORE $zset $bound $bound; ZRANGE $zset $integer $integer $range-option $range-option;
+        ZREVRANGE $zset 0 -1 $range-option; ZRANGE $zset +inf $bound byscore REV LIMIT $integer $integer;
+        ZADD $zset $when $decimal $member $decimal $member; ZRANGEBYLEX $zset [1 (c"""),
     "stream": _patterns("""
         XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;
-        XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $"""),
+        XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $;
+        XADD $stream maxlen $operator $index $id f $value; XADD $stream $id f $integer; XDEL $stream $id;
+        XSETID $stream $id; DUMP $stream; CONFIG SET stream-node-max-entries 3"""),
     "generic": _patterns("""
         DEL $key $key; UNLINK $key; EXISTS $key $key; EXPIRE $key $ttl; PEXPIRE $key $ttl; TTL $key;
         PEXPIRE $key $ttl $when; PEXPIREAT $key $time; PTTL $key; PERSIST $key; TYPE $key; RENAME $key $key;

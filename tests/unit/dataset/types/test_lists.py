@@ -12,11 +12,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from shoal.node.dataset.types.list_nodes import NODE_SIZE, unpack_node
-from shoal.node.dataset.types.lists import MAX_END_SIZE, ListValue
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.pure_lists import MAX_END_SIZE
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import copy_value
 from shoal.node.resp.replies import BulkStrings
 from shoal.node.resp.writer import encode
+from tests.unit.dataset.limits import pure_only
 
 NASTY = [b"", b"\r", b"\n", b"\r\n", b"a\r", b"\nb", b"$1", b"$1\r\n", b"x$2", b"*1\r\n", b"$-1"]
 """Elements that resemble line endings or bulk string headers."""
@@ -135,7 +137,6 @@ def check(value: ListValue, model: list[bytes], rng: Random) -> None:
     size = len(model)
     assert [*value] == model
     assert (len(value), value.size, bool(value)) == (size, size, size > 0)
-    assert len(value.head) <= MAX_END_SIZE and len(value.tail) <= MAX_END_SIZE
     if not model:
         return
     for _ in range(3):
@@ -153,6 +154,7 @@ def places_in(elements: list[bytes], element: bytes) -> list[int]:
     return [place for place, one in enumerate(elements) if one == element]
 
 
+@pure_only
 def test_every_range_of_a_list_with_nodes_is_what_redis_would_send() -> None:
     elements = [b"%d" % (number * number) for number in range(3 * NODE_SIZE)]
     value = ListValue(elements[20:])
@@ -166,6 +168,7 @@ def test_every_range_of_a_list_with_nodes_is_what_redis_would_send() -> None:
 
 
 @pytest.mark.parametrize("odd", [b"tame", b"a line\r\nanother", b"z" * 512])
+@pure_only
 def test_an_element_of_any_kind_can_be_put_and_removed_anywhere(odd: bytes) -> None:
     model = [b"%d" % number for number in range(6 * NODE_SIZE)]
     for place in range(len(model)):
@@ -188,6 +191,7 @@ def framed_nodes(value: ListValue) -> int:
 
 
 @pytest.mark.parametrize("odd", [b"a line\r\nanother", b"z" * 512])
+@pure_only
 def test_only_nodes_with_crlf_or_a_large_element_are_tuples(odd: bytes) -> None:
     elements = [b"%d" % number for number in range(10 * NODE_SIZE)]
     elements[NODE_SIZE + 3] = odd
@@ -198,6 +202,7 @@ def test_only_nodes_with_crlf_or_a_large_element_are_tuples(odd: bytes) -> None:
     assert framed_nodes(value) == len(value.nodes)
 
 
+@pure_only
 def test_a_list_gets_its_first_node_when_an_end_overflows() -> None:
     value = ListValue([b"e"] * MAX_END_SIZE)
     assert not value.nodes
@@ -206,6 +211,7 @@ def test_a_list_gets_its_first_node_when_an_end_overflows() -> None:
 
 
 @pytest.mark.parametrize("left", [True, False])
+@pure_only
 def test_alternating_pushes_and_pops_do_not_repack_nodes(left: bool) -> None:
     value = ListValue([b"e"] * 10 * NODE_SIZE)
     push, pop = (value.push_left, value.pop_left) if left else (value.push_right, value.pop_right)
@@ -219,6 +225,7 @@ def test_alternating_pushes_and_pops_do_not_repack_nodes(left: bool) -> None:
     assert changes <= 1
 
 
+@pure_only
 def test_trimming_does_not_unpack_nodes() -> None:
     value = ListValue([b"%d" % number for number in range(100 * NODE_SIZE)])
     kept = list(value.nodes)[40:60]
@@ -226,6 +233,7 @@ def test_trimming_does_not_unpack_nodes() -> None:
     assert all(mine is before for mine, before in zip(value.nodes, kept, strict=True))
 
 
+@pure_only
 def test_copies_share_nodes() -> None:
     value = ListValue([b"%d" % number for number in range(10 * NODE_SIZE)])
     assert all(mine is its for mine, its in zip(value.copied().nodes, value.nodes, strict=True))
@@ -237,6 +245,7 @@ def objects_of(value: ListValue) -> Iterator[object]:
     yield from (element for node in value.nodes if isinstance(node, tuple) for element in node)
 
 
+@pure_only
 def test_memory_usage_is_exact_and_sampling_comes_close() -> None:
     elements = [b"%05d" % number for number in range(1000)]
     elements[100] = b"\r\n"

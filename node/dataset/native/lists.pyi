@@ -1,0 +1,1 @@
+from shoal.node.dataset.types.pure_lists import ListValue as ListValue

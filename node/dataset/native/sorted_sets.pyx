@@ -1,0 +1,399 @@
+"""A sorted set in native memory. `types/pure_sorted_sets.py` documents the interface.
+
+The members are in a B-tree whose keys are their scores. A small set finds a member by a linear search. A
+large one has an index: a second B-tree whose keys are the members' hashes and whose values are their scores.
+Unlike a hash table, it can be copied in O(1) and needs no allocation per member. A hash is also a stable
+cursor for ZSCAN. Both trees hold a copy of a short member, and share a long one.
+"""
+
+cimport cython
+from libc.math cimport isnan
+
+from shoal.node.dataset.native cimport btree
+from shoal.node.dataset.native.btree cimport KEY, KEY_AND_TEXT, TEXT, TEXT_AND_KEY, Cursor, Part, outermost
+from shoal.node.dataset.native.btree_items cimport Item, as_bytes, set_text, text_of
+from shoal.node.dataset.native.hash_index cimport hash_of
+from shoal.node.resp.native.buffer cimport equals, slice_of
+
+from shoal.node.dataset.structures.invariants import ensure
+
+cdef enum:
+    MAX_UNINDEXED_SIZE = 128
+    MAX_COPIED_MEMBER_BYTES = 64
+    HASH_BITS = 31  # four bytes in a leaf
+    MAX_SCANNED_AT_ONCE = 512  # a scan returns all members of a set up to this size
+
+
+@cython.final
+cdef class SortedSet:
+    def __dealloc__(self):
+        btree.release(&self.ordered)
+        btree.release(&self.index)
+
+    @staticmethod
+    def of(scores):
+        return _build(scores.items(), False)
+
+    @staticmethod
+    def restored(members, scores):
+        return _build(zip(members, scores), True)
+
+    def copied(self):
+        cdef SortedSet result = SortedSet.__new__(SortedSet)
+        result.ordered, result.index = btree.copy(&self.ordered), btree.copy(&self.index)
+        return result
+
+    def __len__(self):
+        return self.ordered.size
+
+    def __iter__(self):
+        return _iterate(self, KEY_AND_TEXT)
+
+    def __reversed__(self):
+        return btree.iterate(&self.ordered, outermost(&self.ordered, self.ordered.size, True), KEY_AND_TEXT)
+
+    @property
+    def scores(self):
+        return Scores.__new__(Scores, self)
+
+    @property
+    def order(self):
+        """For plug-ins that iterate over this attribute of the Python class."""
+        return self
+
+    # --- single members ----------------------------------------------------------------------------
+
+    cdef int look_up(self, Slice member, Lookup* found) except -1:
+        cdef Cursor cursor
+        cdef Item item
+        found[0] = Lookup(member, False, 0, 0, 0)
+        if self.index.size:
+            found.member_hash = _hash(member)
+            cursor = btree.bisect(&self.index, &found.member_hash, &member, False)
+            found.position = cursor.rank
+            if cursor.rank < self.index.size:
+                btree.read(&cursor, 0, &item)
+                found.exists, found.score = equals(item.text, member), item.value
+        else:
+            found.position = btree.find(&self.ordered, member, Ranks(0, self.ordered.size, 1))
+            if found.position >= 0:
+                btree.read_at(&self.ordered, found.position, &item)
+                found.exists, found.score = True, item.key
+        return 0
+
+    cdef Py_ssize_t rank_of(self, const Lookup* found) noexcept:
+        """The member must exist."""
+        return _position(&self.ordered, found.score, found.member) if self.index.size else found.position
+
+    cdef int store(self, const Lookup* found, double score) except -1:
+        """Add the member or change its score."""
+        if isnan(score):
+            raise ValueError("a score must be a number")
+        cdef Item item
+        cdef Py_ssize_t old_rank = 0, rank = _position(&self.ordered, score, found.member)
+        if found.exists:
+            old_rank = self.rank_of(found)
+            btree.unshare(&self.ordered, old_rank)
+        _owner = set_text(&item, found.member, None, MAX_COPIED_MEMBER_BYTES)
+        item.key, item.value = score, 0
+        btree.insert(&self.ordered, rank, &item)
+        item.key, item.value = found.member_hash, score
+        try:
+            if self.index.size and found.exists:
+                btree.replace(&self.index, found.position, &item)
+            elif self.index.size:
+                btree.insert(&self.index, found.position, &item)
+            elif not found.exists:
+                _build_index(self)
+        except MemoryError:
+            btree.remove(&self.ordered, rank, rank + 1)
+            raise
+        if found.exists:
+            old_rank += rank <= old_rank
+            btree.remove(&self.ordered, old_rank, old_rank + 1)
+        return 0
+
+    cdef int delete(self, const Lookup* found) except -1:
+        """The member must exist."""
+        cdef Py_ssize_t rank = self.rank_of(found)
+        if self.index.size:
+            btree.unshare(&self.ordered, rank)
+            btree.remove(&self.index, found.position, found.position + 1)
+        return btree.remove(&self.ordered, rank, rank + 1)
+
+    def add(self, member, double score):
+        cdef Lookup found
+        text = as_bytes(member)
+        self.look_up(slice_of(text), &found)
+        if found.exists and found.score == score:
+            return None
+        self.store(&found, score or 0.0)
+        return not found.exists
+
+    def discard(self, member):
+        cdef Lookup found
+        text = as_bytes(member)
+        self.look_up(slice_of(text), &found)
+        if found.exists:
+            self.delete(&found)
+        return found.exists
+
+    # --- ranks -------------------------------------------------------------------------------------
+
+    def rank(self, member):
+        cdef Lookup found
+        text = as_bytes(member)
+        self.look_up(slice_of(text), &found)
+        return self.rank_of(&found) if found.exists else None
+
+    def ranks_between(self, Py_ssize_t start, Py_ssize_t stop):
+        return _as_range(btree.between(&self.ordered, start, stop))
+
+    cdef Ranks ranks_within(self, ScoreBound low, ScoreBound high) noexcept:
+        cdef Py_ssize_t first = btree.bisect(&self.ordered, &low.score, NULL, low.is_open).rank
+        cdef Py_ssize_t stop = btree.bisect(&self.ordered, &high.score, NULL, not high.is_open).rank
+        return Ranks(first, max(stop - first, 0), 1)
+
+    def ranks_of_scores(self, scores):
+        low, high, low_open, high_open = scores
+        return _as_range(self.ranks_within(ScoreBound(low, low_open), ScoreBound(high, high_open)))
+
+    def ranks_of_members(self, members):
+        if members.nothing or not self.ordered.size:
+            return range(0)
+        low, high = members.low, members.high
+        first = 0 if low is None else self._rank_of_bytes(low.member, low.open)
+        stop = len(self) if high is None else self._rank_of_bytes(high.member, not high.open)
+        return _as_range(Ranks(first, stop - first, 1))
+
+    cdef Py_ssize_t _rank_of_bytes(self, member, bint after) except -1:
+        text = as_bytes(member)
+        cdef Slice bound = slice_of(text)
+        last = _member_at(self, self.ordered.size - 1)
+        if last < text or (after and last == text):  # as in Redis, even if the scores differ
+            return self.ordered.size
+        return btree.bisect(&self.ordered, NULL, &bound, after).rank
+
+    cdef Ranks _checked(self, ranks) except *:
+        """Convert a `range`."""
+        cdef Ranks result = Ranks(0, len(ranks), 1)
+        if result.count:
+            result.first, result.step = ranks.start, ranks.step
+            if result.step not in (1, -1):
+                raise ValueError("ranks must be contiguous")
+            if not (0 <= result.first < self.ordered.size and result.count <= self.ordered.size):
+                raise IndexError("rank out of range")
+            if not 0 <= btree.lowest(result) <= self.ordered.size - result.count:
+                raise IndexError("rank out of range")
+        return result
+
+    # --- reading and removing by rank --------------------------------------------------------------
+
+    def at(self, ranks):
+        return list(btree.iterate(&self.ordered, self._checked(ranks), TEXT_AND_KEY))
+
+    def members(self, ranks):
+        return list(btree.iterate(&self.ordered, self._checked(ranks), TEXT))
+
+    def members_of_scores(self, scores):
+        return self.members(self.ranks_of_scores(scores))
+
+    def scores_at(self, ranks):
+        return list(btree.iterate(&self.ordered, self._checked(ranks), KEY))
+
+    def pop(self, bint highest):
+        cdef Ranks ranks = outermost(&self.ordered, 1, highest)
+        cdef Item item
+        btree.read_at(&self.ordered, ranks.first, &item)
+        popped = text_of(&item), item.key
+        self.drop(ranks)
+        return popped
+
+    def remove(self, ranks):
+        self.drop(self._checked(ranks))
+
+    cdef int drop(self, Ranks ranks) except -1:
+        """After a MemoryError, the set is valid but may still hold some of the members."""
+        cdef Py_ssize_t position, first = btree.lowest(ranks), rank = first, stop = first + ranks.count
+        cdef Item item
+        if not self.index.size:
+            return btree.remove(&self.ordered, first, stop)
+        if ranks.count > self.ordered.size // 2:
+            return self._drop_most(first, stop)
+        try:
+            while rank < stop:
+                btree.unshare(&self.ordered, rank)
+                btree.read_at(&self.ordered, rank, &item)
+                position = _position(&self.index, _hash(item.text), item.text)
+                btree.remove(&self.index, position, position + 1)
+                rank += 1
+                btree.pace(rank - first)
+        finally:
+            btree.remove(&self.ordered, first, rank)
+        return 0
+
+    cdef int _drop_most(self, Py_ssize_t first, Py_ssize_t stop) except -1:
+        """Build a new index for the members that stay, which is less work than updating the old one."""
+        cdef SortedSet rest = self.copied()
+        btree.release(&rest.index)
+        btree.remove(&rest.ordered, first, stop)
+        _build_index(rest)
+        self.ordered, rest.ordered = rest.ordered, self.ordered
+        self.index, rest.index = rest.index, self.index
+        return 0
+
+    # --- inspecting --------------------------------------------------------------------------------
+
+    def memory_bytes(self, Py_ssize_t samples):
+        index_bytes = btree.memory_bytes(&self.index, samples, False)
+        return sizeof(SortedSet) + btree.memory_bytes(&self.ordered, samples, True) + index_bytes
+
+    def __sizeof__(self):
+        return self.memory_bytes(0)
+
+    def check(self):
+        btree.check(&self.ordered)
+        btree.check(&self.index)
+        if self.index.size or self.ordered.size > MAX_UNINDEXED_SIZE:
+            ensure(self.index.size == self.ordered.size, "the index has one item for each member")
+        cdef Scores scores = self.scores
+        cdef bint is_sorted = True, is_found = True
+        previous = ()
+        for pair in self:
+            is_sorted &= previous < pair
+            is_found &= scores.get(pair[1]) == pair[0]
+            previous = pair
+        ensure(is_sorted, "each pair is greater than the one before")
+        ensure(is_found, "the order holds each member once, with its score")
+
+
+cdef inline double _hash(Slice member) noexcept:
+    return hash_of(member) >> (64 - HASH_BITS)
+
+
+cdef inline Py_ssize_t _position(const Tree* tree, double key, Slice member) noexcept:
+    return btree.bisect(tree, &key, &member, False).rank
+
+
+cdef object _as_range(Ranks ranks):
+    return range(ranks.first, ranks.first + ranks.count) if ranks.count > 0 else range(0)
+
+
+cdef object _iterate(SortedSet value, Part part):
+    return btree.iterate(&value.ordered, Ranks(0, value.ordered.size, 1), part)
+
+
+cdef bytes _member_at(SortedSet value, Py_ssize_t rank):
+    cdef Item item
+    btree.read_at(&value.ordered, rank, &item)
+    return text_of(&item)
+
+
+cdef SortedSet _build(pairs, bint keeps_negative_zero):
+    cdef SortedSet result = SortedSet.__new__(SortedSet)
+    cdef Lookup found
+    cdef double score
+    for member, score in pairs:
+        text = as_bytes(member)
+        result.look_up(slice_of(text), &found)
+        result.store(&found, score if score or keeps_negative_zero else 0.0)
+        btree.pace(result.ordered.size)
+    return result
+
+
+cdef int _build_index(SortedSet value) except -1:
+    """Give a set without an index one, if it is large enough."""
+    if value.ordered.size <= MAX_UNINDEXED_SIZE:
+        return 0
+    cdef SortedSet indexed = value.copied()
+    cdef Cursor cursor = btree.cursor_at(&indexed.ordered, 0)
+    cdef Item item
+    while cursor.rank < indexed.ordered.size:
+        btree.read(&cursor, 1, &item)
+        item.key, item.value = _hash(item.text), item.key
+        btree.insert(&indexed.index, _position(&indexed.index, item.key, item.text), &item)
+        btree.pace(cursor.rank)
+    value.index, indexed.index = indexed.index, value.index
+    return 0
+
+
+@cython.final
+@cython.no_gc
+cdef class Scores:
+    """A view of a sorted set with the reading methods of a `Table`."""
+
+    cdef SortedSet owner
+
+    def __cinit__(self, SortedSet owner not None):
+        self.owner = owner
+
+    cpdef get(self, member, default=None):
+        cdef Lookup found
+        text = as_bytes(member)
+        self.owner.look_up(slice_of(text), &found)
+        return found.score if found.exists else default
+
+    def __getitem__(self, member):
+        score = self.get(member)
+        if score is None:
+            raise KeyError(member)
+        return score
+
+    def __contains__(self, member):
+        return self.get(member) is not None
+
+    def __len__(self):
+        return self.owner.ordered.size
+
+    def __iter__(self):
+        return _iterate(self.owner, TEXT)
+
+    def keys(self):
+        return self.copy().keys()
+
+    def values(self):
+        return _iterate(self.owner, KEY)
+
+    def items(self):
+        return _iterate(self.owner, TEXT_AND_KEY)
+
+    def copy(self):
+        return dict(self.items())
+
+    def scan(self, double cursor, Py_ssize_t count):
+        """The cursor is the next hash. Members with the same hash are returned together."""
+        if len(self) <= MAX_SCANNED_AT_ONCE:
+            return 0, list(self)
+        cdef SortedSet stable = self.owner.copied()
+        cdef Cursor position = btree.bisect(&stable.index, &cursor, NULL, False)
+        cdef Item item
+        members = []
+        while position.rank < stable.index.size:
+            btree.read(&position, 1, &item)
+            if len(members) >= count and item.key != cursor:
+                return <Py_ssize_t>item.key, members
+            members.append(text_of(&item))
+            cursor = item.key
+            btree.pace(len(members))
+        return 0, members
+
+    def random_key(self, rng):
+        return _member_at(self.owner, int(rng.random() * len(self)))
+
+    def random_picks(self, rng, count):
+        return self.random_keys(rng, count) if count >= 0 else self.random_draws(rng, -count)
+
+    def random_keys(self, rng, count):
+        return list(self) if count >= len(self) else self._members_at(rng.sample(range(len(self)), count))
+
+    def random_draws(self, rng, count):
+        if count > len(self):  # repeats then share one object
+            return rng.choices(list(self), k=count) if self else []
+        return self._members_at(rng.choices(range(len(self)), k=count))
+
+    cdef list _members_at(self, ranks):
+        members = []
+        for rank in ranks:
+            members.append(_member_at(self.owner, rank))
+            btree.pace(len(members))
+        return members
