@@ -22,7 +22,7 @@ from shoal.node.replication.snapshot_framing import MalformedTransferError, Snap
 from shoal.node.resp.writer import encode_command
 
 ID = "a" * 40
-MARK = b"m" * 40
+MARK = b"0" + b"m" * 39  # like a random mark, it cannot overlap itself
 INTRODUCTION = Introduction(7001, ID, 1235)
 GREETING = b"+PONG\r\n+OK\r\n+OK\r\n"
 PSYNC = [b"PSYNC", ID.encode(), b"1235"]
