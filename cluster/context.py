@@ -122,6 +122,8 @@ class Context:
         """The value of `cluster-announce-ip` that was applied last."""
         self.bus_ip = ""
         """The address in our headers. If it is empty, peers use the address of the connection."""
+        self.has_seen_own_ip = False
+        """Whether a connection has shown our address since startup."""
         self.announced_ms = 0
         self.last_link = 0
 

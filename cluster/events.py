@@ -42,6 +42,14 @@ class LinkClosed:
 
 
 @dataclass(frozen=True, slots=True)
+class HostnameResolved:
+    """A name from `hostnames.to_resolve` has these IP addresses, the preferred one first."""
+
+    hostname: str
+    addresses: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicationProgress:
     """The state of replication. If it has changed, step this before the next tick or message.
 
@@ -238,6 +246,7 @@ Event = (
     | MessageReceived
     | LinkConnected
     | LinkClosed
+    | HostnameResolved
     | ReplicationProgress
     | DataLoaded
     | WritesPaused

@@ -15,6 +15,7 @@ from shoal.cluster.messages import (
     Extensions,
     ForgottenNode,
     GossipEntry,
+    MessageFlag,
     MessageType,
     NodeFlag,
     Ping,
@@ -222,6 +223,7 @@ def receive(context: Context, sender: Node, message: Ping) -> None:
             _add_node(context, entry, sender)
         elif not node.is_myself and node is not sender:
             _update_node(context, node, entry)
+    _receive_names(context, sender, message)
     _receive_extensions(context, sender, message.extensions)
 
 
@@ -253,7 +255,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
         return
     if node.is_failing:
         moved = (entry.ip, entry.bus_port) != (node.ip, node.bus_port)
-        if moved and entry.ip and entry.bus_port and not entry.flags & NodeFlag.NOADDR:
+        if moved and entry.ip and entry.bus_port and not (entry.ping_sent or entry.flags & NodeFlag.NOADDR):
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
         return
     pong_ms = entry.pong_received * 1000 - context.view.unix_offset_ms
@@ -262,12 +264,19 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
         node.pong_received_ms = pong_ms
 
 
-def _receive_extensions(context: Context, sender: Node, extensions: Extensions) -> None:
+def _receive_names(context: Context, sender: Node, message: Ping) -> None:
+    """A restarted node omits all extensions until it knows that we support them. It keeps its names."""
+    extensions = message.extensions
+    if MessageFlag.EXT_DATA in message.header.message_flags and extensions == Extensions():
+        return
     hostname, human_name = extensions.hostname or "", safe_human_name(extensions.human_name or "")
     if (sender.hostname, sender.human_name) != (hostname, human_name):
         sender.hostname, sender.human_name = hostname, human_name
         context.changed()
         context.persist()
+
+
+def _receive_extensions(context: Context, sender: Node, extensions: Extensions) -> None:
     # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
     # a failover from a slot that moved to another shard.
     shard_id = extensions.shard_id or sender.shard_primary.shard_id or context.random_id()

@@ -29,6 +29,7 @@ from shoal.cluster import (
     empty_restart,
     failure_detection,
     gossip,
+    hostnames,
     links,
     manual_failover,
     open_slots,
@@ -41,6 +42,7 @@ from shoal.cluster.effects import Effect, TopologyChanged
 from shoal.cluster.events import (
     DataLoaded,
     Event,
+    HostnameResolved,
     LinkClosed,
     LinkConnected,
     MessageReceived,
@@ -139,6 +141,8 @@ class ClusterMachine:
                 gossip.on_connected(context, link)
             case LinkClosed(link):
                 links.on_closed(context, link)
+            case HostnameResolved():
+                hostnames.on_resolved(context, event)
             case DataLoaded(slots):
                 ownership.reconcile_with_dataset(context, slots)
             case ReplicationProgress():

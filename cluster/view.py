@@ -45,6 +45,7 @@ class Node:
     - `shard_id` is empty until it is known.
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
+    - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
     - `claimed_on` is the link on which it last claimed slots that were new to us, or 0.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
     """
@@ -92,6 +93,8 @@ class Node:
     fail_reports: dict[str, int] = field(default_factory=dict)
     link: Link | None = None
     claimed_on: int = 0
+    resolved_ip: str = ""
+    resolved_ms: int = 0
 
     def __repr__(self) -> str:
         return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"

@@ -20,6 +20,14 @@ VALKEY8_SERVER = ROOT / "valkey8" / "bin" / "valkey-server"
 VALKEY9_CLI = ROOT / "valkey9" / "bin" / "valkey-cli"
 VALKEY9_SERVER = ROOT / "valkey9" / "bin" / "valkey-server"
 
+PROMETHEUS = ROOT / "monitoring" / "usr" / "bin" / "prometheus"
+PROMTOOL = PROMETHEUS.with_name("promtool")
+EXPORTER = PROMETHEUS.with_name("prometheus-redis-exporter")
+EXPORTER_DASHBOARD = (
+    ROOT
+    / "monitoring/usr/share/doc/prometheus-redis-exporter/examples/grafana_prometheus_redis_dashboard.json"
+)
+
 REDIS7_FILE = ROOT / "suite7" / "redis.conf"
 REDIS8_FILE = ROOT / "redis8" / "root" / "etc" / "redis" / "redis.conf"
 VALKEY8_FILE = ROOT / "valkey8" / "root" / "etc" / "valkey" / "valkey.conf"

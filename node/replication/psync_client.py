@@ -21,6 +21,8 @@ READS_REDIS_8 = b"rdb12"
 
 Other primaries ignore capabilities that they do not know.
 """
+EXPECTS_PRIMARY = b"primary-id="
+"""The prefix of a capability that names the cluster node which the replica means to follow."""
 
 
 class LinkState(Enum):
@@ -48,6 +50,9 @@ class Introduction:
     """Set when a former primary asks its replica to take over."""
     version: str = ""
     """The Valkey version whose format the replica reads. With it, a primary may propagate SETSLOT."""
+    node_id: str = ""
+    primary_id: str = ""
+    """In a cluster, the IDs of the replica and of its primary."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +207,9 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", READS_REDIS_8))
     if introduction.version:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
+    if introduction.primary_id:
+        expected, node_id = EXPECTS_PRIMARY + introduction.primary_id.encode(), introduction.node_id.encode()
+        commands.append((b"REPLCONF", b"capa", expected, b"set-cluster-node-id", node_id))
     return commands
 
 

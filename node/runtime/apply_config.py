@@ -119,7 +119,7 @@ def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:
 
 
 def _apply_maxclients(config: Config) -> None:
-    possible = allow_clients(config.maxclients)
+    possible = allow_clients(config.maxclients, serves_http=bool(config.metrics_port))
     if possible < config.maxclients:
         raise DirectiveError(
             f"The operating system is not able to handle the specified number of clients, try with {possible}"

@@ -149,7 +149,7 @@ def refuse_to_start(log: Log, error: BaseException) -> None:
 def limit_clients(config: Config, log: Log) -> None:
     """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit the limit."""
     wanted = config.maxclients
-    config.maxclients = max(1, allow_clients(wanted))
+    config.maxclients = max(1, allow_clients(wanted, serves_http=bool(config.metrics_port)))
     if config.maxclients < wanted:
         log.warning(
             f"You requested maxclients of {wanted} requiring more open files than the system allows."

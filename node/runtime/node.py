@@ -29,6 +29,7 @@ from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.cluster_bus import Bus
+from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
 from shoal.node.runtime.network.listener import accept_forever
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
@@ -126,6 +127,8 @@ class NodeRuntime:
             nursery.start_soon(self.reactor.run)
             nursery.start_soon(self._run_cron)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
+            if sockets.http:
+                self._serve_http(sockets.http)
             self.log.notice("Server initialized")
             systemd.report(self.server.config.supervised, systemd.LOADING)
             await load_at_startup(self.server, self.log, self.append_only, saved)
@@ -138,6 +141,13 @@ class NodeRuntime:
                 self.log.notice(f"Ready to accept connections {kind}")
             systemd.report(self.server.config.supervised, systemd.READY)
         return self.exit_status
+
+    def _serve_http(self, listening: list[socket.socket]) -> None:
+        from shoal.node.runtime.http.routes import build_http_server  # most nodes never need it
+
+        http = build_http_server(self.server, self.log)
+        for sock in listening:
+            self.nursery.start_soon(http.serve, sock)
 
     def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> None:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""
@@ -153,6 +163,7 @@ class NodeRuntime:
         for sock in listening:
             self.nursery.start_soon(accept_forever, sock, self.bus.accept)
         self.nursery.start_soon(self.cluster_driver.run_ticks, self.bus, saves)
+        self.nursery.start_soon(look_up_hostnames, cluster.machine, self.cluster_driver.cluster_event)
 
     def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
         """Write nodes.conf through `saves`, and make it durable before any data file."""

@@ -1,4 +1,4 @@
-"""Shutdown by command or signal: let the replicas catch up, save a final snapshot, then stop the node."""
+"""Shutdown by command or signal: hand over or wait for the replicas, save a final snapshot, then stop."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.effects import Shutdown
 from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.replication.handover import Handover, begin_handover, owns_slots
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.rdb_saver import RdbSaver
@@ -33,6 +34,8 @@ class ShutdownSequence:
     The rule: the request pauses writes, and the process exits once every replica has acknowledged the whole
     replication stream.
     Why it ends: the wait lasts at most `shutdown-timeout` seconds. SHUTDOWN ABORT cancels it.
+
+    With FAILOVER, a handover comes first. If it succeeds, the node shuts down as a replica.
 
     The final snapshot is written in slices like any other. Meanwhile the node still serves reads, replicas
     and the cluster bus, and reacts to a second SIGINT.
@@ -55,6 +58,7 @@ class ShutdownSequence:
         """Runs a function in a new task, then finishes a turn."""
         self._signalled: Shutdown | None = None
         """A signal's request, until the next tick."""
+        self._handing_over: tuple[Handover, Shutdown] | None = None
         self._pending: Shutdown | None = None
         self._saving: Shutdown | None = None
         self._waiting: list[Session] = []
@@ -68,7 +72,22 @@ class ShutdownSequence:
             return
         self.log.notice("User requested shutdown...")
         if server.loading:
-            request = replace(request, save=False, now=True)
+            request = replace(request, save=False, now=True, failover=False)
+        if self._handing_over is not None:
+            if not request.now:
+                return
+        elif request.failover and self._pending is None and (handover := begin_handover(server)):
+            self._handing_over = handover, request
+            return
+        self._wait_for_replicas(request)
+
+    def _wait_for_replicas(self, request: Shutdown) -> None:
+        server, self._handing_over = self.server, None
+        if request.safe and owns_slots(server):
+            if not request.force:
+                self._fail("This primary owns slots, so it is not safe to shut down. Can't exit.")
+                return
+            self.log.warning("This primary owns slots, so it is not safe to shut down. Exit anyway.")
         seconds = server.config.shutdown_timeout
         if request.now or not seconds or not self._replicas_behind():
             self._save_and_stop(request)
@@ -85,15 +104,14 @@ class ShutdownSequence:
                 is_sigterm = number == signal.SIGTERM
                 options = config.shutdown_on_sigterm if is_sigterm else config.shutdown_on_sigint
                 self.log.warning(f"Received {signal.Signals(number).name} scheduling shutdown...")
-                save = True if "save" in options else False if "nosave" in options else None
                 update_clocks(self.server.keyspace)
                 if is_sigterm or not self._exit_during_save():
-                    self.schedule(Shutdown(None, save, now="now" in options, force="force" in options))
+                    self.schedule(Shutdown.with_options(None, options))
                     request_tick()
 
     def schedule(self, request: Shutdown) -> None:
         """Start the shutdown at the next tick. A second signal skips the wait for replicas."""
-        now = request.now or self._pending is not None
+        now = request.now or self._pending is not None or self._handing_over is not None
         self._signalled = replace(request, now=now)
 
     def _exit_during_save(self) -> bool:
@@ -111,15 +129,13 @@ class ShutdownSequence:
         A snapshot cannot start during a script, because it would hold half of the script's writes. An endless
         script needs SCRIPT KILL or SHUTDOWN NOSAVE.
         """
-        if (
-            self._signalled is not None
-            and self._should_save(self._signalled)
-            and not self.server.rdb.can_snapshot
-        ):
+        if self._signalled is not None and self._waits_for_script(self._signalled):
             return
         if self._signalled is not None:
             request, self._signalled = self._signalled, None
             self.begin(request)
+        if self._handing_over is not None:
+            self._continue_after_handover(*self._handing_over)
         if self._pending is None:
             return
         behind = self._replicas_behind()
@@ -127,9 +143,18 @@ class ShutdownSequence:
             return
         self._save_and_stop(self._pending)
 
+    def _continue_after_handover(self, handover: Handover, request: Shutdown) -> None:
+        if handover.is_over(self.server) and not self._waits_for_script(request):
+            if self.server.is_primary:
+                self.log.warning(f"Replica {handover.successor.id} did not take over before the shutdown.")
+            self._wait_for_replicas(request)
+
+    def _waits_for_script(self, request: Shutdown) -> bool:
+        return self._should_save(request) and not self.server.rdb.can_snapshot
+
     def abort(self, session: Session) -> None:
         """SHUTDOWN ABORT."""
-        if self._signalled is None and self._pending is None and self._saving is None:
+        if not (self._signalled or self._handing_over or self._pending or self._saving):
             self.server.blocked.end_wait(session, CommandError("ERR No shutdown in progress."))
             return
         if self._saving is not None:
@@ -183,7 +208,7 @@ class ShutdownSequence:
 
     def _cancel(self) -> None:
         """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
-        self._signalled = self._pending = self._saving = None
+        self._signalled = self._handing_over = self._pending = self._saving = None
         self.server.pause.shutdown_until_ms = 0
         waiting, self._waiting = self._waiting, []
         for session in waiting:

@@ -5,6 +5,7 @@ An effect's `waiting` client is blocked until the runtime replies to it.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -107,13 +108,22 @@ class Shutdown:
     """Exit, after a snapshot if `save` is set (None: as configured). Only a failure gets a reply.
 
     Unless `now` is set, lagging replicas get up to `shutdown-timeout` to catch up. With `force`, the process
-    exits even if the snapshot fails.
+    exits even if the snapshot fails. With `failover`, a cluster primary first hands its slots to a replica.
+    With `safe`, it refuses to exit while it owns slots.
     """
 
     waiting: Session | None
     save: bool | None
     now: bool
     force: bool
+    failover: bool = False
+    safe: bool = False
+
+    @classmethod
+    def with_options(cls, waiting: Session | None, options: Container[str]) -> Shutdown:
+        """Build the request from the options of SHUTDOWN, in lower case."""
+        save = True if "save" in options else False if "nosave" in options else None
+        return cls(waiting, save, **{name: name in options for name in ("now", "force", "failover", "safe")})
 
 
 @dataclass(frozen=True, slots=True)

@@ -137,7 +137,7 @@ def test_an_absent_hostname_clears_it() -> None:
     message = Ping(MessageType.PING, stage.header(A), (), Extensions("a.example", "ann", A))
     stage.receive(A, message)
     assert (stage.view.nodes[A].hostname, stage.view.nodes[A].human_name) == ("a.example", "ann")
-    stage.receive(A, stage.ping(A))
+    stage.receive(A, Ping(MessageType.PING, stage.header(A), (), Extensions(shard_id=A)))
     assert (stage.view.nodes[A].hostname, stage.view.nodes[A].human_name) == ("", "")
 
 

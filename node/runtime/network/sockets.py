@@ -29,11 +29,12 @@ class ListeningFailed(Exception):  # noqa: N818
 
 @dataclass(slots=True)
 class Sockets:
-    """Listening sockets: for clients, and for the cluster bus."""
+    """Listening sockets: for clients, the cluster bus and `metrics-port`."""
 
     clients: list[socket.socket] = field(default_factory=list)
     tls: list[socket.socket] = field(default_factory=list)
     bus: list[socket.socket] = field(default_factory=list)
+    http: list[socket.socket] = field(default_factory=list)
     unix_file: tuple[Path, os.stat_result] | None = None
     """The path and identity of the Unix socket's file. A newer server may replace the file."""
 
@@ -50,7 +51,7 @@ class Sockets:
             with suppress(OSError):
                 if os.path.samestat(path.stat(), created):
                     path.unlink()
-        for sock in (*self.clients, *self.tls, *self.bus):
+        for sock in (*self.clients, *self.tls, *self.bus, *self.http):
             sock.close()
 
 
@@ -72,6 +73,8 @@ def open_sockets(config: Config) -> Sockets:
                     "Use a port below 55536, or set cluster-port."
                 )
             sockets.bus += _listen(config, config.bind, port)
+        if config.metrics_port:
+            sockets.http += _listen(config, config.metrics_bind or config.bind, config.metrics_port)
         if not sockets.clients and not sockets.tls:
             raise ListeningFailed("Configured to not listen anywhere, exiting.")
     except BaseException:

@@ -7,14 +7,16 @@ from contextlib import suppress
 
 RESERVED_FILES = 32
 """For everything that is not a client: listening sockets, links, snapshots, the log."""
+MAX_HTTP_CONNECTIONS = 32
 
 
-def allow_clients(count: int) -> int:
+def allow_clients(count: int, *, serves_http: bool = False) -> int:
     """Raise the open-file limit to fit `count` clients. Return how many fit, at most `count`.
 
     The hard limit is raised too if permitted. Otherwise the soft limit is raised to the hard limit.
     """
-    needed = count + RESERVED_FILES
+    reserved = RESERVED_FILES + (MAX_HTTP_CONNECTIONS if serves_http else 0)
+    needed = count + reserved
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY or soft >= needed:
         return count
@@ -25,4 +27,4 @@ def allow_clients(count: int) -> int:
             resource.setrlimit(resource.RLIMIT_NOFILE, (min(limits[0], limits[1]), limits[1]))
             break
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return count if soft == resource.RLIM_INFINITY else min(count, soft - RESERVED_FILES)
+    return count if soft == resource.RLIM_INFINITY else min(count, soft - reserved)

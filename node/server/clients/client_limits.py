@@ -61,11 +61,16 @@ class ClientLimits:
         error: bytes | None = None
         if len(self._context.sessions) >= config.maxclients:
             error = TOO_MANY_CLIENTS
-        elif config.protected_mode and self._default_user.needs_no_password and not is_local_address(address):
+        elif self.is_protected_from(address):
             error = PROTECTED
         if error is not None:
             self._context.statistics.connections_rejected += 1
         return error
+
+    def is_protected_from(self, address: str) -> bool:
+        """Whether `protected-mode` rejects connections from this address."""
+        is_protected = self._context.config.protected_mode and self._default_user.needs_no_password
+        return is_protected and not is_local_address(address)
 
     def apply_config(self) -> None:
         """Apply `client-output-buffer-limit`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.effects import Level
 from shoal.cluster.events import (
     BumpEpoch,
     Failover,
@@ -15,7 +16,7 @@ from shoal.cluster.events import (
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 
@@ -90,11 +91,22 @@ def cluster_replicate(session: ServerSession, node_id: bytes) -> Reply:
 )
 def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
+    successor = None
+    if session.is_primary_link and len(options) >= 2 and options[-2].lower() == b"replicaid":
+        options, successor = options[:-2], options[-1]
     modes = {(): FailoverMode.NORMAL, (b"force",): FailoverMode.FORCE, (b"takeover",): FailoverMode.TAKEOVER}
     mode = modes.get(tuple(option.lower() for option in options))
     if mode is None:
         raise CommandError("ERR syntax error")
-    return cluster.request(Failover(mode))
+    if successor is None:
+        return cluster.request(Failover(mode))
+    # The primary is shutting down (see handover.py). An error reply would be reported as lost data.
+    if successor == cluster.view.myself.id.encode():
+        try:
+            cluster.request(Failover(mode))
+        except CommandError as error:
+            session.server.context.log(Level.WARNING, f"Cannot take over as the primary asks: {error}")
+    return OK
 
 
 @command(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
-from shoal.node.replication.psync_client import READS_REDIS_8
+from shoal.node.replication.psync_client import EXPECTS_PRIMARY, READS_REDIS_8
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.replication.replica import Replica
@@ -254,6 +254,10 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.knows_end_mark |= value.lower() == b"eof"
         replica.knows_second_id |= value.lower() == b"psync2"
         replica.reads_redis_8 |= value.lower() == READS_REDIS_8
+        if value.startswith(EXPECTS_PRIMARY):
+            replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
+    elif name == b"set-cluster-node-id":
+        replica.node_id = _node_id(value)
     elif name == b"rdb-only":
         replica.wants_snapshot_only = require_integer(value) == 1
     elif name == b"rdb-filter-only":
@@ -268,3 +272,9 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.valkey_version = tuple(int(part) for part in value.split(b".") if part.isdigit())
     else:
         raise CommandError(f"ERR Unrecognized REPLCONF option: {option.decode('utf-8', 'replace')}")
+
+
+def _node_id(value: bytes) -> str:
+    if len(value) != 40 or not value.isalnum():
+        raise CommandError("ERR Invalid node ID")
+    return value.decode()

@@ -11,7 +11,7 @@ from shoal.node.server.effects import AbortShutdown, Shutdown
 from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
-_SHUTDOWN_OPTIONS = frozenset({b"nosave", b"save", b"now", b"force", b"abort"})
+_SHUTDOWN_OPTIONS = frozenset({b"nosave", b"save", b"now", b"force", b"abort", b"safe", b"failover"})
 
 POND = """\
       ><>        ><>
@@ -35,6 +35,8 @@ POND = """\
         token("NOW", optional=True, since="7.0.0"),
         token("FORCE", optional=True, since="7.0.0"),
         token("ABORT", optional=True, since="7.0.0"),
+        token("SAFE", optional=True, since="9.0.0"),
+        token("FAILOVER", optional=True, since="9.0.0"),
     ),
 )
 def shutdown(session: ServerSession, *args: bytes) -> Reply:
@@ -50,9 +52,8 @@ def shutdown(session: ServerSession, *args: bytes) -> Reply:
     busy = session.server.scripts.busy
     if busy is not None and b"nosave" not in options:
         raise CommandError(busy.busy_text)
-    save = True if b"save" in options else False if b"nosave" in options else None
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
-    session.server.effects.append(Shutdown(session, save, now=b"now" in options, force=b"force" in options))
+    session.server.effects.append(Shutdown.with_options(session, {option.decode() for option in options}))
     return NO_REPLY
 
 

@@ -33,7 +33,15 @@ NEWER_DIRECTIVES = frozenset(_NEWER.split())
 """Names that came with later versions of Redis, or with Valkey."""
 
 OWN_DIRECTIVES = frozenset(
-    {"cluster-migrate-ahead", "cluster-secret", "load-commands", "rdb-field-expiry-format"}
+    {
+        "cluster-migrate-ahead",
+        "cluster-secret",
+        "cluster-resolve-hostnames",
+        "load-commands",
+        "metrics-bind",
+        "metrics-port",
+        "rdb-field-expiry-format",
+    }
 )
 """Names that no other server has."""
 

@@ -135,6 +135,7 @@ class PrimaryLink:
         config, history = self._context.config, self._stream.history
         self._context.log(Level.NOTICE, f"MASTER <-> REPLICA sync started with {self.host}:{self.port}")
         self._last_input_ms = self._context.keyspace.steady_ms
+        me = self._context.cluster.view.myself if self._context.cluster is not None else None
         self._psync = PsyncClient(
             Introduction(
                 listening_port=config.replica_announce_port
@@ -147,6 +148,8 @@ class PrimaryLink:
                 user=config.masteruser,
                 password=config.masterauth,
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
+                node_id=me.id if me is not None else "",
+                primary_id=me.primary.id if me is not None and me.primary is not None else "",
             )
         )
         self._set_state(LinkState.HANDSHAKE)

@@ -65,8 +65,14 @@ class PsyncServer:
         self._begin_full_sync(replica)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """The first check keeps a primary that restarted empty from wiping the last copies of its data."""
-        cluster = self._context.cluster
+        """The first two checks protect what may be the last copy of a shard's data.
+
+        A full sync would replace it if this node has inherited the address of the replica's primary, or is a
+        primary that restarted empty.
+        """
+        cluster, expected = self._context.cluster, replica.expected_primary
+        if expected and (cluster is None or cluster.view.myself.id != expected):
+            raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
         if cluster is not None and cluster.view.awaiting_failover:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if self._context.gates.is_primary_link_down:

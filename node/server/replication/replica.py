@@ -36,6 +36,10 @@ class Replica:
         self.state = ReplicaState.INTRODUCED
         self.host = session.address.rpartition(":")[0].strip("[]")
         self.port = 0
+        self.node_id = ""
+        """Its ID in the cluster. Only a replica that supports a handover sends it."""
+        self.expected_primary = ""
+        """The ID of the cluster node that it means to follow, if it sent one."""
         self.knows_end_mark = False
         self.knows_second_id = False
         self.knows_open_slots = False
@@ -70,6 +74,10 @@ class Replica:
     @property
     def is_online(self) -> bool:
         return self.state is ReplicaState.ONLINE
+
+    @property
+    def reported_state(self) -> str:
+        return ReplicaState.SYNCING.value if self.state is ReplicaState.AWAITING_ACK else self.state.value
 
     @property
     def wants_everything(self) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.primary_link import PrimaryLink
-from shoal.node.server.replication.replica import Replica, ReplicaState
+from shoal.node.server.replication.replica import Replica
 from shoal.node.server.replication.replication import Replication
 
 Fields = list[tuple[str, object]]
@@ -61,8 +61,6 @@ def _primary_fields(context: ServerContext, primary_link: PrimaryLink, offset: i
 
 
 def _replica_line(replica: Replica, steady_ms: int) -> str:
-    state = ReplicaState.SYNCING if replica.state is ReplicaState.AWAITING_ACK else replica.state
+    state = replica.reported_state
     lag = replica.lag_seconds(steady_ms) if replica.is_online else 0
-    return (
-        f"ip={replica.host},port={replica.port},state={state.value},offset={replica.acked_offset},lag={lag}"
-    )
+    return f"ip={replica.host},port={replica.port},state={state},offset={replica.acked_offset},lag={lag}"

@@ -101,6 +101,7 @@ OVERRIDDEN = {"save", "repl-diskless-sync-delay"}
 """`Node` overrides these on the command line."""
 
 VALUES = {
+    "metrics-bind": "127.0.0.1",
     "bind-source-addr": "127.0.0.1",
     "client-output-buffer-limit": {
         "normal": BufferLimit(1 << 30, 3 << 20, 5),

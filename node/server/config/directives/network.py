@@ -23,6 +23,8 @@ _NO_MPTCP = "none: connections use plain TCP"
 class NetworkDirectives:
     bind = BindAddresses(("*", "-::*"))
     port = Integer(6379, 0, 65535)
+    metrics_port = Integer(0, 0, 65535, mutable=False)
+    metrics_bind = BindAddresses((), mutable=False)
     unixsocket = Text(mutable=False)
     unixsocketperm = Octal(0, 0, 0o777, mutable=False)
     unixsocketgroup = Text(mutable=False)

@@ -19,7 +19,7 @@ from shoal.node.server.config.directive_types import (
 _NO_SYSLOG = "none: the log goes to logfile or to standard output, which a supervisor can hand to syslog"
 _ONE_THREAD = "none: a node is one process with one thread; pin it with taskset"
 _NO_CRASH_TEST = "none: after a crash the process ends at once, with nothing more than its report"
-_SHUTDOWN_CHOICES = ("default", "save", "nosave", "now", "force")
+_SHUTDOWN_CHOICES = ("default", "save", "nosave", "now", "force", "safe", "failover")
 _FACILITIES = ("user", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7")
 
 

@@ -1,0 +1,38 @@
+"""The pages of `metrics-port`, and who may read them."""
+
+from __future__ import annotations
+
+from functools import partial
+from http import HTTPStatus
+
+from shoal.node.runtime.http.metrics_page import MetricsPage
+from shoal.node.runtime.http.server import HttpServer, Page, Response
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.monitoring.readiness import why_not_ready
+from shoal.node.server.server import Server
+
+
+def build_http_server(server: Server, log: Log) -> HttpServer:
+    routes: dict[str, Page] = {
+        "/metrics": MetricsPage(server).get,
+        "/health": _health,
+        "/ready": partial(_ready, server),
+    }
+    return HttpServer(routes, partial(_refusal, server), log.warning)
+
+
+async def _health() -> Response:
+    """Succeeds whenever the event loop runs. A restart helps neither a node that loads nor one cut off."""
+    return Response(b"ok\n")
+
+
+async def _ready(server: Server) -> Response:
+    if reason := why_not_ready(server):
+        return Response(f"{reason}\n".encode(), HTTPStatus.SERVICE_UNAVAILABLE)
+    return Response(b"ok\n")
+
+
+def _refusal(server: Server, address: str) -> str | None:
+    if server.client_limits.is_protected_from(address):
+        return "This node is in protected mode. Set a password, or 'protected-mode no'."
+    return None

@@ -1,0 +1,42 @@
+"""Looks up the hostnames of nodes that are out of contact. The rule is in `cluster/hostnames.py`."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+
+import trio
+
+from shoal.cluster import hostnames
+from shoal.cluster.events import Event, HostnameResolved
+from shoal.cluster.machine import ClusterMachine
+from shoal.node.runtime.process.clock import steady_ms
+
+INTERVAL_SECONDS = 0.5
+
+
+async def look_up_hostnames(machine: ClusterMachine, report: Callable[[Event], None]) -> None:
+    """Run until cancelled. Each name has its own task, so a slow answer does not delay the others."""
+    running: set[str] = set()
+
+    async def look_up(hostname: str) -> None:
+        if addresses := await _addresses_of(hostname, prefer_ipv6=":" in machine.view.myself.ip):
+            report(HostnameResolved(hostname, addresses))
+        running.remove(hostname)
+
+    async with trio.open_nursery() as nursery:
+        while True:
+            if machine.settings.resolve_hostnames:
+                for hostname in hostnames.to_resolve(machine.view, steady_ms()) - running:
+                    running.add(hostname)
+                    nursery.start_soon(look_up, hostname)
+            await trio.sleep(INTERVAL_SECONDS)
+
+
+async def _addresses_of(hostname: str, *, prefer_ipv6: bool) -> tuple[str, ...]:
+    try:
+        found = await trio.socket.getaddrinfo(hostname, 0, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):  # UnicodeError: an invalid name
+        return ()
+    addresses = (str(address[0]) for *_, address in found)
+    return tuple(sorted(addresses, key=lambda ip: (":" in ip) != prefer_ipv6))

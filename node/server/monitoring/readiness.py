@@ -1,0 +1,39 @@
+"""Whether a node should get new clients, and whether a rolling restart may move on to the next node."""
+
+from __future__ import annotations
+
+from shoal.cluster.view import ClusterView
+from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.server import Server
+
+
+def why_not_ready(server: Server) -> str | None:
+    """Return the reason, or None if the node is ready.
+
+    A node that refuses only writes, because its memory or disk is full, is ready: it still serves reads.
+    """
+    cluster, gates = server.cluster, server.gates
+    if server.loading:
+        return "loading the dataset"
+    if gates.pause.shutdown_until_ms:
+        return "shutting down"
+    if server.scripts.busy is not None:
+        return "busy with a script"
+    if cluster is not None and not cluster.view.state_ok:
+        return "the cluster is down"
+    if cluster is not None and not _has_heard_from_majority(cluster.view):
+        return "no contact with the majority of the primaries yet"
+    if cluster is not None and cluster.view.myself.is_replica and server.is_primary:
+        return "the address of the primary is unknown"
+    if gates.is_primary_link_down:
+        return "not in sync with the primary"
+    if not server.is_primary and server.aof.state is AofMode.WAITING:
+        # If this replica took over now and then crashed, it would restart from outdated files.
+        return "writing the AOF after a full sync"
+    return None
+
+
+def _has_heard_from_majority(view: ClusterView) -> bool:
+    """For one node timeout after a restart, the cluster state is ok even if no other node is reachable."""
+    heard = [node for node in view.nodes.values() if node.votes and (node.is_myself or node.data_received_ms)]
+    return len(heard) >= view.quorum

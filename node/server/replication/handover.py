@@ -1,0 +1,66 @@
+"""SHUTDOWN FAILOVER: a cluster primary hands its slots to a replica before it exits.
+
+Only a replica can start a manual failover. So the primary puts `CLUSTER FAILOVER REPLICAID id` in the
+replication stream, and the replica with that id acts on it.
+
+Valkey 9 adds FORCE and exits at once. We ask for an ordinary manual failover and wait for it. Paused clients
+then get MOVED instead of a broken connection. And a request that arrives late, after the shutdown was aborted
+and writes have resumed, cannot lose any of them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from shoal.cluster.effects import Level
+from shoal.cluster.view import ClusterView, Node
+from shoal.node.server.replication.replica import Replica
+from shoal.node.server.server import Server
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    successor: Node
+    until_ms: int
+
+    def is_over(self, server: Server) -> bool:
+        """Whether it has succeeded or timed out, or the successor has stopped too."""
+        is_late = server.keyspace.steady_ms >= self.until_ms
+        return not server.is_primary or is_late or not self.successor.connected
+
+
+def owns_slots(server: Server) -> bool:
+    return server.cluster is not None and server.cluster.view.myself.votes
+
+
+def begin_handover(server: Server) -> Handover | None:
+    """Ask the best replica to take over. Return None if there are no slots or no suitable replica."""
+    if server.cluster is None or not owns_slots(server):
+        return None
+    log, stream = server.context.log, server.replication.stream
+    if server.scripts.busy is not None:
+        log(Level.WARNING, "No failover before the shutdown: a script is running.")
+        return None
+    replicas = [replica for replica in stream.attached if not replica.wants_snapshot_only]
+    if not all(replica.node_id for replica in replicas):
+        # All replicas get the request, and those that do not know it would report a damaged stream.
+        log(Level.WARNING, "No failover before the shutdown: a replica does not support it.")
+        return None
+    successor = _choose_successor(server.cluster.view, replicas)
+    if successor is None:
+        log(Level.WARNING, "No failover before the shutdown: no replica can take over.")
+        return None
+    if not stream.is_frozen:  # otherwise a manual failover is already in progress
+        log(Level.NOTICE, f"Asking replica {successor.id} to take over before the shutdown.")
+        server.propagation.send_to_replicas([(b"CLUSTER", b"FAILOVER", b"REPLICAID", successor.id.encode())])
+    return Handover(successor, server.keyspace.steady_ms + server.config.cluster_manual_failover_timeout)
+
+
+def _choose_successor(view: ClusterView, replicas: list[Replica]) -> Node | None:
+    offsets = {replica.node_id: replica.acked_offset for replica in replicas if replica.is_online}
+    eligible = [
+        node
+        for node in view.myself.replicas
+        if node.id in offsets and node.connected and not (node.is_failing or node.nofailover)
+    ]
+    return max(eligible, key=lambda node: offsets[node.id], default=None)

@@ -1,0 +1,153 @@
+"""/metrics, compared with redis_exporter and read by Prometheus."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from urllib.parse import urlencode
+
+import hiredis
+import pytest
+
+from tests.peers import EXPORTER, EXPORTER_DASHBOARD, PROMETHEUS, PROMTOOL, needs
+from tests.ports import HOST, free_port
+from tests.processes.cluster_load import Connection
+from tests.processes.metrics import get, parse, series
+from tests.processes.nodes import Node, form_cluster, running_node, wait_until
+
+pytestmark = pytest.mark.processes
+MONITORING = Path(__file__).resolve().parents[3] / "deploy" / "monitoring"
+
+DASHBOARD_763 = """
+    blocked_clients commands_duration_seconds_total commands_processed_total commands_total connected_clients
+    db_keys db_keys_expiring evicted_keys_total expired_keys_total keyspace_hits_total keyspace_misses_total
+    memory_max_bytes memory_used_bytes net_input_bytes_total net_output_bytes_total up uptime_in_seconds
+"""
+EXPORTER_ALERTS = "cluster_slots_fail cluster_slots_pfail cluster_state total_system_memory_bytes"
+ABOUT_THE_EXPORTER = re.compile("redis_(exporter_|target_scrape|last_key_groups)")
+FLUCTUATING = re.compile(
+    "memory_used_(bytes|dataset|overhead|rss)|mem_(frag|clients|not_counted)|connected_clients|recent_max"
+    "|lag_seconds|seconds_ago|start_time|percentiles_usec$|spike|last_slow|pending_bio"
+)
+"""Values that can rise and fall between two scrapes."""
+
+
+def metrics_port(node: Node) -> int:
+    return int(node.directives[-1])
+
+
+def scrape(node: Node) -> str:
+    status, text = get(metrics_port(node), "/metrics")
+    assert status == 200, node.log_tail
+    return text
+
+
+@contextmanager
+def serving(port: int, *command: str | Path) -> Iterator[None]:
+    with subprocess.Popen([*command, f"--web.listen-address={HOST}:{port}"]) as process:
+        try:
+            wait_until(lambda: get(port, "/"), f"{command[0]} answers")
+            yield
+        finally:
+            process.kill()
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
+    """A primary and its replica, with something to report for every kind of metric."""
+    options = ("--cluster-enabled", "yes", "--appendonly", "yes", "--maxmemory", "1gb")
+    options += ("--latency-monitor-threshold", "1", "--metrics-port")
+    with ExitStack() as stack:
+        primary, _ = nodes = [
+            stack.enter_context(running_node(tmp_path_factory.mktemp("metrics"), *options, str(free_port())))
+            for _ in range(2)
+        ]
+        form_cluster(nodes, 1)
+        for command in ("SET a 1 EX 9999", "SET b 2", "GET a", "GET b", "GET c", "DEBUG SLEEP 0.02"):
+            primary.ask(*command.split())
+        with pytest.raises(hiredis.ReplyError):
+            primary.ask("LPUSH", "a", 1)
+        wait_until(
+            lambda: all(get(metrics_port(node), "/ready")[0] == 200 for node in nodes), "both are ready"
+        )
+        yield nodes
+
+
+def test_every_name_that_the_dashboards_and_alerts_query_is_present(nodes: list[Node]) -> None:
+    wanted = {f"redis_{name}" for name in f"{DASHBOARD_763} {EXPORTER_ALERTS}".split()}
+    for file in ("alerts.yaml", "dashboard.json"):
+        wanted.update(re.findall(r"\b(?:redis|shoal)_\w+", (MONITORING / file).read_text()))
+    assert wanted <= {name for name, _ in parse(scrape(nodes[0]))}
+
+
+def test_a_slow_command_is_counted_in_the_right_buckets(nodes: list[Node]) -> None:
+    found, name = parse(scrape(nodes[0])), "redis_commands_latencies_usec"
+    duration = found[series(f"{name}_sum", cmd="debug")]
+    for bound in ("4", "16384", "65536", "1048576", "+Inf"):
+        assert found[series(f"{name}_bucket", cmd="debug", le=bound)] == (duration < float(bound))
+
+
+@needs(EXPORTER)
+@pytest.mark.parametrize("index", [0, 1], ids=["primary", "replica"])
+def test_names_types_labels_and_values_are_those_of_redis_exporter(nodes: list[Node], index: int) -> None:
+    node, port = nodes[index], free_port()
+    options = (f"-redis.addr={node.address}", "-redis-only-metrics", "-include-system-metrics")
+    with serving(port, EXPORTER, *options):
+        first, exported, last = scrape(node), get(port, "/metrics")[1], scrape(node)
+    lines = [line for line in exported.splitlines() if not ABOUT_THE_EXPORTER.search(line)]
+    assert {line for line in lines if line.startswith("# TYPE")} <= set(last.splitlines())
+    before, theirs, after = parse(first), parse("\n".join(lines)), parse(last)
+    assert theirs[series("redis_up")] == 1
+    assert theirs.keys() <= after.keys()
+    for key, value in theirs.items():
+        low, high = sorted((before.get(key, 0), after[key]))
+        assert low <= value <= high or FLUCTUATING.search(key[0]), key
+
+
+@needs(PROMTOOL)
+def test_text_from_clients_cannot_break_the_format(tmp_path: Path) -> None:
+    with running_node(tmp_path, "--metrics-port", str(free_port())) as node, ExitStack() as stack:
+        with pytest.raises(hiredis.ReplyError):
+            node.ask("EVAL", "return redis.error_reply(ARGV[1])", 0, b'A"\\\xff} b')
+        for _ in range(2):
+            replica = stack.enter_context(closing(Connection((HOST, node.port))))
+            replica.send(b'REPLCONF ip-address "a\\"\\n\\\\\\xff"\r\n')
+            assert replica.receive() == b"OK"
+            replica.send(b"PSYNC ? -1\r\n")
+        wait_until(lambda: node.info()["connected_slaves"] == "2", "both replicas are attached")
+        text = scrape(node)
+    assert 'slave_ip="a\\"\\n\\\\ÿ"' in text
+    assert len(parse(text)) == len(re.findall("^[^#]", text, re.MULTILINE)), "a series appears twice"
+    done = subprocess.run(
+        [PROMTOOL, "check", "metrics"], input=text, capture_output=True, text=True, check=False
+    )
+    # Some of redis_exporter's names break the conventions. Any other complaint is ours.
+    assert [line for line in done.stderr.splitlines() if not re.match(r"redis_\w+ .* should ", line)] == []
+
+
+@needs(PROMETHEUS, EXPORTER_DASHBOARD)
+def test_prometheus_has_data_for_every_panel_and_notices_a_dead_node(
+    nodes: list[Node], tmp_path: Path
+) -> None:
+    port, config = free_port(), tmp_path / "prometheus.yaml"
+    targets = [f"{HOST}:{each}" for each in (*map(metrics_port, nodes), free_port())]
+    text = re.sub(r"targets: .*", f"targets: {targets}", (MONITORING / "prometheus.yaml").read_text())
+    config.write_text(re.sub(r"\d+s\n", "1s\n", text).replace("alerts.yaml", str(MONITORING / "alerts.yaml")))
+    queries = ["redis_up == 0", 'ALERTS{alertname="ShoalNodeDown"}']
+    for dashboard in (EXPORTER_DASHBOARD, MONITORING / "dashboard.json"):
+        panels = json.loads(dashboard.read_text())["panels"]
+        queries += [target["expr"] for panel in panels for target in panel["targets"]]
+
+    def has_data(query: str) -> bool:
+        nodes[0].ask("INFO")  # one panel leaves out idle commands
+        query = re.sub(r"\$__\w+", "1m", query).replace("$instance", ".*")
+        status, body = get(port, f"/api/v1/query?{urlencode({'query': query})}")
+        return status == 200 and bool(json.loads(body)["data"]["result"])
+
+    with serving(port, PROMETHEUS, f"--config.file={config}", f"--storage.tsdb.path={tmp_path / 'data'}"):
+        for query in queries:
+            wait_until(lambda query=query: has_data(query), query)

@@ -1,0 +1,156 @@
+"""Runs the manifests of deploy/kubernetes without Kubernetes.
+
+A pod is a process in its own network namespace, with the command, environment and probes of the manifest. A
+bridge connects the pods, and /etc/hosts stands in for the headless service. All of this exists only inside
+the namespaces of `ISOLATED`, which have no route to the outside and end with their first process.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import yaml
+from redis import Connection
+
+from tests.patience import DEADLINE_SECONDS
+from tests.processes.metrics import get
+
+MANIFESTS = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes"
+ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
+SUBNET = "192.0.2"
+SECRETS = {
+    "password": "a-password-for-tests",
+    "cluster-secret": "a-secret-that-only-the-nodes-of-this-test-know",
+}
+
+
+def can_isolate() -> bool:
+    if not (shutil.which("unshare") and shutil.which("ip")):
+        return False
+    probe = [*ISOLATED, "ip", "link", "add", "probe", "type", "bridge"]
+    return subprocess.run(probe, capture_output=True, check=False).returncode == 0
+
+
+def resources() -> dict[tuple[str, str], dict[str, Any]]:
+    """The objects that the kustomization lists, by kind and name."""
+    files = yaml.safe_load((MANIFESTS / "kustomization.yaml").read_text())["resources"]
+    found = [each for name in files for each in yaml.safe_load_all((MANIFESTS / name).read_text())]
+    return {(each["kind"], each["metadata"]["name"]): each for each in found}
+
+
+def container_of(workload: dict[str, Any]) -> dict[str, Any]:
+    (container,) = workload["spec"]["template"]["spec"]["containers"]
+    return container
+
+
+def connect(host: str, timeout: float = DEADLINE_SECONDS) -> Connection:
+    return Connection(
+        host,
+        password=SECRETS["password"],
+        socket_timeout=timeout,
+        socket_connect_timeout=timeout,
+        decode_responses=True,
+        protocol=2,
+    )
+
+
+def _launch_arguments(container: dict[str, Any], fields: dict[str, str]) -> tuple[list[str], dict[str, str]]:
+    """Return a container's command line and environment, with references expanded as the kubelet does."""
+    env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    for variable in container["env"]:
+        ((kind, source),) = variable["valueFrom"].items()
+        env[variable["name"]] = fields[source["fieldPath"]] if kind == "fieldRef" else SECRETS[source["key"]]
+    words = [word.replace("/etc/shoal", str(MANIFESTS)) for word in container["command"] + container["args"]]
+    return [re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], word) for word in words], env
+
+
+def _ip(*commands: str, namespace: str = "") -> None:
+    inside = ("-netns", namespace) if namespace else ()
+    subprocess.run(["ip", *inside, "-batch", "-"], input="\n".join(commands), text=True, check=True)
+
+
+class Pod:
+    process: subprocess.Popen[bytes]
+    ip: str
+
+    def __init__(self, stateful_set: dict[str, Any], ordinal: int, directory: Path) -> None:
+        self.name = f"{stateful_set['metadata']['name']}-{ordinal}"
+        self.short_hostname = f"{self.name}.{stateful_set['spec']['serviceName']}"
+        self.hostname = f"{self.short_hostname}.default.svc.cluster.local"
+        self._container = container_of(stateful_set)
+        self._volume = directory / self.name
+        self._volume.mkdir()
+
+    def start(self, ip: str) -> None:
+        name, self.ip = self.name, ip
+        mac = f"02:00:00:00:00:{int(ip.rpartition('.')[2]):02x}"  # keeps ARP caches valid when an IP moves
+        _ip(
+            f"netns add {name}",
+            f"link add {name} type veth peer name eth0 address {mac} netns {name}",
+            f"link set {name} master pods up",
+        )
+        _ip("link set lo up", f"address add {ip}/24 dev eth0", "link set eth0 up", namespace=name)
+        fields = {"metadata.name": name, "metadata.namespace": "default", "status.podIP": ip}
+        argv, env = _launch_arguments(self._container, fields)
+        with (self._volume / "log").open("ab") as log:
+            command = ["nsenter", f"--net=/run/netns/{name}", *argv]
+            self.process = subprocess.Popen(command, cwd=self._volume, env=env, stdout=log, stderr=log)
+
+    def remove(self) -> int:
+        """Wait for the process to exit, remove its network, and return its exit status."""
+        status = self.process.wait(DEADLINE_SECONDS)
+        _ip(f"link delete {self.name}", f"netns delete {self.name}")
+        return status
+
+    def passes(self, probe: str) -> bool:
+        assert self.process.poll() is None, self.log
+        request = self._container[probe]["httpGet"]
+        (port,) = [port for port in self._container["ports"] if port["name"] == request["port"]]
+        return get(port["containerPort"], request["path"], self.ip)[0] == 200
+
+    def ask(self, *args: str) -> Any:
+        connection = connect(self.ip)
+        try:
+            connection.send_command(*args)
+            return connection.read_response()
+        finally:
+            connection.disconnect()
+
+    @property
+    def log(self) -> str:
+        return (self._volume / "log").read_text()
+
+
+class Pods:
+    """The network and the pods of the StatefulSet."""
+
+    def __init__(self, directory: Path) -> None:
+        assert os.getpid() == 1, "this changes mounts and network devices, so it must run under ISOLATED"
+        self._hosts, switch = directory / "hosts", directory / "nsswitch.conf"
+        self._hosts.touch()
+        switch.write_text("hosts: files\n")
+        for file in (self._hosts, switch):
+            subprocess.run(["mount", "--bind", file, f"/etc/{file.name}"], check=True)
+        subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)
+        _ip(
+            "link set lo up",
+            "link add pods address 02:00:00:00:00:01 type bridge",
+            f"address add {SUBNET}.1/24 dev pods",
+            "link set pods up",
+        )
+        stateful_set = resources()["StatefulSet", "shoal"]
+        self.all = [Pod(stateful_set, n, directory) for n in range(stateful_set["spec"]["replicas"])]
+
+    def publish_names(self) -> None:
+        self._hosts.write_text("".join(f"{pod.ip} {pod.hostname} {pod.short_hostname}\n" for pod in self.all))
+
+    def run_job(self) -> None:
+        argv, env = _launch_arguments(container_of(resources()["Job", "shoal-create"]), {})
+        done = subprocess.run(argv, env=env, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
