@@ -64,7 +64,20 @@ def _command(
     )
     parser.add_argument("--user", help="user name that goes with the password")
     parser.add_argument("--askpass", action="store_true", help="ask for the password on the terminal")
+    _tls_options(parser.add_argument_group("TLS"))
     return parser
+
+
+def _tls_options(tls: argparse._ArgumentGroup) -> None:
+    tls.add_argument("--tls", action="store_true", help="use TLS; each option below implies it")
+    tls.add_argument("--cacert", metavar="FILE", help="CA certificates to trust (default: the system's)")
+    tls.add_argument("--cacertdir", metavar="DIR", help="folder of CA certificates to trust")
+    tls.add_argument("--cert", metavar="FILE", help="client certificate")
+    tls.add_argument("--key", metavar="FILE", help="private key of the client certificate")
+    tls.add_argument("--sni", metavar="HOST", help="server name to ask for")
+    tls.add_argument("--insecure", action="store_true", help="do not verify the server's certificate")
+    tls.add_argument("--tls-ciphers", metavar="LIST", help="ciphers for TLS 1.2, separated by colons")
+    tls.add_argument("--tls-ciphersuites", metavar="LIST", help="ciphers for TLS 1.3, separated by colons")
 
 
 def _option(parser: argparse.ArgumentParser, *names: str, **settings: object) -> None:
@@ -82,6 +95,7 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
         "  shoal up --primaries 5 --replicas 0 --port 7100\n"
         "  shoal up --detach && shoal status && shoal down\n"
         "  shoal up -a PASSWORD                   a new cluster with this password\n"
+        "  shoal up --tls                         a new cluster with TLS and its own certificates\n"
         "  shoal up -- --maxmemory 100mb          extra directives for every node",
     )
     _option(up, "primaries", type=positive, help="how many primaries (default 3)")

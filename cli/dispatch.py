@@ -73,7 +73,9 @@ def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) 
         return partial(down.run_down, directory, printer)
     if options.command == "status":
         return partial(status.run_status, directory, credentials, printer)
-    cluster = up.choose_cluster(directory, options.host, options.port, options.primaries, options.replicas)
+    cluster = up.choose_cluster(
+        directory, options.host, options.port, options.primaries, options.replicas, tls=options.tls
+    )
     refuse_lone_password(options.directives, credentials)
     settings = initial_settings(
         credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
@@ -142,7 +144,9 @@ def _bind_migration(options: Namespace, credentials: Credentials, printer: Print
         )
     source = getattr(options, "from")
     password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
-    login = Credentials(options.from_user, password, options="--from-pass (and --from-user)")
+    login = Credentials(
+        options.from_user, password, options="--from-pass (and --from-user)", tls=credentials.tls
+    )
     return partial(
         import_keys.run_import, *common, source=source, source_credentials=login, copy=options.copy
     )

@@ -43,9 +43,10 @@ def _run(options: argparse.Namespace, printer: Printer) -> int:
     from shoal.cli.dispatch import bind_command
     from shoal.cli.network.client import Credentials
     from shoal.cli.seeds import choose_seed
+    from shoal.cli.tls_choice import choose_tls
 
     password = ask_password("") if options.askpass else options.password
-    credentials = Credentials(options.user, password)
+    credentials = Credentials(options.user, password, tls=choose_tls(options))
     if "seeds" in options:
         options.seed = trio.run(choose_seed, options.seeds, credentials, strict_exception_groups=True)
     return trio.run(bind_command(options, credentials, printer), strict_exception_groups=True)

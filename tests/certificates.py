@@ -23,6 +23,10 @@ def openssl(*arguments: object) -> None:
     subprocess.run(["openssl", *map(str, arguments)], check=True, capture_output=True)
 
 
+def write_dh_parameters(path: Path) -> None:
+    openssl("genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048", "-out", path)
+
+
 class Authority:
     """A CA in a directory, with one certificate for loopback that serves nodes and clients."""
 

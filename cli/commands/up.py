@@ -14,6 +14,7 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.certificates import client_files
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, require_free_ports
 from shoal.cli.local.processes import own_server
 from shoal.cli.local.state import LocalCluster, load_state, save_state
@@ -29,12 +30,13 @@ from shoal.cli.topology.views import LiveNode
 
 START_TIMEOUT = 40.0
 _EXIT_WAIT_SECONDS = 1.0
+_REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 DEFAULT_PRIMARIES = 3
 DEFAULT_REPLICAS = 1
 
 
 def choose_cluster(
-    directory: Path, host: str | None, port: int, primaries: int | None, replicas: int | None
+    directory: Path, host: str | None, port: int, primaries: int | None, replicas: int | None, *, tls: bool
 ) -> LocalCluster:
     """Return the cluster recorded in `directory`, or a new one. Omitted options default to the record."""
     recorded = load_state(directory)
@@ -52,6 +54,7 @@ def choose_cluster(
         ports=tuple(range(port, port + count)),
         primaries=primaries,
         replicas=replicas,
+        tls=tls,
     )
     if recorded is None:
         return wanted
@@ -60,6 +63,8 @@ def choose_cluster(
             f"{directory} holds {recorded.primaries} primaries with {recorded.replicas} replicas each "
             f"at {recorded.addresses[0]}; start it with these, or choose another --dir"
         )
+    if tls and not recorded.tls:
+        raise CliError(f"{directory} holds a cluster without TLS; choose another --dir or --port")
     return recorded
 
 
@@ -226,21 +231,28 @@ def _announce(
         for node in nodes
     ]  # fmt: skip
     first = cluster.addresses[0]
-    ask, password = (" --askpass", ', password="..."') if secured else ("", "")
+    cli_options, py_options = (" --askpass", ', password="..."') if secured else ("", "")
+    files = client_files(directory) if cluster.tls else {}
+    if files:
+        cli_options += " --tls" + "".join(
+            f" --{option} {shlex.quote(path)}" for option, path in files.items()
+        )
+        py_options += _REDIS_PY_TLS.format(**files)
     printer.ok(f"A cluster of {len(nodes)} nodes is ready after {seconds:.1f} s.")
     printer.table(["node", "role", "slots", "pid"], rows)
     printer.line()
     printer.line(f"seeds      {','.join(seeds)}")
     printer.line(f"data       {directory}")
-    printer.line(f"redis-cli  redis-cli -c -h {first.host} -p {first.port}{ask}")
+    printer.line(f"redis-cli  redis-cli -c -h {first.host} -p {first.port}{cli_options}")
     printer.line("redis-py   from redis.cluster import RedisCluster")
-    printer.line(f'           client = RedisCluster(host="{first.host}", port={first.port}{password})')
+    printer.line(f'           client = RedisCluster(host="{first.host}", port={first.port}{py_options})')
     printer.line(f"stop       Ctrl-C, or shoal down --dir {shlex.quote(str(directory))}")
     printer.document(
         {
             "seconds": round(seconds, 3),
             "directory": str(directory),
             "seeds": list(seeds),
+            **({"tls": {**files}} if files else {}),
             "nodes": [describe_local(node, pids[node.address.port]) for node in nodes],
         }
     )

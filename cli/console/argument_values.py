@@ -99,6 +99,7 @@ class SeedAction(argparse.Action):
             except ValueError as problem:
                 parser.error(str(problem))
             addresses += seeds.addresses
+            namespace.tls |= seeds.tls
             if seeds.password is not None:
                 namespace.user, namespace.password = seeds.user, seeds.password
         setattr(namespace, self.dest, tuple(addresses))

@@ -14,6 +14,7 @@ from pathlib import Path
 import trio
 
 from shoal.cli.errors import CliError
+from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import write_settings
 from shoal.cli.local.state import (
@@ -89,6 +90,9 @@ class LocalNodes:
             "cluster-enabled": "yes",
             "cluster-config-file": CONFIG_FILE,
         }
+        if self._cluster.tls:
+            create_certificates(self._directory, self._cluster.host)
+            place |= node_directives(self._directory, port)
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
         return Launch([str(settings), *directives, *self._command.directives], home)
 

@@ -65,6 +65,7 @@ class LocalCluster:
     directives: tuple[str, ...] = ()
     run_id: str = ""
     """Identifies the last `shoal up`."""
+    tls: bool = False
 
     @property
     def addresses(self) -> list[Address]:
@@ -117,6 +118,7 @@ def load_state(directory: Path) -> LocalCluster | None:
             program=tuple(map(str, fields.get("program", ()))),
             directives=tuple(map(str, fields.get("directives", ()))),
             run_id=str(fields.get("run_id", "")),
+            tls=bool(fields.get("tls")),
         )
     except FileNotFoundError:
         return None

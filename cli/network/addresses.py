@@ -34,6 +34,7 @@ class Seeds:
     addresses: tuple[Address, ...]
     user: str | None = None
     password: str | None = None
+    tls: bool = False
 
 
 def parse_address(text: str) -> Address:
@@ -61,12 +62,10 @@ def _parse_url(text: str) -> Seeds:
         port = parts.port or _DEFAULT_PORT
     except ValueError:
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT") from None
-    if parts.scheme in _TLS_SCHEMES:
-        raise ValueError(f"{text!r} asks for TLS, which shoal does not speak; give a port without TLS")
-    if parts.scheme not in _PLAIN_SCHEMES or not _is_host(parts.hostname or ""):
+    if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not _is_host(parts.hostname or ""):
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT")
     user, password = (unquote(part) if part else None for part in (parts.username, parts.password))
-    return Seeds((Address(parts.hostname or "", port),), user, password)
+    return Seeds((Address(parts.hostname or "", port),), user, password, parts.scheme in _TLS_SCHEMES)
 
 
 def _is_port(text: str) -> bool:

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 
 import trio
 
-from shoal.cli.errors import ConnectionLostError, ReplyError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.replies import MalformedReplyError, Reply, ReplyParser
+from shoal.cli.network.tls import TlsOptions, describe_failure
 from shoal.cli.tasks import for_each
 
 Argument = bytes | str | int
@@ -31,6 +32,7 @@ class Credentials:
     password: str | None = None
     options: str = "-a (and --user)"
     """The command-line options that set these credentials, for error messages."""
+    tls: TlsOptions | None = None
 
 
 def encode_command(command: Command) -> bytes:
@@ -47,7 +49,8 @@ class Client:
 
     def __init__(self, address: Address, stream: trio.SocketStream) -> None:
         self.address = address
-        self._stream = stream
+        self._plain = stream
+        self._stream: trio.abc.Stream = stream
         self._parser = ReplyParser()
         self._lock = trio.Lock()
         self._ready: list[Reply] = []
@@ -57,7 +60,24 @@ class Client:
     @property
     def peer_ip(self) -> str:
         """The server's IP address. CLUSTER MEET needs it, because nodes do not resolve names."""
-        return str(self._stream.socket.getpeername()[0])
+        return str(self._plain.socket.getpeername()[0])
+
+    async def start_tls(self, tls: TlsOptions, timeout: float) -> None:
+        """Encrypt the connection before its first command. Raises CliError."""
+        name = tls.sni or self.address.host
+        try:
+            # `https_compatible` accepts an EOF without `close_notify`. Replies carry their own lengths.
+            self._stream = trio.SSLStream(
+                self._plain, tls.context, server_hostname=name, https_compatible=True
+            )
+            with trio.fail_after(timeout):
+                await self._stream.do_handshake()
+        except ValueError:
+            raise CliError(f"{name!r} is not a host name; check --sni") from None
+        except (trio.BrokenResourceError, trio.TooSlowError) as problem:
+            raise ConnectionLostError(
+                f"TLS with {self.address} failed {describe_failure(problem)}"
+            ) from problem
 
     async def call(self, *command: Argument, timeout: float = CALL_TIMEOUT) -> Reply:
         """Send one command and return its reply. Raises ReplyError or ConnectionLostError."""
@@ -86,7 +106,8 @@ class Client:
         except trio.TooSlowError:
             raise ConnectionLostError(f"{self.address} did not answer within {timeout:g} seconds") from None
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError) as problem:
-            raise ConnectionLostError(f"lost the connection to {self.address}: {problem}") from problem
+            reason = str(problem) or problem.__cause__  # a TLS stream gives only the cause
+            raise ConnectionLostError(f"lost the connection to {self.address}: {reason}") from problem
         except MalformedReplyError as problem:
             raise ConnectionLostError(f"{self.address}: {problem}") from problem
 
@@ -99,7 +120,7 @@ class Client:
         replies, self._ready = self._ready[:count], self._ready[count:]
         return replies
 
-    def raw_stream(self) -> trio.SocketStream:
+    def raw_stream(self) -> trio.abc.Stream:
         """Return the socket for traffic other than commands and replies. No reply may be pending."""
         return self._stream
 
@@ -122,6 +143,8 @@ async def connect(address: Address, credentials: Credentials, *, timeout: float 
         ) from problem
     connection = Client(address, stream)
     try:
+        if credentials.tls is not None:
+            await connection.start_tls(credentials.tls, timeout)
         await _authenticate(connection, credentials, timeout)
     except BaseException:
         await trio.aclose_forcefully(stream)
@@ -146,6 +169,14 @@ async def _authenticate(connection: Client, credentials: Credentials, timeout: f
         command = ("AUTH", *user, credentials.password)
     try:
         await connection.call(*command, timeout=timeout)
+    except ConnectionLostError as error:
+        if credentials.tls is not None:  # in TLS 1.3, a server rejects a certificate after the handshake
+            raise ConnectionLostError(
+                f"TLS with {connection.address} failed {describe_failure(error)}"
+            ) from error
+        if isinstance(error.__context__, trio.TooSlowError):
+            raise
+        raise ConnectionLostError(f"{error}; if the port uses TLS, add --tls") from error
     except ReplyError as error:
         if error.code == "NOAUTH":
             raise ReplyError(f"{connection.address} wants a password: add {credentials.options}") from error

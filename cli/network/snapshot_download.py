@@ -63,7 +63,7 @@ async def _has_valkey_field_expiry(link: Client) -> bool:
     return isinstance(info, bytes) and re.search(rb"keys_with_volatile_items=[1-9]", info) is not None
 
 
-async def _receive_snapshot(stream: trio.SocketStream, address: Address) -> AsyncIterator[bytes]:
+async def _receive_snapshot(stream: trio.abc.Stream, address: Address) -> AsyncIterator[bytes]:
     """Send SYNC and yield the snapshot in chunks."""
     await stream.send_all(b"SYNC\r\n")
     header, data = await _receive_header(stream, address)
@@ -88,7 +88,7 @@ async def _receive_snapshot(stream: trio.SocketStream, address: Address) -> Asyn
         data = await _receive(stream, address)
 
 
-async def _receive_header(stream: trio.SocketStream, address: Address) -> tuple[bytes, bytes]:
+async def _receive_header(stream: trio.abc.Stream, address: Address) -> tuple[bytes, bytes]:
     """Return the first non-empty line and the bytes already received after it."""
     data = b""
     while True:
@@ -111,7 +111,7 @@ def _parse_length(header: bytes, address: Address) -> int:
     return int(digits)
 
 
-async def _receive(stream: trio.SocketStream, address: Address) -> bytes:
+async def _receive(stream: trio.abc.Stream, address: Address) -> bytes:
     try:
         with trio.fail_after(_IDLE_SECONDS):
             data = await stream.receive_some(_RECEIVE_BYTES)

@@ -43,11 +43,13 @@ def request_count(without_pipelining: float, in_flight: int) -> int:
     return int(without_pipelining * (6 if in_flight > 1 else 1))
 
 
-def compare(servers: Mapping[str, Server], cases: Sequence[Case], rounds: int) -> list[Row]:
+def compare(
+    servers: Mapping[str, Server], cases: Sequence[Case], rounds: int, connect_options: Sequence[str] = ()
+) -> list[Row]:
     """Run the cases in order in every round."""
     rows = [Row(case, {name: [] for name in servers}) for case in cases]
     order = list(servers)
-    setup_us = {name: connection_cost_us(server) for name, server in servers.items()}
+    setup_us = {name: connection_cost_us(server, connect_options) for name, server in servers.items()}
     for _ in range(rounds):
         for row in rows:
             for name in order:
@@ -58,9 +60,10 @@ def compare(servers: Mapping[str, Server], cases: Sequence[Case], rounds: int) -
     return rows
 
 
-def connection_cost_us(server: Server) -> float:
+def connection_cost_us(server: Server, options: Sequence[str]) -> float:
     """The CPU time for opening and closing the connections of a run. It would distort a short round."""
-    return min(run(Case("PING", 1, 1, arguments=("PING",)), *server).cpu_us for _ in range(3))
+    case = Case("PING", 1, 50, arguments=(*options, "PING"))  # one for each client
+    return min(run(case, *server).cpu_us * case.requests for _ in range(3))
 
 
 def cpu_table(servers: Sequence[str]) -> Table:

@@ -27,7 +27,8 @@ def test_urls_and_lists_are_read() -> None:
     assert parse_seeds("redis://h") == parse_seeds("valkey://h:6379/0") == Seeds((Address("h", 6379),))
     assert parse_seeds("redis://ada:p%40ss@[::1]:7000") == Seeds((Address("::1", 7000),), "ada", "p@ss")
     assert parse_seeds("redis://:secret@h:1") == Seeds((Address("h", 1),), None, "secret")
-    for wrong, reason in (("rediss://h:1", "TLS"), ("http://h:1", "redis://"), ("redis://h:x", "redis://")):
+    assert parse_seeds("rediss://h:1") == Seeds((Address("h", 1),), tls=True)
+    for wrong, reason in (("http://h:1", "redis://"), ("redis://h:x", "redis://")):
         with pytest.raises(ValueError, match=reason):
             parse_seeds(wrong)
 

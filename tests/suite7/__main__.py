@@ -32,6 +32,7 @@ def main() -> int:
         "--clients", type=int, default=1, choices=range(1, MAX_PARALLEL + 1), help="files to run in parallel"
     )
     parser.add_argument("--server", type=Path, default=shoal_server(), help="the server under test")
+    parser.add_argument("--tls", action="store_true", help="use TLS everywhere; needs the Tcl package tls")
     parser.add_argument("--logs", type=Path, help="a folder for each file's output")
     options = parser.parse_args()
     if not SUITE.exists():
@@ -44,19 +45,20 @@ def main() -> int:
     names = options.files or list(PERSISTENCE_FILES if options.persistence else ())
     names = names or [
         *([] if options.cluster else UNIT_FILES),
+        *(["unit/tls"] if options.tls and not options.cluster else []),
         *([] if options.unit else CLUSTER_FILES),
     ]
-    runs = run_all(names, options.server, options.clients, options.logs)
+    runs = run_all(names, options.server, options.clients, options.logs, tls=options.tls)
     return report(runs)
 
 
-def run_all(names: list[str], server: Path, clients: int, logs: Path | None) -> list[Run]:
+def run_all(names: list[str], server: Path, clients: int, logs: Path | None, *, tls: bool) -> list[Run]:
     """Run the files in order. Those of the cluster suite run last, one at a time."""
     expected = expectations()
     with tempfile.TemporaryDirectory(prefix="suite7-") as folder:
         idle: SimpleQueue[Suite] = SimpleQueue()
         for number in range(clients):
-            idle.put(Suite(Path(folder), number, server))
+            idle.put(Suite(Path(folder), number, server, tls=tls))
 
         def run(name: str) -> Run:
             suite = idle.get()

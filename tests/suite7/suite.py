@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.certificates import write_dh_parameters
 from tests.peers import ROOT
 from tests.suite7.output import Outcome, cluster_outcome, unit_outcome
 from tests.suite7.updates import update
@@ -41,7 +42,8 @@ def shoal_server() -> Path:
 class Suite:
     """One copy of the suite. It runs one file at a time, in its own port range."""
 
-    def __init__(self, folder: Path, number: int, server: Path) -> None:
+    def __init__(self, folder: Path, number: int, server: Path, *, tls: bool = False) -> None:
+        self._options = ["--tls"] if tls else []
         self.path = folder / f"suite-{number}"
         self.number = number
         shutil.copytree(SUITE, self.path, symlinks=True, ignore=shutil.ignore_patterns(".git*", "deps"))
@@ -50,11 +52,20 @@ class Suite:
         for tool in TOOLS:
             self._link(source / tool, ROOT / "redis7" / "bin" / tool)
         update(self.path / "tests")
+        if tls:
+            self._create_certificates()
         instances = self.path / "tests" / "instances.tcl"
         port = CLUSTER_BASE_PORT + number * PORTS_APART
         instances.write_text(
             instances.read_text().replace("redis_base_port 30000", f"redis_base_port {port}")
         )
+
+    def _create_certificates(self) -> None:
+        """Run the suite's own script, but with a standard DH group: generating one takes minutes."""
+        folder = self.path / "tests" / "tls"
+        folder.mkdir(exist_ok=True)
+        write_dh_parameters(folder / "redis.dh")
+        subprocess.run(["bash", "utils/gen-test-certs.sh"], cwd=self.path, check=True, capture_output=True)
 
     def _link(self, place: Path, target: Path) -> None:
         place.unlink(missing_ok=True)
@@ -80,7 +91,7 @@ class Suite:
         output = self.path / "output"
         with output.open("wb") as file:
             process = subprocess.Popen(
-                command,
+                [*command, *self._options],
                 cwd=self.path,
                 stdin=subprocess.DEVNULL,
                 stdout=file,

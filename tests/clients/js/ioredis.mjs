@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { Cluster, Redis } from "ioredis";
-import { answered, everyByte, everyNodeKeys, HOST, mode, ports, run, whileMoved } from "./scenarios.mjs";
+import { answered, everyByte, everyNodeKeys, HOST, login, mode, ports, run, tls, whileMoved } from "./scenarios.mjs";
 
 const alone = () => {
   const client = new Redis({ host: HOST, port: ports[0], connectionName: "shop" });
@@ -81,8 +81,9 @@ const guarded = () => {
 };
 
 const cluster = () => {
-  const client = new Cluster([{ host: HOST, port: ports[0] }]);
-  const readers = new Cluster([{ host: HOST, port: ports[0] }], { scaleReads: "slave" });
+  const options = { redisOptions: { ...login, tls }, slotsRefreshTimeout: 60_000 };
+  const client = new Cluster([{ host: HOST, port: ports[0] }], options);
+  const readers = new Cluster([{ host: HOST, port: ports[0] }], { ...options, scaleReads: "slave" });
   return {
     async "finds every node from one"() {
       await client.set("key", "value");

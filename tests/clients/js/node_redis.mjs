@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { createClient, createCluster, RESP_TYPES, WatchError } from "redis";
-import { answered, everyByte, everyNodeKeys, HOST, mode, ports, run, whileMoved } from "./scenarios.mjs";
+import { answered, everyByte, everyNodeKeys, HOST, login, mode, ports, run, tls, whileMoved } from "./scenarios.mjs";
 
-const url = (port) => `redis://${HOST}:${port}`;
+const url = (port) => `${tls ? "rediss" : "redis"}://${HOST}:${port}`;
 
 const alone = async () => {
   const client = await createClient({ url: `${url(ports[0])}/2`, name: "shop" }).connect();
@@ -85,8 +85,9 @@ const guarded = () => {
 
 const cluster = async () => {
   const rootNodes = [{ url: url(ports[0]) }];
-  const client = await createCluster({ rootNodes }).connect();
-  const readers = await createCluster({ rootNodes, useReplicas: true }).connect();
+  const defaults = tls && { ...login, socket: { tls: true, ...tls } };
+  const client = await createCluster({ rootNodes, defaults }).connect();
+  const readers = await createCluster({ rootNodes, defaults, useReplicas: true }).connect();
   return {
     async "finds every node from one"() {
       assert.deepEqual(client.masters.map(({ port }) => port).sort(), ports.slice(0, 3).sort());

@@ -1,11 +1,18 @@
 // Shared helpers: run scenarios in order, and ask the Python test to move slots.
 
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
 export const HOST = "127.0.0.1";
 export const everyByte = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
 export const everyNodeKeys = Array.from({ length: 300 }, (_, number) => `key:${number}`);
 export const [mode, ...ports] = process.argv.slice(2).map((word) => Number(word) || word);
+
+// If CERTIFICATES names a folder, cluster clients use TLS and log in as an ACL user.
+const folder = process.env.CERTIFICATES;
+const read = (name) => readFileSync(`${folder}/${name}`);
+export const tls = folder && { ca: read("ca.crt"), cert: read("client.crt"), key: read("client.key") };
+export const login = folder && { username: "app", password: "correct-horse" };
 
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 

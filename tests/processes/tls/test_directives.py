@@ -11,7 +11,7 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from tests.certificates import CLUSTER, Authority, openssl, tls_nodes
+from tests.certificates import CLUSTER, Authority, openssl, tls_nodes, write_dh_parameters
 from tests.ports import HOST, free_port
 from tests.processes.nodes import Node, ask, connect, running_node, wait_until
 
@@ -111,16 +111,14 @@ def test_ciphers_and_their_order(node, authority):
 
 def test_dh_parameters_enable_dhe_ciphers(node, authority, tmp_path):
     cert, key = authority.issue("rsa", is_rsa=True)
-    node.ask("CONFIG", "SET", "tls-cert-file", cert, "tls-key-file", key)
+    node.ask("CONFIG", "SET", "tls-cert-file", cert, "tls-key-file", key, "tls-ciphers", "DEFAULT")
     client = with_version(authority, ssl.TLSVersion.TLSv1_2)
     try:
         client.set_ciphers("DHE")
     except ssl.SSLError:
         pytest.skip("this OpenSSL has no DHE ciphers")
     assert not is_served(node, client)
-    openssl(
-        "genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048", "-out", tmp_path / "dh"
-    )
+    write_dh_parameters(tmp_path / "dh")
     node.ask("CONFIG", "SET", "tls-dh-params-file", tmp_path / "dh")
     assert is_served(node, client)
 

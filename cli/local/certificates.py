@@ -1,0 +1,60 @@
+"""The certificates of `shoal up --tls`, in the folder `tls` of the cluster's directory."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from shoal.cli.local.state import writing_to
+from shoal.cli.network.tls import TlsOptions
+
+FOLDER = "tls"
+_LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
+
+
+def create_certificates(directory: Path, host: str) -> None:
+    """Create a CA and certificates for the nodes and for clients, unless they exist.
+
+    The CA's key is not saved, so nothing else can ever be signed with it.
+    """
+    folder = directory / FOLDER
+    if folder.exists():
+        return
+    import trustme
+
+    authority, partial = trustme.CA(organization_name="Shoal"), folder.with_suffix(".partial")
+    with writing_to(directory):
+        shutil.rmtree(partial, ignore_errors=True)
+        partial.mkdir(0o700, parents=True)
+        (partial / "ca.crt").write_bytes(authority.cert_pem.bytes())
+        for name, hosts in (("node", sorted({host, *_LOCAL_NAMES})), ("client", ["client.invalid"])):
+            issued = authority.issue_cert(*hosts, common_name=name, organization_name="Shoal")
+            (partial / f"{name}.crt").write_bytes(issued.cert_chain_pems[0].bytes())
+            (partial / f"{name}.key").touch(0o600)
+            (partial / f"{name}.key").write_bytes(issued.private_key_pem.bytes())
+        partial.rename(folder)
+
+
+def node_directives(directory: Path, port: int) -> dict[str, str]:
+    """The directives of a node that uses TLS for everything."""
+    folder = directory / FOLDER
+    return {
+        "port": "0",
+        "tls-port": str(port),
+        "tls-cluster": "yes",
+        "tls-replication": "yes",
+        "tls-ca-cert-file": str(folder / "ca.crt"),
+        "tls-cert-file": str(folder / "node.crt"),
+        "tls-key-file": str(folder / "node.key"),
+    }
+
+
+def client_files(directory: Path) -> dict[str, str]:
+    """The files that a client needs, by the name of the option that takes each."""
+    names = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
+    return {option: str(directory / FOLDER / name) for option, name in names.items()}
+
+
+def client_options(directory: Path) -> TlsOptions:
+    files = client_files(directory)
+    return TlsOptions(cacert=files["cacert"], cert=files["cert"], key=files["key"])

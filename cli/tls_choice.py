@@ -1,0 +1,36 @@
+"""Decide whether a command uses TLS, and with which certificates."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+from dataclasses import fields
+from pathlib import Path
+
+from shoal.cli.errors import CliError
+from shoal.cli.local.certificates import client_options
+from shoal.cli.local.state import default_directory, load_state, running_clusters
+from shoal.cli.network.tls import TlsOptions
+
+
+def choose_tls(options: Namespace) -> TlsOptions | None:
+    """Any TLS option implies --tls. Without options, a local cluster is reached with its own certificates."""
+    given = TlsOptions(**{field.name: getattr(options, field.name) for field in fields(TlsOptions)})
+    if given != TlsOptions():
+        if options.command == "up":
+            raise CliError("shoal up creates its own certificates; give --tls and no other TLS option")
+        return given
+    directory = _local_directory(options)
+    if directory is not None:
+        recorded = load_state(directory)
+        if options.tls if recorded is None else recorded.tls:
+            return client_options(directory)
+    return given if options.tls else None
+
+
+def _local_directory(options: Namespace) -> Path | None:
+    """The directory of the local cluster that the command is for, if it is for one."""
+    if "dir" in options:
+        return Path(options.dir).absolute() if options.dir else default_directory(options.port)
+    if "seeds" in options and not options.seeds and len(clusters := running_clusters()) == 1:
+        return default_directory(clusters[0].ports[0])
+    return None

@@ -1,0 +1,85 @@
+"""`shoal up --tls`, and the other commands over TLS."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, connected
+from shoal.cli.network.tls import TlsOptions
+from tests.certificates import Authority, openssl, tls_nodes
+from tests.patience import DEADLINE_SECONDS
+from tests.peers import REDIS7_CLI, needs
+from tests.ports import HOST, free_ports
+from tests.processes.local_cluster import shoal
+
+pytestmark = pytest.mark.processes
+
+
+def output(*arguments: object) -> str:
+    done = shoal(*arguments)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@needs(REDIS7_CLI)
+def test_a_local_tls_cluster_is_managed_and_restarted(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "with space"))
+    port = free_ports(3)[0]
+    try:
+        lines = output("up", "--tls", "--detach", "--replicas", 0, "--port", port).splitlines()
+        at = next(number for number, line in enumerate(lines) if line.startswith("redis-cli"))
+        redis_cli, names = [REDIS7_CLI, *shlex.split(lines[at])[2:]], {}
+        exec(f"from redis.cluster import RedisCluster\n{lines[at + 2].strip()}", names)
+        with names["client"] as client:
+            client.set("b", "value")  # in slot 3300
+        output("reshard", "--ranges", 3300, "--to", f"{HOST}:{port + 1}", "--yes")
+        output("down", "--port", port)
+
+        files = json.loads(output("up", "--detach", "--json", "--port", port))["tls"]
+        output("status", "--port", port)
+        assert subprocess.check_output([*redis_cli, "GET", "b"], timeout=DEADLINE_SECONDS) == b"value\n"
+        url = f"rediss://{HOST}:{port}"
+        assert "certificate verify failed" in shoal("check", url).stderr
+        output("backup", url, tmp_path, *(f"--{option}={path}" for option, path in files.items()))
+        assert sum(b"value" in file.read_bytes() for file in tmp_path.glob("*.rdb")) == 1
+    finally:
+        shoal("down", "--port", port)
+
+
+async def test_each_option_takes_effect_and_each_mistake_gets_advice(tmp_path, monkeypatch):
+    authority, suite = Authority(tmp_path / "tls"), "TLS_AES_128_GCM_SHA256"
+    good = TlsOptions(cacert=authority.ca, cert=authority.cert, key=authority.key)
+    openssl("rehash", authority.directory)
+
+    async def ping(tls: TlsOptions | None) -> str:
+        try:
+            async with connected(Address(HOST, node.port), Credentials(tls=tls)):
+                return "served"
+        except CliError as error:
+            return str(error)
+
+    with tls_nodes(tmp_path, authority, "--tls-ciphersuites", suite) as (node,):
+        assert "add --tls" in await ping(None)
+        for changes, expected in (
+            ({"sni": "any.name", "tls_ciphersuites": suite}, "served"),
+            ({"cacert": None, "insecure": True}, "served"),
+            ({"cacert": None, "cacertdir": str(authority.directory)}, "served"),
+            ({"cacert": Authority(tmp_path / "other").ca}, "name the server's CA with --cacert"),
+            ({"cacert": "missing"}, "cannot use --cacert missing (No such file"),
+            ({"cert": None, "key": None}, "wants --cert and --key"),
+            ({"cert": None}, "--key needs --cert"),
+            ({"sni": ".bad"}, "check --sni"),
+            ({"tls_ciphers": "none"}, "cannot use --tls-ciphers"),
+            ({"tls_ciphersuites": "TLS_AES_256_GCM_SHA384"}, "handshake failure"),
+        ):
+            assert expected in await ping(replace(good, **changes))
+        monkeypatch.setenv("SSL_CERT_FILE", authority.ca)  # now the system trusts it
+        assert await ping(replace(good, cacert=None)) == "served"
+        assert "Hostname mismatch" in await ping(replace(good, cacert=None, sni="any.name"))
