@@ -2,7 +2,9 @@
 
 from libc.stdint cimport int64_t
 
-from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
+from shoal.node.commands.native.call cimport (
+    DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
+)
 from shoal.node.commands.native.tree_replies cimport TEXTS, write_items, write_range
 from shoal.node.dataset.native.btree cimport Ranks, between, outermost
 from shoal.node.dataset.native.lists cimport ListValue

@@ -3,7 +3,9 @@
 from libc.math cimport isnan
 from libc.stdint cimport int64_t
 
-from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
+from shoal.node.commands.native.call cimport (
+    DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
+)
 from shoal.node.commands.native.scores cimport parse_bound, parse_score
 from shoal.node.commands.native.tree_replies cimport FLAT_PAIRS, NESTED_PAIRS, TEXTS, Layout, write_range
 from shoal.node.dataset.native.btree cimport Ranks, between, outermost

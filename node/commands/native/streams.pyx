@@ -3,7 +3,9 @@
 from libc.stdint cimport UINT64_MAX, int64_t, uint64_t
 from libc.string cimport memchr
 
-from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
+from shoal.node.commands.native.call cimport (
+    DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
+)
 from shoal.node.dataset.native.stream_append cimport MAX_ID_BYTES, EntryId, NodeFiller, format_id
 from shoal.node.resp.native.buffer cimport Slice, equals, is_keyword, literal, parse_integer
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer
@@ -31,9 +33,9 @@ cdef Outcome xadd(NativeCall call) except FAILED:
         return DECLINED
     cdef const Slice* pairs = call.argv + id_at + 1
     cdef EntryId entry_id
-    if filler.last_id != stream.last_id or not _choose_id(call.argv[id_at], filler.last, call.now_ms, &entry_id):
+    if not _choose_id(call.argv[id_at], filler.last, call.now_ms, &entry_id):
         return DECLINED
-    if not filler.has_room(pairs, count):
+    if filler.last_id != stream.last_id or not filler.has_room(pairs, count):
         return DECLINED
 
     cdef char[MAX_ID_BYTES] space

@@ -110,6 +110,7 @@ cdef Py_ssize_t find(const Tree* tree, Slice text, Ranks ranks) except -2:
     cdef Packed packed
     cdef int64_t number
     cdef bint is_integer = parse_integer(text, &number)
+    cdef Py_ssize_t _
     for _ in range(ranks.count):
         _advance(&cursor, ranks.step, &packed)
         if has_text(packed, text, &number if is_integer else NULL):
@@ -399,7 +400,7 @@ cdef inline void _join_with_previous(Node** link, int index) noexcept:
 
 
 cdef Py_ssize_t memory_bytes(const Tree* tree, Py_ssize_t samples, bint with_shared) noexcept:
-    """Extrapolate from the first `samples` leaves, or measure all for 0. `with_shared` adds the long texts."""
+    """Extrapolate from the first `samples` leaves, or measure all for 0. `with_shared` adds long texts."""
     samples = samples if samples > 0 else tree.size
     return 0 if tree.root is NULL else _memory_bytes(tree.root, &samples, with_shared)
 

@@ -123,7 +123,10 @@ cdef class ListValue:
         cdef Ranks rest = outermost(&self.elements, self.elements.size, count < 0)
         while removed < most and (place := btree.find(&self.elements, slice_of(text), rest)) >= 0:
             btree.remove(&self.elements, place, place + 1)
-            rest = Ranks(place, self.elements.size - place, 1) if rest.step > 0 else Ranks(place - 1, place, -1)
+            if rest.step > 0:
+                rest = Ranks(place, self.elements.size - place, 1)
+            else:
+                rest = Ranks(place - 1, place, -1)
             removed += 1
             btree.pace(removed)
         return removed

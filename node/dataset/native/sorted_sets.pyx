@@ -2,7 +2,7 @@
 
 The members are in a B-tree whose keys are their scores. A small set finds a member by a linear search. A
 large one has an index: a second B-tree whose keys are the members' hashes and whose values are their scores.
-Unlike a hash table, it can be copied in O(1) and needs no allocation per member. A hash is also a stable
+Unlike `hash_index.pyx`, it is copied in O(1) and needs no allocation per member. A hash is also a stable
 cursor for ZSCAN. Both trees hold a copy of a short member, and share a long one.
 """
 

@@ -27,7 +27,8 @@ cdef class NodeFiller:
         self.fields = _all_as_bytes(node.fields)
         self.allowed_entries = limits.max_entries or PY_SSIZE_T_MAX
         self.allowed_bytes = limits.allowed_bytes
-        self.fixed_bytes = node.size - len(node.packed) - integer_bytes(len(node)) - integer_bytes(node.deleted)
+        count_bytes = integer_bytes(len(node)) + integer_bytes(node.deleted)
+        self.fixed_bytes = node.size - len(node.packed) - count_bytes
         self.first = _split(node.first_id)
 
     def add_next(self, now_ms, pairs):

@@ -10,6 +10,7 @@ import pytest
 
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import LexEnd, LexRange, ScoreRange, SortedSet
+from tests.unit.server.client import World
 from tests.unit.dataset.types.test_lists import act, check
 
 INTEGERS = [sign * (1 << bits) + step for sign in (1, -1) for bits in range(7, 64, 8) for step in (-1, 0)]
@@ -132,3 +133,16 @@ def test_a_scan_returns_every_member_that_stays_while_scores_and_other_members_c
         cursor, batch = value.scores.scan(cursor, 10)
         seen += batch
     assert set(seen) >= set(members)
+
+
+@pytest.mark.parametrize(("count", "width"), [(200, 8), (4096, 8), (4097, 8), (2, 300_000)])
+def test_commands_agree_on_both_sides_of_the_limits_of_compiled_handlers(count: int, width: int) -> None:
+    client, texts = World().client(), [str(number).rjust(width, "0") for number in range(count)]
+    for number, text in enumerate(texts):
+        assert (client("RPUSH", "list", text), client("ZADD", "sorted", number, text)) == (number + 1, 1)
+    assert client("ZINCRBY", "sorted", "-0.5", texts[0]) == "-0.5"
+    assert client("ZREVRANK", "sorted", texts[1]) == count - 2
+    assert client("LINDEX", "list", -1) == texts[-1]
+    assert client("LRANGE", "list", 0, -1) == client("ZRANGEBYSCORE", "sorted", "-inf", "+inf") == texts
+    assert client("RPOP", "list", count) == client("ZPOPMAX", "sorted", count)[::2] == texts[::-1]
+    assert client("DBSIZE") == 0

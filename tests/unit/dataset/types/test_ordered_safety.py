@@ -16,6 +16,8 @@ from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_nodes import StreamNode
+from shoal.node.dataset.types import pure_stream_append
+from tests.unit.dataset.types.test_ordered_changes import ODD_TEXTS
 from shoal.node.implementation import IS_COMPILED
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
@@ -147,3 +149,17 @@ def test_leaves_are_joined_as_elements_are_removed() -> None:
     while len(value) > 500:
         value.remove(rng.randrange(len(value)))
     assert getsizeof(value) < 1.3 * getsizeof(ListValue(value))
+
+
+@pytest.mark.parametrize("limits", [NodeLimits(), NodeLimits(300, 0), NodeLimits(0, 200)])
+def test_a_stream_node_gets_the_same_bytes_as_in_python(limits: NodeLimits) -> None:
+    texts = [*ODD_TEXTS, b"4095", b"4096", b"-4096", b"-4097"]
+    texts += map(bytes, (63, 64, 125, 126, 4095, 4096, 16378, 16379))
+    rng, entry_id = Random(1), (1 << 64) - 2
+    compiled = NodeFiller(StreamNode(entry_id, [b"a"]), limits)
+    pure = pure_stream_append.NodeFiller(StreamNode(entry_id, [b"a"]), limits)
+    for text in texts * 5:
+        pairs = rng.choice([(b"a", text), (text, b"1"), (b"a", b"1", b"b", text)])
+        assert compiled.add(entry_id, pairs) == pure.add(entry_id, pairs)
+        assert (compiled.node.listpack(), compiled.node.last_id) == (pure.node.listpack(), pure.node.last_id)
+        entry_id += rng.choice([1, 1, 1 << rng.randrange(120)])
