@@ -10,8 +10,8 @@ import pytest
 
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import LexEnd, LexRange, ScoreRange, SortedSet
-from tests.unit.server.client import World
 from tests.unit.dataset.types.test_lists import act, check
+from tests.unit.server.client import World
 
 INTEGERS = [sign * (1 << bits) + step for sign in (1, -1) for bits in range(7, 64, 8) for step in (-1, 0)]
 """The limits of each number of bytes."""

@@ -11,14 +11,14 @@ from sys import getrefcount, getsizeof, maxsize
 
 import pytest
 
+from shoal.node.dataset.types import pure_stream_append
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_nodes import StreamNode
-from shoal.node.dataset.types import pure_stream_append
-from tests.unit.dataset.types.test_ordered_changes import ODD_TEXTS
 from shoal.node.implementation import IS_COMPILED
+from tests.unit.dataset.types.test_ordered_changes import ODD_TEXTS
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
