@@ -6,11 +6,12 @@ Typical mistakes from manual edits that Redis tolerates are repaired with a warn
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 from shoal.cluster.view import SavedNode
+from shoal.lazy_dataclasses import dataclass
 
 Warn = Callable[[str], None]
 

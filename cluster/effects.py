@@ -7,11 +7,11 @@ may interrupt the list at any point.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
 from shoal.cluster.events import SetSlot
 from shoal.cluster.messages import Message
+from shoal.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,10 +8,12 @@ Headers and gossip entries are named tuples, which are several times faster to b
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntEnum, IntFlag
 from functools import cache
 from typing import NamedTuple
+
+from shoal.lazy_dataclasses import dataclass
 
 
 class MessageType(IntEnum):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TypeAlias, Union
 
 from shoal.cluster.config_file import format_node, format_open_slots
@@ -19,6 +19,7 @@ from shoal.cluster.messages import MessageType
 from shoal.cluster.routing import endpoint_of, port_of
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.view import ClusterView, Node
+from shoal.lazy_dataclasses import dataclass
 
 Value: TypeAlias = Union[bytes, int, "list[Value]", "dict[bytes, Value]", None]
 

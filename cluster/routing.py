@@ -9,12 +9,12 @@ Source: Redis Cluster specification, "MOVED redirection", "ASK redirection" and 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol
 
 from shoal.cluster.slots import key_slot
 from shoal.cluster.view import ClusterView, Node
+from shoal.lazy_dataclasses import dataclass
 
 
 class RoutingSettings(Protocol):

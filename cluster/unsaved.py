@@ -20,7 +20,7 @@ winner has a greater epoch than any that this node took but could not save.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TypeVar
 
 from shoal.cluster.effects import (
@@ -40,6 +40,7 @@ from shoal.cluster.messages import (
     Update,
 )
 from shoal.cluster.view import ClusterView
+from shoal.lazy_dataclasses import dataclass
 
 Other = TypeVar("Other")
 _ROLES = NodeFlag.PRIMARY | NodeFlag.REPLICA

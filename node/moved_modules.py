@@ -8,9 +8,14 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
-from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
 from types import ModuleType
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from importlib.abc import Loader
+else:
+    Loader = object  # importlib.abc imports tempfile, shutil and the compression modules
 
 PACKAGE = "shoal.node."
 
@@ -109,6 +114,9 @@ class MovedModuleImporter(Loader):
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         is_moved = name.startswith(PACKAGE) and name.removeprefix(PACKAGE) in MOVED
         return ModuleSpec(name, self) if is_moved else None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Use the default module type."""
 
     def exec_module(self, module: ModuleType) -> None:
         # An import returns what `sys.modules` holds after this call.

@@ -6,21 +6,14 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
+from shoal.cli.local.forked_nodes import ForkedNode, Launch, fork_nodes
 from shoal.cli.local.state import OUTPUT_FILE
 
-Child = subprocess.Popen[bytes]
+__all__ = ["Child", "Launch", "own_server", "spawn"]
 
-
-@dataclass(frozen=True, slots=True)
-class Launch:
-    """How to start one node. It runs in `home`, and its output goes to a file there."""
-
-    arguments: Sequence[str]
-    home: Path
-    stdin: int = subprocess.DEVNULL
+Child = subprocess.Popen[bytes] | ForkedNode
 
 
 def own_server() -> list[str]:
@@ -35,18 +28,22 @@ def spawn(
     program: Sequence[str], launches: Sequence[Launch], environment: Mapping[str, str] | None = None
 ) -> list[Child]:
     """Start all of the nodes, or raise OSError and leave none running. `environment` adds variables."""
+    environment = {**os.environ, **(environment or {})}
+    if _may_fork(program, launches) and (forked := fork_nodes(program[-1], launches, environment)):
+        return list(forked)
+    # This also follows a failure of the launcher. Each node then reports the cause in its own output.
     children: list[Child] = []
     try:
         for launch in launches:
             with (launch.home / OUTPUT_FILE).open("wb") as output:
                 # In a new session, the node does not get Ctrl-C. This process does, and stops it cleanly.
-                child = subprocess.Popen(
+                child: Child = subprocess.Popen(
                     [*program, *launch.arguments],
                     stdin=launch.stdin,
                     stdout=output,
                     stderr=subprocess.STDOUT,
                     cwd=launch.home,
-                    env={**os.environ, **(environment or {})},
+                    env=environment,
                     start_new_session=True,
                 )
                 children.append(child)
@@ -56,3 +53,9 @@ def spawn(
             child.wait()
         raise
     return children
+
+
+def _may_fork(program: Sequence[str], launches: Sequence[Launch]) -> bool:
+    """Forking is unsafe on macOS. Without a title, a forked node would show the launcher's command line."""
+    has_titles = not any("--set-proc-title" in launch.arguments for launch in launches)
+    return sys.platform == "linux" and list(program) == own_server() and len(launches) > 1 and has_titles

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from random import Random
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace

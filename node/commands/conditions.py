@@ -5,8 +5,7 @@ SET, DELEX, DELIFEQ and EXEC share them.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.spec import Arg
 from shoal.node.dataset.database import WRONG_TYPE
 from shoal.node.dataset.types.values import StringValue, Value

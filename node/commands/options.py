@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence, Set
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.conditions import COMPARISONS, Condition
 from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import (

@@ -7,10 +7,11 @@ COMMAND DOCS and ACL categories. The terms are those of Redis's COMMAND and COMM
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntFlag
 from functools import cached_property
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import Reply
 
@@ -247,17 +248,17 @@ class CommandSpec:
         own = _GROUP_CATEGORIES.get(self.group)
         if own is not None and self.handler is not None and not found & set(_GROUP_CATEGORIES.values()):
             found.add(own)
-        if self.flags & Flag.WRITE:
+        if Flag.WRITE in self.flags:
             found.add("write")
-        if self.flags & Flag.READONLY and self.group != "scripting":
+        if Flag.READONLY in self.flags and self.group != "scripting":
             found.add("read")
-        if self.flags & Flag.ADMIN:
+        if Flag.ADMIN in self.flags:
             found |= {"admin", "dangerous"}
-        if self.flags & Flag.PUBSUB:
+        if Flag.PUBSUB in self.flags:
             found.add("pubsub")
-        if self.flags & Flag.BLOCKING:
+        if Flag.BLOCKING in self.flags:
             found.add("blocking")
-        found.add("fast" if self.flags & Flag.FAST else "slow")
+        found.add("fast" if Flag.FAST in self.flags else "slow")
         return frozenset(found)
 
     @cached_property

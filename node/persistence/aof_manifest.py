@@ -9,9 +9,10 @@ Source: the multi-part AOF of Redis 7.0, one line per file: `file <name> seq <n>
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 

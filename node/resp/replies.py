@@ -9,9 +9,9 @@ into bytes, so a command never knows which protocol its client speaks.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import TypeAlias
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.bulk_strings import unframe
 
 

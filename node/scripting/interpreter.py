@@ -13,13 +13,13 @@ server can do other work or kill the script.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from hashlib import sha1
 from pkgutil import get_data
 from typing import Any, Literal, NoReturn, Protocol
 
 from lupa.lua51 import LuaError, LuaMemoryError, LuaRuntime
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.inline import quote
 from shoal.node.resp.replies import OK, CommandError, Reply, Status

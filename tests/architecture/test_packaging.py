@@ -21,8 +21,8 @@ def unpacked(tmp_path: Path) -> Path:
         shutil.copytree(ROOT / folder, tmp_path / folder, ignore=shutil.ignore_patterns("__pycache__"))
         (tmp_path / "src" / "shoal").mkdir(parents=True, exist_ok=True)
         (tmp_path / "src" / "shoal" / folder).write_text(f"../../{folder}")
-    for file in ("setup.py", "src/shoal/__init__.py", "src/shoal/__main__.py"):
-        shutil.copy(ROOT / file, tmp_path / file)
+    for path in (ROOT / "setup.py", *ROOT.glob("src/shoal/*.py")):
+        shutil.copy(path, tmp_path / path.relative_to(ROOT))
     return tmp_path
 
 
@@ -48,5 +48,5 @@ def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
 def test_a_build_needs_no_symbolic_links(unpacked: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     linked = modules(ROOT, monkeypatch)
     sources = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
-    assert len(linked) == len(sources) + 2, "every module, with __init__ and __main__ of the package"
+    assert len(linked) == len(sources) + len(list(ROOT.glob("src/shoal/*.py")))
     assert modules(unpacked, monkeypatch) == linked

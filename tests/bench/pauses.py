@@ -22,7 +22,8 @@ from tests.processes.nodes import HOST, SHOAL, Node, running_node
 DEFAULT_COLLECTOR = (
     sys.executable,
     "-c",
-    "from shoal.node.runtime import main; main.tune_collector = lambda: None; main.main()",
+    "import gc; from shoal.node.runtime import main, startup; startup.tune_collector = gc.enable;"
+    " main.main()",
 )
 BATCH = 1000
 

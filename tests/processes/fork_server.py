@@ -5,23 +5,16 @@ For each request it replies with the node's pid, and later with the node's exit 
 
 from __future__ import annotations
 
-import gc
 import os
 import sys
-from importlib.metadata import entry_points
 from multiprocessing.connection import Connection
 
-from shoal.node import builtin_commands
-from shoal.node.commands.registry import COMMANDS
+from shoal.node.runtime.launcher import preload
 from shoal.node.runtime.main import main
-from shoal.node.server.acl.catalogue import Catalogue
 
 
 def serve(connection: Connection) -> None:
-    builtin_commands.load()
-    entry_points()  # caches the list of installed packages
-    Catalogue(COMMANDS)  # caches each command's ACL categories
-    gc.freeze()  # otherwise a node's first collection would copy every shared page
+    preload()
     while True:
         try:
             request = connection.recv()

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.hash.field_expiry import expiries_changed, fields_deleted

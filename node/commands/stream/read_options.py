@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import require_integer

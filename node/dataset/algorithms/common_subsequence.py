@@ -8,7 +8,7 @@ enough for backtracking.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from shoal.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,8 @@ bit. Source: Redis's description of GEOADD; the haversine formula on a sphere.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+
+from shoal.lazy_dataclasses import dataclass
 
 STEP_MAX = 26
 LATITUDE_LIMIT = 85.05112878

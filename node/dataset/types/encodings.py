@@ -6,9 +6,10 @@ chosen for a value of this size.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import islice
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.dataset.structures import listpack
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue

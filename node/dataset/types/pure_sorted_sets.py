@@ -9,10 +9,10 @@ Other modules only read `scores` and do not use `order`, because the compiled cl
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from sys import getsizeof
 from typing import NamedTuple
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.sampling import estimate_total
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.score_index import ScoreIndex

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.structures.table import LOOKUP_COST, Table
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue

@@ -1,4 +1,4 @@
-"""Process-wide services. Each module is small and can be read alone; `runtime/main.py` sets them up.
+"""Process-wide services. Each module is small and can be read alone; `startup.py` sets them up.
 
 - Time and diagnostics: `clock.py`, `log.py`, `crash_report.py`.
 - Memory: `heap.py` (in use), `memory.py` (resident), `garbage_collector.py`, `oom_score.py`.

@@ -23,9 +23,9 @@ _YOUNG_AND_MIDDLE = 1
 
 def tune_collector() -> None:
     """Freeze all existing objects and disable collection of the oldest generation."""
-    gc.collect()
     gc.freeze()
     gc.set_threshold(MID_TURN_THRESHOLD, 1, NEVER)
+    gc.enable()  # it is off during startup
 
 
 def freeze_existing_objects() -> None:

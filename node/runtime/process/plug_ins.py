@@ -7,10 +7,12 @@ package.module` names a module. An installed package can also name its own in th
 
 from __future__ import annotations
 
+import os
+import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from importlib.metadata import entry_points
 
 ENTRY_POINTS = "shoal.commands"
 
@@ -21,10 +23,27 @@ class PlugInError(Exception):
 
 def load(modules: Sequence[str]) -> None:
     """Import the installed entry points, then `modules`. Raises PlugInError at the first failure."""
-    for entry_point in sorted(entry_points(group=ENTRY_POINTS), key=lambda found: found.name):
-        _load(f"entry point {entry_point.name} = {entry_point.value}", entry_point.load)
+    if any(map(_may_have_entry_points, sys.path)):
+        from importlib.metadata import entry_points
+
+        for entry_point in sorted(entry_points(group=ENTRY_POINTS), key=lambda found: found.name):
+            _load(f"entry point {entry_point.name} = {entry_point.value}", entry_point.load)
     for name in modules:
         _load(f"load-commands {name}", partial(import_module, name))
+
+
+def _may_have_entry_points(location: str) -> bool:
+    """A quick check that saves most nodes the slow import of `importlib.metadata`."""
+    try:
+        names = os.listdir(location or ".")
+    except OSError:
+        return os.path.isfile(location)  # a ZIP archive
+    for name in names:
+        if name.lower().endswith(("dist-info", "egg-info")):
+            with suppress(OSError), open(os.path.join(location, name, "entry_points.txt"), "rb") as file:
+                if ENTRY_POINTS.encode() in file.read():
+                    return True
+    return False
 
 
 def _load(what: str, importing: Callable[[], object]) -> None:

@@ -7,8 +7,8 @@ infinitely many bits set. It stays negative when single commands are removed.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.spec import CommandSpec
 
 ACL_CATEGORIES = (

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
 from shoal.node.server.acl.users import (

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from itertools import islice
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.acl.permissions import Reason
 
 MERGE_WITHIN_MS = 60_000

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Sequence
-from dataclasses import dataclass
 from hashlib import sha256
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.selectors import RuleError, Selector, split_selector
 

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import partial
 
 from shoal.cluster.routing import Serve, route_blocked
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import KeyWait
 from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import CommandError, Reply

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.client_state import Blocked, BlockReason

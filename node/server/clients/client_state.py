@@ -6,10 +6,11 @@ A `Session` holds these records. The other modules of this package act on them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum
 from functools import cached_property
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Push, Reply
 from shoal.node.resp.writer import encode

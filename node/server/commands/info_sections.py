@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from shoal import __version__
+from shoal.node import implementation
 from shoal.node.commands.registry import PLUG_INS
 from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.commands.info_constants import constant_fields
@@ -73,6 +74,7 @@ def _server(server: Server) -> Fields:
         ("arch_bits", 64),
         ("multiplexing_api", facts.multiplexing),
         ("python_version", facts.python),
+        ("shoal_implementation", implementation.NAME),
         ("process_id", facts.process_id),
         ("process_supervised", config.supervised),
         ("run_id", server.run_id),

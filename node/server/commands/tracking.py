@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
 from shoal import __version__
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.config_file import (
     NO_SENTINEL,

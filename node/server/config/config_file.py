@@ -8,9 +8,9 @@ error names the file, the line and the reason.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from shoal import __version__
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 from shoal.node.server.acl.lines import AclError, read_user_line
 from shoal.node.server.config import hidden_characters

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_float, parse_integer
 from shoal.node.resp.floats import format_float
 from shoal.node.server.config.directive_types import (

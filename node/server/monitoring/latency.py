@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from shoal.lazy_dataclasses import dataclass
 
 SAMPLES_KEPT = 160
 

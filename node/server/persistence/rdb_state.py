@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.server.context import ServerContext
 

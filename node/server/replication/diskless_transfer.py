@@ -10,8 +10,8 @@ nothing for `repl-timeout` is disconnected, and the others continue.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields

@@ -7,9 +7,10 @@ sources need not know about Lua: the libraries are recompiled on their next use.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from shoal.cluster.effects import Level
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import RegisteredFunction
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter

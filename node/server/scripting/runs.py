@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import Interpreter, Script

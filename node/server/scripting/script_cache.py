@@ -10,8 +10,8 @@ Source: Redis 7.4, which has the same limit.
 from __future__ import annotations
 
 from collections import OrderedDict
-from dataclasses import dataclass
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.scripting.runs import Runnable
 
 KEPT_FROM_EVAL = 500

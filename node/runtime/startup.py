@@ -1,0 +1,184 @@
+"""From the command line to a node that accepts connections."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import signal
+import sys
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from random import Random
+from time import perf_counter_ns
+
+import trio
+
+from shoal import __version__
+from shoal.node import builtin_commands, implementation
+from shoal.node.persistence.errors import RdbError
+from shoal.node.runtime.apply_config import register_process_hooks
+from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.aof_appender import CannotPersist
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
+from shoal.node.runtime.disk.config_files import RealFiles
+from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
+from shoal.node.runtime.host import RealHost
+from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
+from shoal.node.runtime.network.tls.certificates import Certificates
+from shoal.node.runtime.node import NodeRuntime
+from shoal.node.runtime.process import plug_ins, systemd, title
+from shoal.node.runtime.process.clock import unix_ms, unix_us
+from shoal.node.runtime.process.crash_report import CrashReport
+from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
+from shoal.node.runtime.process.file_limit import allow_clients
+from shoal.node.runtime.process.garbage_collector import tune_collector
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.acl.lines import AclError
+from shoal.node.server.cluster.settings import check_cluster_ports
+from shoal.node.server.command_table import CommandTable, RenamingError
+from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
+from shoal.node.server.config.config import Config
+from shoal.node.server.config.config_file import ConfigFileError
+from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.server import Server
+from shoal.node.server.versions import REDIS_VERSION
+
+
+def run(arguments: list[str]) -> int:
+    """Read the configuration and run a node. Return the exit status."""
+    try:
+        config = load_config(parse_command_line(arguments), RealFiles())
+    except StartupStopped as stopped:
+        print(stopped.text, file=sys.stderr if stopped.status else sys.stdout)
+        return stopped.status
+    if implementation.FALLBACK_REASON and not implementation.MAY_FALL_BACK:
+        print(f"SHOAL_REQUIRE_COMPILED is set, but {implementation.FALLBACK_REASON}", file=sys.stderr)
+        return 1
+    return serve(config)
+
+
+def serve(config: Config) -> int:
+    """Run a node until it shuts down. Return the exit status."""
+    # Closing a terminal sends SIGHUP, and so do many logrotate rules. Child processes ignore it too.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    builtin_commands.load()
+    try:
+        plug_ins.load(config.command_modules)
+    except plug_ins.PlugInError as error:
+        print(error, file=sys.stderr)
+        return 1
+    log = Log(config.logfile, config.loglevel)
+    log.set_format(config.log_format, config.log_timestamp_format)
+    try:
+        os.chdir(config.dir)
+    except OSError as error:
+        print(f"Can't chdir to '{config.dir}': {error.strerror}", file=sys.stderr)
+        return 1
+    config.dir = os.getcwd()
+    try:
+        log.check()
+        if config.renamed_commands:
+            CommandTable(config.renamed_commands)  # checked here because plug-ins add commands
+    except OSError as error:
+        print(f"Can't open the log file '{config.logfile}': {error.strerror}", file=sys.stderr)
+        return 1
+    except RenamingError as error:
+        print(ConfigFileError(error.renaming.place, str(error)), file=sys.stderr)
+        return 1
+    # systemd watches the process that it started, so a supervised node must not fork.
+    in_background = config.daemonize and not systemd.is_supervised(config.supervised)
+    if in_background:
+        detach()
+    with ExitStack() as cleanup:
+        return _run(config, log, cleanup, config.pidfile or (DEFAULT_PIDFILE if in_background else ""))
+
+
+def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int:
+    """Open the sockets and files, load the data and serve."""
+    server, disk, nodes_file, saved = build_server(config, log), Disk(), None, None
+    _log_start(config, log)
+    limit_clients(config, log)
+    try:
+        check_cluster_ports(config)
+        certificates = Certificates(config, log)
+        certificates.load()
+        server.acl.load_at_startup()
+        sockets = cleanup.enter_context(closing(open_sockets(config)))
+        if config.cluster_enabled:
+            nodes_file = NodesFile(
+                Path(config.cluster_config_file).absolute(), disk, tls_cluster=config.tls_cluster
+            )
+            saved = nodes_file.load(log.warning)
+    except (DirectiveError, AclError, ListeningFailed, NodesFileError, OSError, ValueError) as error:
+        refuse_to_start(log, error)
+        return 1
+    if pidfile_path:
+        cleanup.enter_context(pidfile(pidfile_path, log))
+    title.set_title(config)
+    tune_collector()
+    append_only = AppendOnlyFile(server, log, disk)
+    node = NodeRuntime(server, log, nodes_file, append_only)
+    status = 1
+    try:
+        status = trio.run(partial(node.run, sockets, certificates, saved), strict_exception_groups=True)
+    except* CannotPersist:
+        pass  # already logged; the writes that failed were never acknowledged
+    except* (LoadingFailed, RdbError) as failures:
+        refuse_to_start(log, failures.exceptions[0])
+    return status
+
+
+def _log_start(config: Config, log: Log) -> None:
+    log.notice("oO0OoO0OoO0Oo Shoal is starting oO0OoO0OoO0Oo")
+    log.notice(f"Shoal version={__version__}, bits=64, pid={os.getpid()}, just started")
+    log.notice(f"Compatible with Redis version={REDIS_VERSION}")
+    log.notice(f"Implementation: {implementation.NAME}")
+    if reason := implementation.FALLBACK_REASON:
+        log.warning(
+            f"Running in pure Python, which is slower, because {reason}. Reinstall Shoal to compile it."
+        )
+    if config.always_show_logo:
+        mode = "cluster" if config.cluster_enabled else "standalone"
+        log.notice(f"Running in {mode} mode, Port: {config.port or config.tls_port}, PID: {os.getpid()}")
+    for name, why in config.without_effect():
+        log.warning(f"{name} has no effect: {why}")
+    if reason := systemd.why_unsupervised(config.supervised):
+        log.warning(f"supervised has no effect: {reason}")
+
+
+def refuse_to_start(log: Log, error: BaseException) -> None:
+    """Make the reason the last line of the log, and print it."""
+    log.warning("Refusing to start.")
+    log.warning(str(error))
+    print(error, file=sys.stderr)
+
+
+def limit_clients(config: Config, log: Log) -> None:
+    """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit the limit."""
+    wanted = config.maxclients
+    config.maxclients = max(1, allow_clients(wanted, serves_http=bool(config.metrics_port)))
+    if config.maxclients < wanted:
+        log.warning(
+            f"You requested maxclients of {wanted} requiring more open files than the system allows."
+            f" maxclients has been reduced to {config.maxclients}; raise 'ulimit -n' for more."
+        )
+
+
+def build_server(config: Config, log: Log) -> Server:
+    """A server with this process's clock and entropy."""
+    server = Server(
+        config,
+        Random(secrets.randbits(128)),
+        perf_counter_ns,
+        now_ms=unix_ms(),
+        run_id=secrets.token_hex(20),
+    )
+    crash_report = CrashReport(server, log)
+    crash_report.apply_config()
+    register_process_hooks(config, crash_report)
+    server.host = RealHost(crash_report)
+    server.keyspace.unix_us = unix_us
+    server.memory.startup_bytes = server.host.heap_bytes()
+    return server

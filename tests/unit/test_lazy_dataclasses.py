@@ -1,0 +1,70 @@
+"""A lazy dataclass behaves like a standard one, whichever of its methods is used first."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import inspect
+from typing import ClassVar
+
+import pytest
+
+from shoal import lazy_dataclasses
+
+USES = {
+    "repr": lambda cls: repr(cls(x=1)),
+    "equality": lambda cls: (cls(x=1) == cls(x=1), cls(x=1) != cls(x=2), cls(x=1) == (1, 2, ())),
+    "hash": lambda cls: len({cls(x=1), cls(x=1), cls(x=2)}),
+    "assignment": lambda cls: setattr(cls(x=1), "x", 2),
+    "deletion": lambda cls: delattr(cls(x=1), "x"),
+    "missing argument": lambda cls: cls(),
+    "post init": lambda cls: cls(x=-1),
+    "copy": lambda cls: repr(copy.deepcopy(cls(x=1))),
+    "replace": lambda cls: dataclasses.astuple(dataclasses.replace(cls(x=1), y=5)),
+    "introspection": lambda cls: (str(inspect.signature(cls)), cls.__match_args__, cls.__slots__, cls.unit),
+    "subclass": lambda cls: repr(type("Child", (cls,), {})(x=1)),
+    "frozen subclass": lambda cls: repr(
+        dataclasses.make_dataclass("Child", [], bases=(cls,), frozen=True)(x=1)
+    ),
+}
+
+
+def define(module, **options):
+    @module.dataclass(slots=True, **options)
+    class Point:
+        unit: ClassVar[str] = "mm"
+        x: int
+        y: int = 2
+        tags: tuple = dataclasses.field(default_factory=tuple)
+
+        def __post_init__(self):
+            if self.x < 0:
+                raise ValueError("negative")
+
+    return Point
+
+
+def outcome(use, cls):
+    try:
+        return use(cls)
+    except (AttributeError, TypeError, ValueError) as error:
+        return repr(error)
+
+
+@pytest.mark.parametrize("options", [{}, {"frozen": True}, {"eq": False}, {"kw_only": True}], ids=str)
+@pytest.mark.parametrize("use", USES.values(), ids=USES)
+def test_the_first_and_second_use_match_the_standard_library(use, options):
+    lazy, standard = define(lazy_dataclasses, **options), define(dataclasses, **options)
+    assert outcome(use, lazy) == outcome(use, lazy) == outcome(use, standard)
+
+
+def test_only_the_methods_in_use_are_generated():
+    cls = define(lazy_dataclasses, frozen=True)
+    cls(1)
+    generated = [name for name in ("__init__", "__repr__", "__eq__") if inspect.isfunction(vars(cls)[name])]
+    assert generated == ["__init__"]
+
+
+def test_a_class_keeps_its_own_methods():
+    decorate = lazy_dataclasses.dataclass(slots=True)
+    assert repr(decorate(type("Named", (), {"__repr__": lambda self: "own"}))()) == "own"
