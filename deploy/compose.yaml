@@ -20,6 +20,7 @@ x-node: &node
   # Shared options are in the entry point. Each node's own options are in its command.
   entrypoint: >-
     shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
+    --metrics-port 9121
     --cluster-announce-ip ${SHOAL_HOST:-''} --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-ip}
   read_only: true
   cap_drop: [ALL]
@@ -107,6 +108,26 @@ services:
       <<: *health
       test:
         [CMD, shoal-health, --cluster, "node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
+
+  # With `--profile monitoring`: Prometheus on 127.0.0.1:9090 and a dashboard on 127.0.0.1:3000.
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v3.5.0
+    command: [--config.file=/etc/shoal/prometheus.yaml, --storage.tsdb.path=/prometheus]
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["./monitoring:/etc/shoal:ro,z"]
+
+  grafana:
+    profiles: [monitoring]
+    image: grafana/grafana:12.1.0
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/shoal.json
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - ./monitoring/grafana-datasource.yaml:/etc/grafana/provisioning/datasources/shoal.yaml:ro,z
+      - ./monitoring/grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/shoal.yaml:ro,z
+      - ./monitoring/dashboard.json:/etc/grafana/dashboards/shoal.json:ro,z
 
 volumes:
   data-0:

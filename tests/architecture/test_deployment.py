@@ -94,9 +94,19 @@ def test_the_last_service_to_start_is_healthy_when_the_cluster_serves(services: 
 
 
 def test_every_service_can_build_the_image_it_needs(services: dict[str, Any]) -> None:
-    assert {service["image"] for service in services.values()} == {"shoal"}
-    for service in services.values():
+    ours = [service for service in services.values() if service.get("profiles") != ["monitoring"]]
+    assert {service["image"] for service in ours} == {"shoal"}
+    for service in ours:
         assert service["build"] == {"context": "..", "dockerfile": "deploy/Containerfile"}
+
+
+def test_the_monitoring_profile_scrapes_every_node_and_finds_its_files(services: dict[str, Any]) -> None:
+    (job,) = yaml.safe_load((DEPLOY / "monitoring" / "prometheus.yaml").read_text())["scrape_configs"]
+    targets = [f"{name}:{config_from(command_of(services[name]).directives).metrics_port}" for name in NODES]
+    assert job["static_configs"] == [{"targets": targets}]
+    for service in (services["prometheus"], services["grafana"]):
+        assert all((DEPLOY / volume.partition(":")[0]).exists() for volume in service["volumes"])
+        assert all(port.startswith("127.0.0.1:") for port in service["ports"])
 
 
 def test_every_volume_is_declared(compose: dict[str, Any]) -> None:

@@ -7,6 +7,7 @@ import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import hiredis
@@ -18,7 +19,6 @@ from tests.processes.cluster_load import Connection
 from tests.processes.mixed_cluster import (
     introduce,
     is_healthy,
-    is_ours,
     read,
     replicate,
     role,
@@ -29,7 +29,12 @@ from tests.processes.nodes import HOST, SHOAL, Node, running_node, wait_until
 
 pytestmark = pytest.mark.processes
 NEVER_MS = "3600000"
-VALKEY = (str(VALKEY9_SERVER),)
+REDIS, VALKEY = (str(REDIS7_SERVER),), (str(VALKEY9_SERVER),)
+
+
+def sees_all(node: Node, replicas: int) -> bool:
+    view = node.ask("CLUSTER", "NODES")
+    return "disconnected" not in view and view.count("slave") == replicas
 
 
 @contextmanager
@@ -42,8 +47,10 @@ def shard(directory: Path, *commands: tuple[str, ...], other_primaries: int = 0)
         introduce(nodes)
         for replica in replicas:
             replicate(replica, primary)
-        for node in filter(is_ours, nodes):
-            node.ask("CONFIG", "SET", "cluster-manual-failover-timeout", NEVER_MS)
+        for node in nodes:
+            wait_until(partial(sees_all, node, len(replicas)), "all nodes know the replicas")
+            if node.command != REDIS:
+                node.ask("CONFIG", "SET", "cluster-manual-failover-timeout", NEVER_MS)
         wait_until(lambda: all(map(is_healthy, nodes)), "the cluster serves")
         wait_until(lambda: len(primary.ask("ROLE")[2]) == len(replicas), "the replicas are online")
         primary.ask("SET", "b", 0)
@@ -89,7 +96,7 @@ def test_sigterm_hands_every_write_to_an_eligible_replica(tmp_path: Path, succes
         wait_until(lambda: "nofailover" in primary.ask("CLUSTER", "NODES"), "the primary knows")
         primary.ask("CONFIG", "SET", "shutdown-on-sigterm", "failover safe save")
         counters = [pool.submit(count_until_refused, primary) for _ in range(3)]
-        wait_until(lambda: int(primary.info()["connected_clients"]) > 3, "the clients are connected")
+        wait_until(lambda: primary.ask("CLIENT", "LIST").count("cmd=incr") == 3, "the clients are connected")
         wait_until(lambda: int(primary.ask("GET", "b")) > 100, "the clients write")
         assert primary.stop() == 0
         assert role(replica) == "master"
@@ -109,7 +116,7 @@ def test_valkey_hands_over_to_shoal(tmp_path: Path) -> None:
 
 @needs(REDIS7_SERVER)
 def test_a_replica_that_does_not_know_the_request_never_gets_it(tmp_path: Path) -> None:
-    with shard(tmp_path, SHOAL, SHOAL, (str(REDIS7_SERVER),)) as (primary, _, redis):
+    with shard(tmp_path, SHOAL, SHOAL, REDIS) as (primary, _, redis):
         shut_down(primary, "FAILOVER")
         assert "a replica does not support it" in primary.log
         assert "CRITICAL" not in redis.log
