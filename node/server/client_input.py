@@ -31,6 +31,11 @@ LARGE_READ_BYTES = 1024 * 1024
 LEFT_OVER_NS = 5_000_000
 """How long a turn runs left-over commands before it reads new input."""
 
+TURNS_PER_ROUND = 32
+"""The left-over commands of unauthenticated clients are spread over up to this many turns, one command each.
+So a flood from strangers keeps turns short.
+"""
+
 
 class ClientInput:
     """The input side of all clients."""
@@ -144,9 +149,12 @@ class ClientInput:
         self.busy = set(self._context.runnable)
         clock_ns = self._context.clock_ns
         until_ns = clock_ns() + LEFT_OVER_NS
+        strangers_left = 1 + len(self.busy) // TURNS_PER_ROUND
         for _ in range(len(self._context.runnable)):
-            self.run_pending(self._context.runnable.popitem(last=False)[0])
-            if clock_ns() > until_ns:
+            session = self._context.runnable.popitem(last=False)[0]
+            self.run_pending(session)
+            strangers_left -= session.parser.restricted
+            if not strangers_left or clock_ns() > until_ns:
                 return
 
     def run_pending(self, session: Session) -> None:

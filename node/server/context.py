@@ -20,6 +20,8 @@ from shoal.node.server.host import Host, NoHost
 from shoal.node.server.monitoring.statistics import Statistics
 from shoal.node.server.session import Session
 
+STRANGER_LOG_INTERVAL_MS = 10_000
+
 
 class ServerContext:
     """Configuration, dataset, clients and pending effects. Only `host` and `cluster` are ever replaced."""
@@ -49,6 +51,7 @@ class ServerContext:
         """The clients with new output, replicas first."""
         self.closing: list[Session] = []
         """The clients to close once their output is sent."""
+        self._next_stranger_log_ms = 0
 
     def log(self, level: Level, text: str) -> None:
         self.effects.append(LogLine(level, text))
@@ -64,8 +67,15 @@ class ServerContext:
 
     def drop(self, session: Session, reason: str = "") -> None:
         """Close a client at once, discarding its input and output. A reason is logged as a warning."""
-        if reason:
+        if reason and (not session.must_authenticate or self._may_log_stranger()):
             self.log(Level.WARNING, f"Closing client {session.address}: {reason}")
         session.closing = True
         session.forget_input()
         self.effects.append(CloseSession(session))
+
+    def _may_log_stranger(self) -> bool:
+        """Limit the lines about unauthenticated clients, which could otherwise fill the disk."""
+        if self.keyspace.steady_ms < self._next_stranger_log_ms:
+            return False
+        self._next_stranger_log_ms = self.keyspace.steady_ms + STRANGER_LOG_INTERVAL_MS
+        return True

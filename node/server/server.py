@@ -243,6 +243,7 @@ class Server:
         self.statistics.connections_received += 1
         session = ServerSession(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
+        self.client_limits.add(session)
         return session
 
     def all_clients(self) -> list[Session]:

@@ -5,6 +5,7 @@ Session scope would cost more: seven idle nodes use a tenth of a core, in every 
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator
 
 import pytest
@@ -46,3 +47,10 @@ def cluster(module_cluster: list[Node]) -> list[Node]:
 @pytest.fixture
 def primaries(cluster: list[Node]) -> list[Node]:
     return cluster[:PRIMARIES]
+
+
+@pytest.fixture
+def collected() -> Iterator[None]:
+    """Collect the streams that coredis leaves open, so that their warnings do not fail another test."""
+    yield
+    gc.collect()

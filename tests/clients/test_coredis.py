@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import gc
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -18,15 +16,9 @@ exceptions = python_client("coredis.exceptions")
 pytestmark = [
     pytest.mark.processes,
     pytest.mark.trio,
+    pytest.mark.usefixtures("collected"),
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
-
-
-@pytest.fixture(autouse=True)
-def collected() -> Iterator[None]:
-    """Collect the streams that coredis leaves open, so that their warnings do not fail another test."""
-    yield
-    gc.collect()
 
 
 def connect(node: Node, **options: Any) -> Any:

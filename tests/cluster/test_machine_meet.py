@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.messages import Message, MessageType, Ping
+from shoal.cluster.packets import MAX_HANDSHAKES
 from tests.cluster.stage import STANDARD, A, F, Stage, member
 from tests.cluster.world import ClusterWorld, Host
 
@@ -69,3 +70,12 @@ def test_a_node_that_gave_up_on_us_still_becomes_a_member() -> None:
     assert second.id in first.view.nodes and list(second.view.nodes) == [second.id]
     world.drop = lambda source, target, message: False
     world.until(lambda: first.id in second.view.nodes, limit_ms=5000)
+
+
+def test_a_flood_of_meets_starts_a_limited_number_of_handshakes() -> None:
+    stage = Stage(A)
+    stage.members = {F: member(F)}
+    for bus_port in range(1, MAX_HANDSHAKES + 10):
+        meet = stage.ping(F, MessageType.MEET, bus_port=bus_port)
+        stage.step(ev.MessageReceived(-100, meet, "10.0.0.6", "10.0.0.1"))
+    assert sum(node.handshake for node in stage.view.others()) == MAX_HANDSHAKES

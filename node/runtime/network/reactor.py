@@ -312,7 +312,7 @@ class Reactor:
     def _mute_flooding_clients(self) -> None:
         deferred, self.server.client_limits.deferred = self.server.client_limits.deferred, []
         for session in deferred:
-            if len(session.read_ahead) > READ_AHEAD_BYTES and session.id in self.by_session:
+            if len(session.read_ahead) > _read_ahead_limit(session) and session.id in self.by_session:
                 self._mute(self.by_session[session.id])
 
     def _unmute(self) -> None:
@@ -321,7 +321,7 @@ class Reactor:
             if connection.at_eof:
                 if not connection.session.has_input and not connection.unsent:
                     self._close(connection)
-            elif len(connection.session.read_ahead) <= READ_AHEAD_BYTES // 2:
+            elif len(connection.session.read_ahead) <= _read_ahead_limit(connection.session) // 2:
                 self.muted.discard(connection)
                 self._watch(connection)
 
@@ -349,6 +349,8 @@ class Reactor:
                 sock.send(error_reply)
             sock.close()
             return None
+        if server.effects:  # another client has to make room
+            self.finish_turn()
         if server.config.tcp_keepalive and sock.family != socket.AF_UNIX:
             with suppress(OSError):  # the peer may have disconnected
                 keep_alive(sock, server.config.tcp_keepalive)
@@ -389,6 +391,10 @@ class Reactor:
         connection = self.by_session.get(session.id)
         if connection is not None:
             self._close(connection)
+
+
+def _read_ahead_limit(session: Session) -> int:
+    return READ_SIZE if session.must_authenticate else READ_AHEAD_BYTES
 
 
 def _address_of(sock: socket.socket, *, peer: bool) -> str:

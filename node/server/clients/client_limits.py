@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
+
 from shoal.cluster.effects import Level
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.client_eviction import ClientEviction
@@ -28,6 +30,8 @@ A reply that reaches the command log's default threshold exceeds it.
 MAX_UNSENT_BYTES = 32 << 20
 """A client without an output limit runs no commands while it has more unsent output than this."""
 UNAUTHENTICATED_MAX_UNSENT_BYTES = 1024
+LOGIN_GRACE_MS = 1000
+"""At `maxclients`, a client that has not authenticated within this time loses its place to a new one."""
 
 
 def exceeds_unauthenticated_limit(session: Session) -> bool:
@@ -54,12 +58,18 @@ class ClientLimits:
         The runtime stops reading them if it piles up.
         """
         self._over_soft_limit_since: dict[Session, int] = {}
+        self._strangers: OrderedDict[Session, None] = OrderedDict()
+        """The clients that had to authenticate when they connected, oldest first. Most have done so since."""
+
+    def add(self, session: Session) -> None:
+        if session.must_authenticate:
+            self._strangers[session] = None
 
     def refusal(self, address: str) -> bytes | None:
         """The error for a connection that must be rejected, or None. Counts the rejection."""
         config = self._context.config
         error: bytes | None = None
-        if len(self._context.sessions) >= config.maxclients:
+        if len(self._context.sessions) >= config.maxclients and not self._close_oldest_stranger():
             error = TOO_MANY_CLIENTS
         elif self.is_protected_from(address):
             error = PROTECTED
@@ -71,6 +81,16 @@ class ClientLimits:
         """Whether `protected-mode` rejects connections from this address."""
         is_protected = self._context.config.protected_mode and self._default_user.needs_no_password
         return is_protected and not is_local_address(address)
+
+    def _close_oldest_stranger(self) -> bool:
+        """Try to make room. Otherwise idle connections without a password could lock everyone out."""
+        connected_by_ms = self._context.keyspace.steady_ms - LOGIN_GRACE_MS
+        while self._strangers and next(iter(self._strangers)).created_ms <= connected_by_ms:
+            session, _ = self._strangers.popitem(last=False)
+            if session.must_authenticate:
+                self._context.drop(session, "it has not authenticated, and maxclients is reached")
+                return True
+        return False
 
     def apply_config(self) -> None:
         """Apply `client-output-buffer-limit`."""
@@ -137,6 +157,7 @@ class ClientLimits:
 
     def forget(self, session: Session) -> None:
         self._over_soft_limit_since.pop(session, None)
+        self._strangers.pop(session, None)
 
     def _is_idle(self, session: Session, since_ms: int) -> bool:
         listens = session.subscriptions is not None or session in self._monitors.sessions
@@ -147,7 +168,7 @@ class ClientLimits:
         if limit.hard_bytes and session.out_bytes >= limit.hard_bytes:
             return True
         if not limit.soft_bytes or session.out_bytes < limit.soft_bytes:
-            self.forget(session)
+            self._over_soft_limit_since.pop(session, None)
             return False
         since_ms = self._over_soft_limit_since.setdefault(session, steady_ms)
         return steady_ms - since_ms >= limit.soft_seconds * 1000

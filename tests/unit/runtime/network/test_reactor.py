@@ -317,3 +317,18 @@ async def test_a_turn_that_creates_many_containers_ends_with_a_collection(
     await receive_exactly(client, 4 * 2 * END_OF_TURN_THRESHOLD)
     oldest = set(map(id, gc.get_objects(generation=2)))
     assert id(reactor.server.keyspace.databases[0].stored(b"s:1")) in oldest
+
+
+async def test_little_is_read_from_a_paused_client_before_it_authenticates(
+    reactor: Reactor, connect: Connect
+) -> None:
+    admin = connect()
+    for command in (b"CONFIG SET requirepass secret\r\n", b"CLIENT PAUSE 1000000 ALL\r\n"):
+        await admin.send_all(command)
+        assert await admin.receive_some() == b"+OK\r\n"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(connect().send_all, b"AUTH guess\r\n" * 4_000_000)
+        while not reactor.muted:
+            await trio.lowlevel.checkpoint()
+        nursery.cancel_scope.cancel()
+    assert all(len(connection.session.read_ahead) <= 2 * READ_SIZE for connection in reactor.muted)
