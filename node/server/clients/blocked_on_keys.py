@@ -223,6 +223,8 @@ class BlockedOnKeys:
             self._serve_client(session, wait, blocked_key, retry)
 
     def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey, retry: Retry) -> None:
+        if session.closing:  # killed in this turn: an element popped for it would be lost
+            return
         if session.restricted and not self._is_still_permitted(session):
             return
         if not retry(session, partial(wait.serve, blocked_key.key)):
