@@ -7,7 +7,7 @@ sent after the save (see `persist`).
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from random import Random
 
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
@@ -27,6 +27,7 @@ from shoal.cluster.messages import (
 )
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.view import ClusterView, Link, Node
+from shoal.lazy_dataclasses import dataclass
 
 _TYPE_OF = {
     Fail: MessageType.FAIL,

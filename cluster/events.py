@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
 from shoal.cluster.messages import Message
+from shoal.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

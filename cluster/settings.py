@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Protocol
+
+from shoal.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True)

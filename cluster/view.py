@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from shoal.cluster.messages import MessageType, NodeFlag, node_flags
 from shoal.cluster.slot_sets import FEW_SLOTS, NO_SLOTS, bits_to_bitmap, ranges_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
+from shoal.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True, eq=False)

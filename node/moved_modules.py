@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from importlib.abc import Loader
 else:
-    Loader = object  # importlib.abc imports tempfile, shutil and the compression modules
+    Loader = object  # importlib.abc is slow to import
 
 PACKAGE = "shoal.node."
 

@@ -8,10 +8,10 @@ Source: Redis's replication documentation, and PSYNC as implemented in Redis 7.0
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.replication.snapshot_framing import MalformedTransferError, SnapshotFraming
 from shoal.node.resp.writer import encode_command
 

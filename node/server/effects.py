@@ -6,11 +6,11 @@ An effect's `waiting` client is blocked until the runtime replies to it.
 from __future__ import annotations
 
 from collections.abc import Container
-from dataclasses import dataclass
 from typing import TypeAlias
 
 from shoal.cluster.effects import Effect
 from shoal.cluster.view import Node
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.server.session import Session
 

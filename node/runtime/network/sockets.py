@@ -6,9 +6,10 @@ import errno
 import os
 import socket
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.runtime.network.listener import listen_tcp, listen_unix
 from shoal.node.server.cluster.settings import bus_port_of
 from shoal.node.server.config.config import Config

@@ -10,10 +10,9 @@ and writes have resumed, cannot lose any of them.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from shoal.cluster.effects import Level
 from shoal.cluster.view import ClusterView, Node
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.replication.replica import Replica
 from shoal.node.server.server import Server
 

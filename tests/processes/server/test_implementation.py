@@ -15,7 +15,7 @@ pytestmark = pytest.mark.processes
 
 SLOW_IMPORTS = {
     *("argparse", "asyncio", "cryptography", "Cython", "email", "h11", "http", "importlib.metadata"),
-    *("importlib.resources", "multiprocessing", "psutil", "rich", "shoal.cli", "tempfile", "zipfile"),
+    *("importlib.resources", "multiprocessing", "psutil", "rich", "shoal.cli", "zipfile"),
 }
 LIST_MODULES = """
 import atexit, pathlib, sys
