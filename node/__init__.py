@@ -9,7 +9,7 @@ scripting/    the Lua sandbox
 dataset/      keys, values and expiry
 resp/         the client protocol
 
-Start with `runtime/main.py`, or follow one of the paths in ARCHITECTURE.md.
+Start with `runtime/startup.py`, or follow one of the paths in ARCHITECTURE.md.
 """
 
 import sys

@@ -1,11 +1,12 @@
 """The process around a server: the only code in a node that uses trio, sockets, files, clocks or entropy.
 
-- `main.py` starts `shoal-server`. Start here, then read `node.py`, which performs the server's effects.
+- `main.py` and `startup.py` start `shoal-server`. Read them, then `node.py`, which performs the effects.
+- `launcher.py` forks several nodes for a local cluster.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.
 - `apply_config.py` applies the directives that need a socket, a file or the process.
 - `shutdown.py` handles SHUTDOWN and signals. `host.py` answers the server's questions about the process.
 - `network/`, `disk/` and `process/` hold the sockets, the files and the process-wide services.
 
-May import all of `node` and `cluster`. Only `main.py` imports `node.py`; other modules are given the parts
+May import all of `node` and `cluster`. Only `startup.py` imports `node.py`; other modules get the parts
 that they need.
 """
