@@ -30,7 +30,16 @@ IMPURE_C = re.compile(
     r"(posix|cpython\.(date)?time|libc\.(time|signal|locale))\b"
     r"|libc\.stdio(?!\.snprintf)|libc\.stdlib\.(s?rand|getenv|system)|random(?!\.Random)"
 )
-PURE_HEADERS = {"Python.h", "float.h", "limits.h", "math.h", "stddef.h", "stdint.h", "string.h"}
+PURE_HEADERS = {
+    "Python.h",
+    "float.h",
+    "limits.h",
+    "math.h",
+    "stddef.h",
+    "stdint.h",
+    "string.h",
+    "structmember.h",
+}
 
 
 def pure_files() -> list[Path]:
