@@ -6,6 +6,7 @@ a vote on disk before it is acknowledged.
 
 from __future__ import annotations
 
+import os
 import socket
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -110,6 +111,10 @@ class NodeRuntime:
         Clients can connect during loading. Raises LoadingFailed or RdbError if the files are damaged.
         """
         trio.socket.set_custom_hostname_resolver(Resolver())
+        if is_embedded := "SHOAL_EMBEDDED" in os.environ:
+            from shoal.node.runtime.embedded import ControlChannel, exit_with_owner
+
+            exit_with_owner()
         self.server.begin_loading()
         async with trio.open_nursery() as nursery:
             self.nursery = nursery
@@ -140,6 +145,10 @@ class NodeRuntime:
             for kind in sockets.kinds:
                 self.log.notice(f"Ready to accept connections {kind}")
             systemd.report(self.server.config.supervised, systemd.READY)
+            if is_embedded:
+                await ControlChannel(
+                    self.server, self.reactor, self.cluster_driver, self.primary_connection
+                ).run()
         return self.exit_status
 
     def _serve_http(self, listening: list[socket.socket]) -> None:

@@ -1,3 +1,26 @@
-"""Shoal: a Redis-Cluster-compatible, sharded, replicated in-memory datastore in Python on trio."""
+"""Shoal: a Redis-Cluster-compatible, sharded, replicated in-memory datastore in Python on trio.
+
+    with shoal.Server() as server, server.client() as client:
+        client.set("greeting", "hello")
+
+The names in `__all__` are the stable API, described in docs/python-api.md. They load on first use, because
+every node and every run of pytest imports this package. (PYTEST_DONT_REWRITE)
+"""
 
 __version__ = "0.1.0"
+__all__ = ["Cluster", "Error", "Node", "Server", "__version__"]
+
+TYPE_CHECKING = False  # type checkers know this name, and importing `typing` takes milliseconds
+if TYPE_CHECKING:
+    from shoal.cli.embedded import Cluster, Error, Node, Server
+else:
+
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module 'shoal' has no attribute {name!r}")
+        from shoal.cli import embedded
+
+        return getattr(embedded, name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

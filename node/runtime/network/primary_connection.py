@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 from collections.abc import Callable
@@ -37,6 +38,8 @@ class PrimaryConnection:
         self.nursery = nursery
         self._scopes: dict[int, trio.CancelScope] = {}
         self._sockets: dict[int, socket.socket] = {}
+        self.unreachable_ports: set[int] = set()
+        """The ports of the nodes behind a simulated partition."""
 
     # --- effects -----------------------------------------------------------------------------------
 
@@ -85,6 +88,8 @@ class PrimaryConnection:
             self._turn(link, lambda primary_link: primary_link.closed(reason))
 
     async def _connect(self, host: str, port: int) -> socket.socket:
+        if port in self.unreachable_ports:
+            raise OSError(errno.EHOSTUNREACH, "partitioned")
         config = self.server.config
         with trio.fail_after(config.repl_timeout):
             return await dial(

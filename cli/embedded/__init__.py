@@ -1,0 +1,19 @@
+"""The public API: servers and clusters that run as child processes of a Python program.
+
+- server.py, cluster.py: `shoal.Server` and `shoal.Cluster`. Start here. group.py has what they share.
+- node.py: `shoal.Node`, the public view of a process.
+- process.py: one process and its control channel. `shoal.node.runtime.embedded` is the other end.
+- directives.py, ports.py: a node's configuration and ports.
+- health.py, administration.py: when a cluster is ok; forming and resharding it.
+- report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.
+
+Only administration.py imports trio at the top, and no module imports redis-py there. A single server needs
+neither in order to start.
+"""
+
+from shoal.cli.embedded.cluster import Cluster
+from shoal.cli.embedded.errors import Error
+from shoal.cli.embedded.node import Node
+from shoal.cli.embedded.server import Server
+
+__all__ = ["Cluster", "Error", "Node", "Server"]

@@ -1,0 +1,250 @@
+"""`shoal.Cluster`: a cluster with faults on request."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from itertools import product
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from shoal.cli.embedded.directives import Config
+from shoal.cli.embedded.errors import Error, require_redis_py
+from shoal.cli.embedded.group import NodeGroup
+from shoal.cli.embedded.health import find_problem, own_entry, read_view
+from shoal.cli.embedded.node import Node
+from shoal.cli.embedded.ports import HOST, reserve_port
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.network.addresses import Address
+from shoal.cli.topology.views import NodeEntry
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+
+if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
+_TIMEOUT = 60.0
+_MAX_NODES = 1000
+_DEFAULTS: Config = {
+    "save": "",
+    "cluster-enabled": True,
+    "cluster-node-timeout": 2000,
+    # A node changes its shard only if the test asks for it.
+    "cluster-allow-replica-migration": False,
+}
+
+
+class Cluster(NodeGroup):
+    """A cluster of child processes on free ports. They never outlive the program that started them.
+
+    Use it in a `with` or `async with` statement, or call `start` and `stop`. A fault applies when its method
+    returns. Call `wait_ok` to wait for the cluster's reaction.
+
+    Args:
+        primaries: The number of shards. An automatic failover needs at least three.
+        replicas: The number of replicas of each primary.
+        password: The password that clients need.
+        config: Directives for every node, such as `{"cluster-node-timeout": 500}`.
+    """
+
+    def __init__(
+        self,
+        *,
+        primaries: int = 3,
+        replicas: int = 1,
+        password: str | None = None,
+        config: Config | None = None,
+    ) -> None:
+        if primaries < 1 or replicas < 0 or primaries * (replicas + 1) > _MAX_NODES:
+            raise ValueError(f"a cluster cannot have {primaries} primaries with {replicas} replicas each")
+        super().__init__(password, config)
+        self._primary_count = primaries
+        self._replica_count = replicas
+
+    def client(self, **options: Any) -> redis.RedisCluster:
+        """Return a new redis-py cluster client. The options are those of `redis.RedisCluster`."""
+        require_redis_py()
+        import redis
+
+        return redis.RedisCluster(**self._with_address(options))
+
+    def async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
+        """Like `client`, for asyncio."""
+        require_redis_py()
+        import redis.asyncio
+
+        return redis.asyncio.RedisCluster(**self._with_address(options))
+
+    # --- roles -------------------------------------------------------------------------------------
+
+    @property
+    def primaries(self) -> tuple[Node, ...]:
+        """The nodes that are primaries now, except those that are killed or paused."""
+        return tuple(node for node, entry in self._own_entries().items() if entry.is_primary)
+
+    @property
+    def replicas(self) -> tuple[Node, ...]:
+        """The nodes that are replicas now, except those that are killed or paused."""
+        return tuple(node for node, entry in self._own_entries().items() if not entry.is_primary)
+
+    def primary_of(self, key: str | bytes) -> Node:
+        """Return the primary that owns a key's slot. One that is down owns it until a replica takes over."""
+        slot = _slot_of(key)
+        nodes = {node.id: node for node in self.nodes}
+        entries = (
+            entry for process in self._processes if process.is_responsive for entry in read_view(process)
+        )
+        claims = [entry for entry in entries if entry.slot_bits >> slot & 1 and entry.id in nodes]
+        if not claims:
+            raise Error(f"no running node knows the owner of slot {slot}")
+        return nodes[max(claims, key=lambda entry: entry.config_epoch).id]
+
+    def replicas_of(self, primary: Node) -> tuple[Node, ...]:
+        """Return the replicas of a primary, except those that are killed or paused."""
+        primary_id = self._process_of(primary).id
+        return tuple(node for node, entry in self._own_entries().items() if entry.primary_id == primary_id)
+
+    # --- faults ------------------------------------------------------------------------------------
+
+    def kill(self, node: Node) -> None:
+        """Crash a node. It refuses connections until `restart`."""
+        self._disturb(node).crash()
+
+    def restart(self, node: Node) -> None:
+        """Start a node again with its address, its id and its files. A running node is killed first."""
+        self._disturb(node).restart()
+
+    def pause(self, node: Node) -> None:
+        """Make a node hang until `resume`. Connections stay open, but get no replies."""
+        self._disturb(node).set_paused(True)
+
+    def resume(self, node: Node) -> None:
+        """End a node's pause."""
+        self._process_of(node).set_paused(False)
+
+    def partition(self, a: Node | Iterable[Node], b: Node | Iterable[Node] | None = None, /) -> None:
+        """Cut the cluster bus and replication between two sides until `heal`. Clients still reach both.
+
+        Each side is one node or several. By default, `b` is all other nodes. Partitions add up.
+        """
+        left = self._side(a)
+        right = set(self._processes) - left if b is None else self._side(b)
+        if not left or not right or left & right:
+            raise ValueError("a partition needs two sides, and no node can be on both")
+        self._needs_rebuild = True
+        for one, other in product(left, right):
+            one.unreachable.add(other)
+            other.unreachable.add(one)
+        for process in left | right:
+            process.apply()
+
+    def heal(self) -> None:
+        """End all partitions."""
+        for process in self._processes:
+            process.unreachable.clear()
+            process.apply()
+
+    def failover(self, node: Node, *, timeout: float = _TIMEOUT) -> Node:
+        """Promote a replica without losing a write, wait until the cluster is ok, and return the replica.
+
+        `node` is the replica, or its primary.
+        """
+        if own_entry(read_view(self._process_of(node))).is_primary:
+            replicas = self.replicas_of(node)
+            if not replicas:
+                raise Error(f"{node} has no running replica")
+            node = replicas[0]
+        replica = self._disturb(node)
+        replica.call("CLUSTER", "FAILOVER")
+
+        def problem() -> str:
+            is_promoted = own_entry(read_view(replica)).is_primary
+            return find_problem(self._processes) if is_promoted else f"{replica} is still a replica"
+
+        _wait(problem, timeout)
+        return node
+
+    def reshard(self, *, to: Node, slots: Iterable[int] = (), keys: Iterable[str | bytes] = ()) -> None:
+        """Move these slots, and the slots of these keys, to a primary. Waits until the cluster is ok."""
+        from shoal.cli.embedded.administration import move_slots
+
+        if isinstance(keys, str | bytes) or isinstance(slots, int):
+            raise TypeError('slots and keys are collections, such as range(100) or ["key"]')
+        wanted = sorted({*slots, *map(_slot_of, keys)})
+        if not wanted or wanted[0] < 0 or wanted[-1] >= SLOT_COUNT:
+            raise ValueError(f"give keys, or slots from 0 to {SLOT_COUNT - 1}")
+        if any(process.is_paused or process.unreachable for process in self._processes):
+            raise Error("cannot reshard during a pause or a partition")
+        target = self._disturb(to)
+        self.wait_ok()
+        move_slots(target, wanted)
+        self.wait_ok()
+
+    def wait_ok(self, timeout: float = _TIMEOUT) -> None:
+        """Wait until running primaries serve all slots, the nodes agree, and their replicas are connected.
+
+        Nodes that are killed, paused or cut off from the majority do not count. After `timeout` seconds, this
+        raises `Error` with the reason.
+        """
+        processes = self._processes
+        _wait(lambda: find_problem(processes), timeout)
+
+    # --- internals ---------------------------------------------------------------------------------
+
+    def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
+        return {"host": self.host, "port": self.port, "password": self.password, **options}
+
+    def _own_entries(self) -> dict[Node, NodeEntry]:
+        responsive = (process for process in self._processes if process.is_responsive)
+        return {self._nodes[process]: own_entry(read_view(process)) for process in responsive}
+
+    def _process_of(self, node: Node) -> NodeProcess:
+        if node not in self.nodes:
+            raise ValueError(f"{node!r} is not a node of this cluster")
+        return self._processes[self.nodes.index(node)]
+
+    def _side(self, nodes: Node | Iterable[Node]) -> set[NodeProcess]:
+        return set(map(self._process_of, [nodes] if isinstance(nodes, Node) else nodes))
+
+    def _disturb(self, node: Node) -> NodeProcess:
+        """Return the node's process, and record that roles or slots may change."""
+        process = self._process_of(node)
+        self._needs_rebuild = True
+        return process
+
+    def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
+        processes = []
+        for _ in range(self._primary_count * (self._replica_count + 1)):
+            port, bus_port = reserve_port(cleanup), reserve_port(cleanup)
+            defaults = {**_DEFAULTS, "cluster-port": bus_port}
+            processes.append(self._new_process(root / str(port), Address(HOST, port), defaults))
+        return processes
+
+    def _launch(self) -> None:
+        NodeProcess.launch_all(self._processes)
+        from shoal.cli.embedded.administration import form  # trio loads while the nodes start
+
+        for process in self._processes:
+            process.wait_ready()
+            process.id = process.call("CLUSTER", "MYID").text
+        form(self._processes, self._replica_count)
+        self.wait_ok()
+
+    def _flush(self) -> None:
+        for process in self._processes[: self._primary_count]:
+            process.call("FLUSHALL")
+
+
+def _slot_of(key: str | bytes) -> int:
+    return key_slot(key.encode() if isinstance(key, str) else key)
+
+
+def _wait(problem: Callable[[], str], timeout: float) -> None:
+    """Poll until there is no problem. The pause grows, so that a long wait uses little CPU time."""
+    started = time.monotonic()
+    while reason := problem():
+        elapsed = time.monotonic() - started
+        if not elapsed < timeout:
+            raise Error(f"the cluster is not ok after {timeout:g} seconds: {reason}")
+        time.sleep(min(0.01 + elapsed / 20, 0.1))

@@ -1,0 +1,199 @@
+"""What `shoal.Server` and `shoal.Cluster` share: the life cycle, the address and the clock."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shutil
+import tempfile
+from abc import ABC, abstractmethod
+from contextlib import ExitStack, suppress
+from datetime import timedelta
+from pathlib import Path
+from typing import Self
+
+from shoal.cli.embedded.directives import Config, check_names, render
+from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.embedded.node import Node
+from shoal.cli.embedded.ports import HOST
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.report import describe_nodes
+from shoal.cli.embedded.threads import run_to_completion
+from shoal.cli.local.state import LOG_FILE
+from shoal.cli.network.addresses import Address
+
+_MAX_AHEAD_SECONDS = 1000 * 365 * 86400
+_DEFAULTS: Config = {"bind": HOST, "repl-diskless-sync-delay": 0}
+
+
+class NodeGroup(ABC):
+    """Nodes that start and stop together."""
+
+    def __init__(self, password: str | None, config: Config | None) -> None:
+        check_names(config or {})
+        self._password = password or None
+        self._directives = render(config or {})
+        self._nodes: dict[NodeProcess, Node] = {}
+        self._cleanup = ExitStack()
+        self._owner_pid = 0
+        self._needs_rebuild = False
+
+    def __repr__(self) -> str:
+        return f"<shoal.{type(self).__name__} {', '.join(map(str, self._nodes)) or 'not running'}>"
+
+    @property
+    def nodes(self) -> tuple[Node, ...]:
+        """All nodes, including those that are down, always in the same order."""
+        return tuple(self._nodes[process] for process in self._processes)
+
+    @property
+    def host(self) -> str:
+        """The loopback address."""
+        return self._seed.host
+
+    @property
+    def port(self) -> int:
+        """The TCP port. In a cluster, it is that of the first node that is up."""
+        return self._seed.port
+
+    @property
+    def url(self) -> str:
+        """The address as a URL, with the password if there is one."""
+        return self._seed.url
+
+    @property
+    def password(self) -> str | None:
+        """The password of the default user."""
+        return self._password
+
+    def start(self) -> Self:
+        """Start, and return when clients can connect. Raises `Error` with the end of the log on failure."""
+        if self._nodes:
+            raise Error(f"{self} is already running")
+        with public_errors(), ExitStack() as cleanup:
+            root = Path(tempfile.mkdtemp(prefix="shoal-"))
+            cleanup.callback(shutil.rmtree, root, ignore_errors=True)
+            self._nodes = {process: Node(process) for process in self._create(root, cleanup)}
+            cleanup.callback(self._nodes.clear)
+            for process in self._nodes:
+                cleanup.callback(process.kill)
+            self._launch()
+            self._cleanup = cleanup.pop_all()
+        self._owner_pid, self._needs_rebuild = os.getpid(), False
+        atexit.register(self.stop)
+        return self
+
+    def stop(self) -> None:
+        """Stop all nodes and delete the temporary files. Does nothing if already stopped, or after a fork."""
+        if self._nodes and self._owner_pid == os.getpid():
+            atexit.unregister(self.stop)
+            with self._cleanup:
+                self._save()
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *exception: object) -> None:
+        self.stop()
+
+    async def __aenter__(self) -> Self:
+        try:
+            await run_to_completion(self.start)
+        except Error:
+            raise
+        except BaseException:  # cancelled, but the nodes have started
+            self.stop()
+            raise
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await run_to_completion(self.stop)
+
+    def advance(self, seconds: float | timedelta) -> None:
+        """Move the nodes' clock forward, and delete the keys that expire.
+
+        This affects expiry, TIME and streams. Timeouts, such as that of BLPOP, still take real time.
+        """
+        step = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
+        ahead_ms = self._processes[0].ahead_ms
+        if not 0 <= step <= _MAX_AHEAD_SECONDS - ahead_ms / 1000:
+            raise ValueError(f"cannot advance by {seconds!r}: the clock moves forward, by at most 1000 years")
+        self._set_clock(ahead_ms + round(step * 1000))
+
+    def reset(self) -> None:
+        """Delete all keys, set the clock back and undo all faults. The addresses stay the same.
+
+        After a fault, this replaces the processes, which takes as long as a start.
+        """
+        if not self._has_faults:
+            with suppress(Error):  # clients can break a node too, for example with REPLICAOF
+                self._flush()
+                self._set_clock(0)
+                return
+        self._needs_rebuild = True
+        for process in self._processes:
+            process.kill()
+            process.ahead_ms = 0
+            process.unreachable.clear()
+            shutil.rmtree(process.home, ignore_errors=True)
+        self._launch()
+        self._flush()
+        self._needs_rebuild = False
+
+    def report(self) -> str:
+        """Describe each node for a human: its state, its slow commands and the end of its log."""
+        return describe_nodes(self._processes)
+
+    @property
+    def _processes(self) -> list[NodeProcess]:
+        if not self._nodes:
+            raise Error(f"this {type(self).__name__} is not running; call start() or use a with statement")
+        return list(self._nodes)
+
+    @property
+    def _seed(self) -> Node:
+        """The first of the nodes that faults affect least."""
+        best = min(self._processes, key=lambda process: (not process.is_responsive, len(process.unreachable)))
+        return self._nodes[best]
+
+    @property
+    def _has_faults(self) -> bool:
+        return self._needs_rebuild or not all(process.is_responsive for process in self._processes)
+
+    def _set_clock(self, ahead_ms: int) -> None:
+        for process in self._processes:
+            if process.ahead_ms != ahead_ms:
+                process.ahead_ms = ahead_ms
+                process.apply()
+
+    def _new_process(self, home: Path, address: Address | str, defaults: Config) -> NodeProcess:
+        place: Config = (
+            {"port": 0, "unixsocket": address} if isinstance(address, str) else {"port": address.port}
+        )
+        login = dict.fromkeys(("requirepass", "masterauth"), self._password) if self._password else {}
+        own = render({**_DEFAULTS, **defaults, **place, **login, "logfile": home / LOG_FILE})
+        return NodeProcess(home, address, self._password, own | self._directives)
+
+    @abstractmethod
+    def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
+        """Choose the address and the directives of each node."""
+
+    @abstractmethod
+    def _launch(self) -> None:
+        """Start all processes and wait until they serve."""
+
+    @abstractmethod
+    def _flush(self) -> None:
+        """Delete all keys."""
+
+    def _save(self) -> None:  # noqa: B027
+        """Save the data that must outlast the nodes."""
+
+
+def is_disturbed(group: NodeGroup) -> bool:
+    """Whether the group has had a fault, or its clock is ahead."""
+    return group._has_faults or group._processes[0].ahead_ms != 0
+
+
+def is_started(group: NodeGroup) -> bool:
+    return bool(group._nodes)

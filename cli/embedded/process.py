@@ -1,0 +1,204 @@
+"""The process of one embedded node, with its control channel and one client connection."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from threading import RLock
+from weakref import WeakSet
+
+from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.errors import ConnectionLostError
+from shoal.cli.local.processes import Child, Launch, own_server, spawn
+from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.blocking import BlockingClient, Frame
+from shoal.cli.topology.info_fields import parse_info
+
+REPLY_TIMEOUT = 30.0
+_END_OF_TURN_TIMEOUT = 2.0
+
+_channels: WeakSet[socket.socket] = WeakSet()
+
+
+def _close_channels() -> None:
+    for channel in _channels:
+        channel.close()
+
+
+# A node exits when its channel closes, so a forked child must not keep the channel open.
+os.register_at_fork(after_in_child=_close_channels)
+
+
+class NodeProcess:
+    """One node, across restarts. To simulate a condition, set its attribute and call `apply`."""
+
+    def __init__(
+        self, home: Path, address: Address | str, password: str | None, directives: Mapping[str, str]
+    ) -> None:
+        self.home = home
+        self.address = address
+        self.password = password
+        self.id = ""
+        self.ahead_ms = 0
+        self.is_paused = False
+        self.unreachable: set[NodeProcess] = set()
+        self._directives = directives
+        self._child: Child | None = None
+        self._channel: socket.socket | None = None
+        self._unanswered = 0
+        self._client: BlockingClient | None = None
+        self._lock = RLock()
+
+    def __str__(self) -> str:
+        return str(self.address)
+
+    @property
+    def port(self) -> int:
+        return self.address.port if isinstance(self.address, Address) else 0
+
+    @property
+    def pid(self) -> int | None:
+        return self._child.pid if self._child is not None and self._child.poll() is None else None
+
+    @property
+    def is_running(self) -> bool:
+        return self.pid is not None
+
+    @property
+    def is_responsive(self) -> bool:
+        return self.is_running and not self.is_paused
+
+    def require_running(self) -> None:
+        if not self.is_running:
+            raise Error(f"{self} is not running")
+
+    # --- starting and stopping ---------------------------------------------------------------------
+
+    @staticmethod
+    def launch_all(processes: Sequence[NodeProcess]) -> None:
+        """Start the processes. Call `wait_ready` on each afterwards."""
+        with public_errors(), ExitStack() as node_ends:
+            launches = [process._prepare(node_ends) for process in processes]
+            children = spawn(own_server(), launches, {"SHOAL_EMBEDDED": "1"})
+        for process, child in zip(processes, children, strict=True):
+            process._child = child
+
+    def _prepare(self, node_ends: ExitStack) -> Launch:
+        settings = self.home / SETTINGS_FILE
+        if not settings.exists():  # a restart keeps what CONFIG REWRITE saved
+            self.home.mkdir(exist_ok=True)
+            settings.write_text("".join(f"{name} {value}\n" for name, value in self._directives.items()))
+        self._channel, node_end = socket.socketpair()
+        node_end.setblocking(True)  # despite socket.setdefaulttimeout
+        _channels.update((self._channel, node_ends.enter_context(node_end)))
+        self._unanswered = 0
+        self._send_conditions()
+        return Launch([str(settings)], self.home, node_end.fileno())
+
+    def wait_ready(self) -> None:
+        """Wait until the node serves. There is no timeout, because it may have a large dataset to load."""
+        try:
+            self._wait_applied(None)
+        except OSError:
+            self.kill()
+            raise Error("\n".join([f"{self} did not start:", *log_tail(self.home)])) from None
+
+    def restart(self) -> None:
+        self.crash()
+        self.launch_all([self])
+        self.wait_ready()
+
+    def crash(self) -> None:
+        """Kill the node between two turns, when it has sent all acknowledged writes to its replicas."""
+        if self.is_running:
+            with suppress(Error):
+                self.apply(_END_OF_TURN_TIMEOUT)
+        self.kill()
+
+    def kill(self) -> None:
+        if self._child is not None:
+            self._child.kill()
+            self._child.wait()
+        with self._lock:
+            for connection in (self._channel, self._client):
+                if connection is not None:
+                    connection.close()
+        self.is_paused = False
+
+    def shut_down(self, directory: Path) -> None:
+        """Let a running node save its data in `directory` and exit. Raises Error if it cannot."""
+        if self._child is None or not self.is_running:
+            return
+        self.set_paused(False)
+        self._child.terminate()
+        while True:
+            with suppress(subprocess.TimeoutExpired):
+                self._child.wait(REPLY_TIMEOUT)
+                return
+            if not is_saving(directory, REPLY_TIMEOUT):
+                raise Error("\n".join([f"{self} did not save its data:", *log_tail(self.home)]))
+
+    # --- the control channel -----------------------------------------------------------------------
+
+    def set_paused(self, is_paused: bool) -> None:
+        self.require_running()
+        self.is_paused = is_paused
+        self.apply()
+
+    def apply(self, timeout: float = REPLY_TIMEOUT) -> None:
+        """Wait until the node has applied the conditions. A node that is down gets them when it restarts."""
+        if not self.is_running:
+            return
+        try:
+            with self._lock:
+                self._send_conditions()
+                self._wait_applied(timeout)
+        except OSError as problem:
+            raise Error(f"{self} does not respond: {problem}") from problem
+
+    def _send_conditions(self) -> None:
+        assert self._channel is not None
+        unreachable = {other.id: other.port for other in self.unreachable}
+        conditions = {"ahead_ms": self.ahead_ms, "unreachable": unreachable, "paused": self.is_paused}
+        self._channel.sendall(json.dumps(conditions).encode() + b"\n")
+        self._unanswered += 1
+
+    def _wait_applied(self, timeout: float | None) -> None:
+        assert self._channel is not None
+        self._channel.settimeout(timeout)
+        while self._unanswered:
+            if not self._channel.recv(1):
+                raise ConnectionError("it has exited")
+            self._unanswered -= 1
+
+    # --- commands ----------------------------------------------------------------------------------
+
+    def call(self, *command: bytes | str | int) -> Frame:
+        """Run a command that is safe to repeat. Raises Error."""
+        self.require_running()
+        if self.is_paused:
+            raise Error(f"{self} is paused")
+        with self._lock, public_errors():
+            if self._client is not None and not self._client.is_closed:
+                with suppress(ConnectionLostError):  # for example after CLIENT KILL
+                    return self._client.call(*command)
+            self._client = self.connect(REPLY_TIMEOUT)
+            return self._client.call(*command)
+
+    def connect(self, timeout: float | None) -> BlockingClient:
+        """Open a new connection and log in. Raises CliError."""
+        client = BlockingClient(self.address, timeout=timeout)
+        if self.password:
+            client.send(("AUTH", self.password))
+            client.receive()  # if the password was changed, the next command reports it
+        return client
+
+    def info(self, *command: str) -> dict[str, str]:
+        """The fields of INFO or CLUSTER INFO."""
+        return parse_info(self.call(*command).text)

@@ -1,0 +1,119 @@
+"""`shoal.Server`: one standalone server."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from shoal.cli.embedded.directives import Config
+from shoal.cli.embedded.group import NodeGroup
+from shoal.cli.embedded.ports import HOST, reserve_port
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.network.addresses import MAX_PORT, Address
+
+if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
+
+class Server(NodeGroup):
+    """A standalone server in a child process. It never outlives the program that started it.
+
+    Use it in a `with` or `async with` statement, or call `start` and `stop`.
+
+    Args:
+        port: The TCP port on the loopback address. 0 chooses a free one.
+        unix_socket: Listen on a Unix socket instead: at this path, or at a temporary one if True.
+        password: The password that clients need.
+        config: Directives, such as `{"maxmemory": "10mb", "appendonly": True}`.
+        directory: Load the data from here, and save it on `stop`. By default, nothing is kept.
+    """
+
+    def __init__(
+        self,
+        *,
+        port: int = 0,
+        unix_socket: bool | str | os.PathLike[str] = False,
+        password: str | None = None,
+        config: Config | None = None,
+        directory: str | os.PathLike[str] | None = None,
+    ) -> None:
+        if not 0 <= port <= MAX_PORT:
+            raise ValueError(f"port must be from 0 to {MAX_PORT}, not {port}")
+        if port and unix_socket:
+            raise ValueError("give either port or unix_socket")
+        super().__init__(password, config)
+        self._port = port
+        self._unix_socket = unix_socket if isinstance(unix_socket, bool) else Path(unix_socket).absolute()
+        self._directory = None if directory is None else Path(directory).absolute()
+
+    @property
+    def unix_socket(self) -> str | None:
+        """The path of the Unix socket, or None on TCP."""
+        address = self._process.address
+        return address if isinstance(address, str) else None
+
+    def client(self, **options: Any) -> redis.Redis:
+        """Return a new redis-py client. The options are those of `redis.Redis`."""
+        return self._seed.client(**options)
+
+    def async_client(self, **options: Any) -> redis.asyncio.Redis:
+        """Like `client`, for asyncio."""
+        return self._seed.async_client(**options)
+
+    def kill(self) -> None:
+        """Crash the server. It refuses connections until `restart`."""
+        self._process.crash()
+
+    def restart(self) -> None:
+        """Start the server again at the same address, with the data that it has on disk.
+
+        A running server is killed first.
+        """
+        self._process.restart()
+
+    def pause(self) -> None:
+        """Make the server hang until `resume`. Connections stay open, but get no replies."""
+        self._process.set_paused(True)
+
+    def resume(self) -> None:
+        """End a pause."""
+        self._process.set_paused(False)
+
+    @property
+    def _process(self) -> NodeProcess:
+        return self._processes[0]
+
+    def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
+        address: Address | str
+        if self._unix_socket:
+            path = root / "socket" if self._unix_socket is True else self._unix_socket
+            cleanup.callback(_remove_socket, path)
+            address = str(path)
+        else:
+            address = Address(HOST, self._port or reserve_port(cleanup))
+        if self._directory is None:
+            return [self._new_process(root / "node", address, {"save": ""})]
+        self._directory.mkdir(parents=True, exist_ok=True)
+        return [self._new_process(root / "node", address, {"dir": self._directory})]
+
+    def _launch(self) -> None:
+        self._process.restart()
+
+    def _flush(self) -> None:
+        self._process.call("FLUSHALL")
+
+    def _save(self) -> None:
+        if self._directory is not None:
+            self._process.shut_down(self._directory)
+
+
+def _remove_socket(path: Path) -> None:
+    """Remove the file that a killed server leaves behind, unless another server listens there."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        if path.is_socket() and probe.connect_ex(str(path)) == errno.ECONNREFUSED:
+            path.unlink()

@@ -1,0 +1,152 @@
+"""A blocking client for one server, in RESP2 or RESP3. It does not import trio, so it starts quickly.
+
+Unlike client.py, it keeps the type of every reply and accepts replies of any size, because a user may ask
+for anything. Memory still grows only with the bytes that arrive.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from shoal.cli.errors import ConnectionLostError, ReplyError
+from shoal.cli.network.addresses import Address
+
+_MAX_LINE = 1 << 20
+_MAX_DEPTH = 128
+_READ_BYTES = 1 << 20
+_CONNECT_TIMEOUT = 5.0
+
+Command = Sequence[bytes | str | int]
+
+
+@dataclass(frozen=True, slots=True)
+class Frame:
+    """A reply. `kind` is its RESP type character; every null is `_`. A map alternates keys and values."""
+
+    kind: str
+    data: bytes = b""
+    items: tuple[Frame, ...] = ()
+
+    @property
+    def text(self) -> str:
+        return self.data.decode("utf-8", "backslashreplace")
+
+    @property
+    def is_error(self) -> bool:
+        return self.kind in "-!"
+
+    @property
+    def is_aggregate(self) -> bool:
+        return self.kind in "*~%>"
+
+    def checked(self) -> Frame:
+        """Return this reply, or raise ReplyError if it is an error."""
+        if self.is_error:
+            raise ReplyError(self.text)
+        return self
+
+
+class BlockingClient:
+    """A connection to an address or to the path of a Unix socket. Any failure closes it."""
+
+    def __init__(self, address: Address | str, *, timeout: float | None = None) -> None:
+        self.address = address
+        try:
+            self._socket = _open(address, timeout or _CONNECT_TIMEOUT)
+        except (OSError, UnicodeError) as problem:
+            reason = getattr(problem, "strerror", None) or problem
+            raise ConnectionLostError(
+                f"cannot connect to {address} ({reason}); is the server running?"
+            ) from problem
+        self._socket.settimeout(timeout)
+        self._input = self._socket.makefile("rb")
+
+    @property
+    def is_closed(self) -> bool:
+        return self._input.closed
+
+    def call(self, *command: bytes | str | int) -> Frame:
+        """Run one command. Raises ReplyError or ConnectionLostError."""
+        self.send(command)
+        return self.receive().checked()
+
+    def send(self, *commands: Command) -> None:
+        self.send_bytes(b"".join(map(encode_command, commands)))
+
+    def send_bytes(self, data: bytes) -> None:
+        with self._closing_on_failure():
+            self._socket.sendall(data)
+
+    def receive(self) -> Frame:
+        """Wait for the next reply, which may be an error."""
+        with self._closing_on_failure():
+            return self._read_frame(0)
+
+    def close(self) -> None:
+        self._input.close()
+        self._socket.close()
+
+    @contextmanager
+    def _closing_on_failure(self) -> Iterator[None]:
+        """Close even on an interrupt, or the late reply would be taken for that of the next command."""
+        try:
+            yield
+        except BaseException as problem:
+            self.close()
+            if isinstance(problem, OSError | ValueError):
+                raise ConnectionLostError(f"lost the connection to {self.address}: {problem}") from problem
+            raise
+
+    def _read_frame(self, depth: int) -> Frame:
+        line = self._input.readline(_MAX_LINE)
+        if not line:
+            raise ConnectionError("the server closed it")
+        kind, rest = chr(line[0]), line[1:-2]
+        if kind not in "+-:,(#_$=!*~>%|" or not line.endswith(b"\r\n") or depth > _MAX_DEPTH:
+            raise ValueError(f"{line[:16]!r} is not a valid reply")
+        if kind in "+-:,(#_":
+            return Frame(kind, rest)
+        length = int(rest)
+        if length < 0:
+            return Frame("_")
+        if kind in "$=!":
+            data = self._read_string(length)
+            return Frame(kind, data[len("txt:") :] if kind == "=" else data)
+        items = tuple(self._read_frame(depth + 1) for _ in range(2 * length if kind in "%|" else length))
+        is_attribute = kind == "|"  # it annotates the reply that follows
+        return self._read_frame(depth + 1) if is_attribute else Frame(kind, items=items)
+
+    def _read_string(self, length: int) -> bytes:
+        parts = []
+        while length and (part := self._input.read(min(length, _READ_BYTES))):
+            parts.append(part)
+            length -= len(part)
+        if self._input.read(2) != b"\r\n":
+            raise ValueError("a string does not end where it should")
+        return b"".join(parts)
+
+
+def encode_command(command: Command) -> bytes:
+    """A command as a RESP array of bulk strings."""
+    parts = [b"*%d\r\n" % len(command)]
+    for argument in command:
+        data = argument if isinstance(argument, bytes) else str(argument).encode("utf-8", "surrogateescape")
+        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
+    return b"".join(parts)
+
+
+def _open(address: Address | str, timeout: float) -> socket.socket:
+    if isinstance(address, Address):
+        sock = socket.create_connection((address.host, address.port), timeout)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return sock
+    sock = socket.socket(socket.AF_UNIX)
+    try:
+        sock.connect(address)
+    except OSError:
+        sock.close()
+        raise
+    return sock

@@ -1,0 +1,11 @@
+"""The pytest plugin, described in docs/tests-and-ci.md.
+
+- plugin.py: the options and the fixtures. Start here.
+- servers.py: the servers of a session, their reset between tests, and the report of a failed test.
+- marker.py: `pytest.mark.shoal`.
+- async_clients.py, trio_bridge.py: redis-py's asyncio client under any event loop.
+- drop_in.py: the fixture names of pytest-redis and pytest-databases.
+
+pytest loads plugin.py in every project that has Shoal installed, so that module imports the others only when
+a test needs them.
+"""

@@ -1,0 +1,144 @@
+"""The options, hooks and fixtures that pytest loads."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
+    from shoal.cli.embedded import Cluster, Server
+    from shoal.cli.pytest_plugin.marker import Marker
+    from shoal.cli.pytest_plugin.servers import Servers
+
+_SERVERS = "shoal-servers"
+_MARKER_FIXTURE = "_shoal_marker"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("shoal")
+    group.addoption(
+        "--shoal-as-redis",
+        action="store_true",
+        help="serve the Redis fixtures of pytest-redis and pytest-databases with Shoal",
+    )
+    group.addoption(
+        "--shoal-env",
+        action="append",
+        metavar="NAME",
+        help="start shoal_server before conftest.py loads, and put its URL in this environment variable",
+    )
+    group.addoption(
+        "--shoal-port",
+        type=int,
+        metavar="PORT",
+        help="start shoal_server on this port before conftest.py loads",
+    )
+    parser.addini("shoal_config", "directives for every Shoal node, one per line", type="linelist")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Start the server early, because settings modules often read its address when they are imported."""
+    options = early_config.known_args_namespace
+    if (options.shoal_env or options.shoal_port) and not (options.help or options.version):
+        if options.shoal_port and getattr(options, "numprocesses", None):
+            raise pytest.UsageError("xdist workers cannot share --shoal-port; use --shoal-env=NAME instead")
+        _servers(early_config).start_service(options.shoal_port or 0, options.shoal_env or ())
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers",
+        "shoal(primaries=3, replicas=1, password=None, config={}): configure shoal_server and shoal_cluster",
+    )
+    if config.getoption("shoal_as_redis"):
+        # Of two plugins with the same fixture, the one that was registered last wins.
+        config.pluginmanager.import_plugin("shoal.cli.pytest_plugin.drop_in")
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Pass the marker as a parameter. pytest then rebuilds the session's fixtures whenever it changes."""
+    if _MARKER_FIXTURE in metafunc.fixturenames and metafunc.definition.get_closest_marker("shoal"):
+        from shoal.cli.pytest_plugin.marker import read_marker
+
+        ids = [getattr(pytest, "HIDDEN_PARAM", "shoal")]  # new in pytest 8.4
+        metafunc.parametrize(_MARKER_FIXTURE, [read_marker(metafunc.definition)], indirect=True, ids=ids)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Refuse a marker that `pytest_generate_tests` could not see."""
+    if item.get_closest_marker("shoal") and _MARKER_FIXTURE in getattr(item, "fixturenames", ()):
+        from shoal.cli.pytest_plugin.marker import read_marker
+
+        call = getattr(item, "callspec", None)
+        if call is None or call.params.get(_MARKER_FIXTURE) != read_marker(item):
+            pytest.fail("pytest.mark.shoal works on a function, a plain class or a module", pytrace=False)
+
+
+def _servers(config: pytest.Config) -> Servers:
+    from shoal.cli.pytest_plugin.servers import Servers
+
+    servers = config.pluginmanager.get_plugin(_SERVERS)
+    if not isinstance(servers, Servers):
+        servers = Servers(config)
+        config.pluginmanager.register(servers, _SERVERS)
+    return servers
+
+
+@pytest.fixture(scope="session")
+def _shoal_marker(request: pytest.FixtureRequest) -> Marker:
+    from shoal.cli.pytest_plugin.marker import Marker
+
+    return getattr(request, "param", Marker())
+
+
+@pytest.fixture(scope="session")
+def shoal_server(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterator[Server]:
+    """A running `shoal.Server`. Faults and an advanced clock are undone before the next test."""
+    with _servers(pytestconfig).standalone.use(_shoal_marker.for_server()) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def shoal_cluster(pytestconfig: pytest.Config, _shoal_marker: Marker) -> Iterator[Cluster]:
+    """A running `shoal.Cluster`. Faults and an advanced clock are undone before the next test."""
+    with _servers(pytestconfig).clusters.use(_shoal_marker) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def _shoal_empty_server(pytestconfig: pytest.Config, shoal_server: Server) -> Server:
+    _servers(pytestconfig).standalone.clear_once(shoal_server)
+    return shoal_server
+
+
+@pytest.fixture
+def shoal_redis(_shoal_empty_server: Server) -> Iterator[redis.Redis]:
+    """A redis-py client of `shoal_server`, which has no keys when the test starts."""
+    with _shoal_empty_server.client() as client:
+        yield client
+
+
+@pytest.fixture
+def shoal_redis_async(
+    request: pytest.FixtureRequest, _shoal_empty_server: Server
+) -> Iterator[redis.asyncio.Redis]:
+    """Like `shoal_redis`, for a test under asyncio, anyio or trio."""
+    from shoal.cli.pytest_plugin.async_clients import for_test
+
+    with for_test(request, _shoal_empty_server.async_client()) as client:
+        yield client
+
+
+@pytest.fixture
+def shoal_redis_cluster(pytestconfig: pytest.Config, shoal_cluster: Cluster) -> Iterator[redis.RedisCluster]:
+    """A redis-py client of `shoal_cluster`, which has no keys when the test starts."""
+    _servers(pytestconfig).clusters.clear_once(shoal_cluster)
+    with shoal_cluster.client() as client:
+        yield client

@@ -1,0 +1,135 @@
+"""The servers of one pytest process. Under xdist, each worker has its own."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Generic, TypeVar
+
+import pytest
+
+from shoal.cli.embedded import Cluster, Error, Server
+from shoal.cli.embedded.directives import Config
+from shoal.cli.embedded.group import NodeGroup, is_disturbed, is_started
+from shoal.cli.pytest_plugin.marker import Marker, read_marker
+from shoal.node.resp.inline import UnbalancedQuotes, split_words
+
+Group = TypeVar("Group", bound=NodeGroup)
+
+
+class Pool(Generic[Group]):
+    """The running servers, or clusters, by marker. Only the one for unmarked tests lasts the session."""
+
+    def __init__(self, create: Callable[[Marker], Group]) -> None:
+        self._create = create
+        self._running: dict[Marker, Group] = {}
+        self._current: Group | None = None
+        """The one that matches the marker of the current test."""
+        self._is_cleared = False
+
+    def get(self, marker: Marker) -> Group:
+        if marker not in self._running:
+            self._running[marker] = self._current = self._create(marker).start()
+            self._is_cleared = True
+        return self._running[marker]
+
+    @contextmanager
+    def use(self, marker: Marker) -> Iterator[Group]:
+        yield self.get(marker)
+        if marker != Marker():
+            self._running.pop(marker).stop()
+
+    def begin_test(self, marker: Marker, *, must_be_empty: bool) -> None:
+        """Reset before any fixture of the test runs, because a fixture may store data."""
+        self._is_cleared = False
+        group = self._current = self._running.get(marker)
+        if group is None:
+            return
+        if not is_started(group):
+            group.start()
+        if must_be_empty or is_disturbed(group):
+            self.clear_once(group)
+
+    def clear_once(self, group: Group) -> None:
+        """Reset, unless this test has already done so."""
+        if not self._is_cleared:
+            group.reset()
+            self._is_cleared = True
+
+    def report(self) -> str:
+        group = self._current
+        return group.report() if group is not None and is_started(group) else ""
+
+    def stop(self) -> None:
+        for group in self._running.values():
+            group.stop()
+
+
+class Servers:
+    """A plugin of its own, registered on first use, so that its hooks cost other projects nothing."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._directives = _parse_directives(config.getini("shoal_config"))
+        self._port = 0
+        self._is_service = False
+        self._environment = pytest.MonkeyPatch()
+        self.standalone = Pool(self._new_server)
+        self.clusters = Pool(self._new_cluster)
+        for cleanup in (self.standalone.stop, self.clusters.stop, self._environment.undo):
+            config.add_cleanup(cleanup)
+
+    def start_service(self, port: int, variables: Iterable[str]) -> None:
+        """Start the server now, for tests that find it without a fixture."""
+        self._port, self._is_service = port, True
+        try:
+            url = self.standalone.get(Marker()).url
+            for name in variables:
+                self._environment.setenv(name, url)
+        except (Error, OSError, ValueError) as problem:
+            raise pytest.UsageError(f"cannot start Shoal: {problem}") from problem
+
+    def pytest_runtest_setup(self, item: pytest.Item) -> None:
+        marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
+        self.standalone.begin_test(marker.for_server(), must_be_empty="_shoal_empty_server" in fixtures)
+        self.clusters.begin_test(marker, must_be_empty="shoal_redis_cluster" in fixtures)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        if report.failed:
+            fixtures = getattr(item, "fixturenames", ())
+            if ("shoal_server" in fixtures or self._is_service) and (text := self.standalone.report()):
+                report.sections.append(("Shoal server", text))
+            if "shoal_cluster" in fixtures and (text := self.clusters.report()):
+                report.sections.append(("Shoal cluster", text))
+        return report
+
+    def _new_server(self, marker: Marker) -> Server:
+        port = self._port if marker == Marker() else 0
+        return Server(port=port, password=marker.password, config={**self._directives, **marker.config})
+
+    def _new_cluster(self, marker: Marker) -> Cluster:
+        return Cluster(
+            primaries=marker.primaries,
+            replicas=marker.replicas,
+            password=marker.password,
+            config={**self._directives, **marker.config},
+        )
+
+
+def _parse_directives(lines: Iterable[str]) -> Config:
+    directives: dict[str, list[str]] = {}
+    for line in filter(str.strip, lines):
+        try:
+            name, *values = map(os.fsdecode, split_words(os.fsencode(line)))
+        except UnbalancedQuotes:
+            raise pytest.UsageError(f"shoal_config has unbalanced quotes: {line}") from None
+        if name in directives:
+            raise pytest.UsageError(
+                f"shoal_config sets {name} twice; put such lines in a file and include it"
+            )
+        directives[name] = values
+    return directives

@@ -1,0 +1,95 @@
+"""The control channel of an embedded node: one that `shoal.Server` or `shoal.Cluster` started.
+
+The node's standard input is a socket to the process that owns it. Only the owner can use it, and it does not
+depend on passwords, ACL rules or client limits. Each line from the owner is a JSON object with all the
+conditions that the node must simulate:
+
+    {"ahead_ms": 60000, "unreachable": {"<node id>": 7001}, "paused": false}
+
+The node replies with an empty line once they apply. Its first reply also means that it is ready.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+from collections.abc import Mapping
+from contextlib import suppress
+from threading import Thread
+
+import trio
+
+from shoal.node.runtime.cluster_driver import ClusterDriver
+from shoal.node.runtime.network.cluster_bus import let_links_read
+from shoal.node.runtime.network.primary_connection import PrimaryConnection
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.process import clock
+from shoal.node.server.server import Server
+
+_CHANNEL = 0
+
+
+def exit_with_owner() -> None:
+    """Exit as soon as the owner is gone. A thread watches, because the event loop may be busy or paused."""
+
+    def watch() -> None:
+        poller = select.poll()
+        poller.register(_CHANNEL, select.POLLHUP)
+        poller.poll()
+        os._exit(1)
+
+    Thread(target=watch, name="owner", daemon=True).start()
+
+
+class ControlChannel:
+    """Applies the conditions that the owner sends."""
+
+    def __init__(
+        self, server: Server, reactor: Reactor, cluster: ClusterDriver, primary: PrimaryConnection
+    ) -> None:
+        self._server = server
+        self._reactor = reactor
+        self._cluster = cluster
+        self._primary = primary
+        self._ahead_ms = 0
+
+    async def run(self) -> None:
+        """Serve the owner. A pause is a blocking read: after SIGSTOP, the node could not exit by itself."""
+        host = self._server.host
+        with open(_CHANNEL, "r+b", buffering=0, closefd=False) as channel, suppress(ConnectionError):  # noqa: ASYNC230
+            while True:
+                if not host.is_asleep:
+                    await trio.lowlevel.wait_readable(_CHANNEL)
+                    await let_links_read()  # what was sent before a fault must still arrive
+                if not (line := channel.readline()):
+                    return
+                conditions = json.loads(line)
+                host.is_asleep = conditions["paused"]
+                self._partition(conditions["unreachable"])
+                if not host.is_asleep:
+                    self._set_clock(conditions["ahead_ms"])
+                channel.write(b"\n")
+
+    def _partition(self, ports: Mapping[str, int]) -> None:
+        self._cluster.unreachable_ids = set(ports)
+        self._primary.unreachable_ports = set(ports.values())
+        link = self._server.replication.primary_link
+        if link is not None and link.port in ports.values():
+            link.drop("The primary is behind a simulated partition.")
+            self._reactor.finish_turn()
+
+    def _set_clock(self, ahead_ms: int) -> None:
+        """Move the clock and delete the expired keys, so that DBSIZE and notifications do not lag behind."""
+        if ahead_ms == self._ahead_ms:
+            return
+        self._ahead_ms = ahead_ms
+        clock.set_ahead(ahead_ms)
+        server = self._server
+        if server.loading or server.gates.is_script_suspended:
+            return
+        clock.update_clocks(server.keyspace)
+        server.active_expiry.run(server.keyspace.steady_ms)
+        while server.active_expiry.is_behind:
+            server.active_expiry.run(server.keyspace.steady_ms)
+        self._reactor.finish_turn()

@@ -1,0 +1,1 @@
+"""Tests of the public API and the pytest plugin, with real processes."""
