@@ -138,7 +138,7 @@ class CommandParser:
         try:
             incremental.feed(data, commands, only_one=only_one)
         except ProtocolError as error:
-            self.error = error
+            self.error = type(error)(*error.args)  # its traceback would form a cycle with this parser
         rest = b""
         if only_one and incremental.stopped_early and not incremental.restricted and self.error is None:
             rest = bytes(incremental.buffer)

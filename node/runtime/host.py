@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import os
 import platform
@@ -19,6 +18,7 @@ from shoal.node.runtime.network.without_epoll import HAS_EPOLL
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.runtime.process.memory import peak_resident_bytes, resident_bytes, system_memory_bytes
+from shoal.node.runtime.process.trimming import trim_heap
 from shoal.node.server.host import ProcessFacts
 
 
@@ -59,9 +59,7 @@ class RealHost:
     def release_memory(self) -> None:
         """Collect garbage and ask the C library to return its free pages."""
         gc.collect()
-        trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-        if trim is not None:
-            trim(0)
+        trim_heap()
 
     def sleep(self, seconds: float) -> None:
         """Block the event loop. The heartbeat stays silent meanwhile."""

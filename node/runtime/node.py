@@ -43,6 +43,7 @@ from shoal.node.runtime.process import systemd
 from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
+from shoal.node.runtime.process.trimming import Trimmer
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
@@ -268,6 +269,7 @@ class NodeRuntime:
 
     async def _run_cron(self) -> None:
         """Run periodic work ten times a second: expiry, timeouts and save points."""
+        trimmer = Trimmer()
         while True:
             with trio.move_on_after(CRON_SECONDS):
                 await self._cron_wanted.wait()
@@ -280,6 +282,7 @@ class NodeRuntime:
                 self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
+            trimmer.tick(len(self.server.sessions))
             self.migrations.tick()
             if self._deferred_saves and self.server.rdb.can_snapshot:
                 self._save(self._deferred_saves.popleft())

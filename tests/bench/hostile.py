@@ -28,6 +28,7 @@ from tests.processes.nodes import ask, wait_until
 
 MAX_SLOWDOWN = 5
 MAX_GROWTH_MB = 5
+MAX_RESIDENT_GROWTH_MB = 30
 RECOVERY_SECONDS = 30
 
 
@@ -78,6 +79,8 @@ def measure(port: int, pid: int, tls_port: int, options: Namespace) -> list[str]
         "latency": slowdown < MAX_SLOWDOWN,
         "descriptors": after["Descriptors"] <= before["Descriptors"],
         "memory": after["Used memory, MB"] < before["Used memory, MB"] + MAX_GROWTH_MB,
+        "resident memory": after["Resident memory, MB"]
+        < before["Resident memory, MB"] + MAX_RESIDENT_GROWTH_MB,
         "the rate of connections": rate >= 0.95 * plan.connections_per_second,
     }
     return [target for target, is_met in targets.items() if not is_met]

@@ -329,3 +329,16 @@ def test_clients_that_come_and_go_by_the_hundred_leave_nothing_behind(node):
     for thread in threads:
         thread.join()
     wait_until(lambda: node.info("clients")["connected_clients"] == "1", "all have left")
+
+
+def test_the_process_shrinks_after_a_crowd_has_left(tmp_path):
+    with running_node(tmp_path) as node:
+        before = resident_bytes(node)
+        with ExitStack() as stack:
+            for number in range(500):
+                client = stack.enter_context(socket.create_connection((HOST, node.port)))
+                client.sendall(b"*3\r\n$100000\r\n%b\r\n" % bytes(100_000))
+                if number % 20 == 19:
+                    node.ask("SET", number, bytes(100_000))  # stays between the clients' buffers in the heap
+            wait_until(lambda: resident_bytes(node) > before + 40 * MIB, "the input is buffered")
+        wait_until(lambda: resident_bytes(node) < before + 20 * MIB, "the memory is returned")

@@ -55,11 +55,16 @@ def test_what_a_command_discards_is_freed(create, discard):
     assert cyclic_garbage(lambda: run(client, discard)) == set()
 
 
-@pytest.mark.parametrize("commands", CLIENT_STATES)
+@pytest.mark.parametrize(
+    "commands", [*CLIENT_STATES, b"*x\r\n", b'"unbalanced\r\n', b"UNKNOWN\r\nAUTH a b\r\n"]
+)
 def test_a_client_that_disconnects_is_freed(commands):
     world = World()
     clients = [world.client()]
-    run(clients[0], commands)
+    if isinstance(commands, bytes):
+        clients[0].send(commands)
+    else:
+        run(clients[0], commands)
 
     def disconnect():
         world.server.disconnect(clients.pop().session)
