@@ -68,8 +68,8 @@ class SnapshotReport:
                 self.expires += 1
                 self.expired += event.expiry_ms < now_ms
         elif isinstance(event, ShortStrings):
-            self.keys += len(event.values)
-            self.types["string"] += len(event.values)
+            for entry in event.entries():
+                self.count(entry, now_ms)
         elif isinstance(event, Auxiliary):
             self.auxiliary[_text(event.name)] = _text(event.value)
         elif isinstance(event, FunctionLibrary):

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from itertools import islice
 
-from shoal.node.dataset.database import CONTENTS, Database
+from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.structures.aliases import attribute_alias
-from shoal.node.dataset.structures.lfu import LfuSettings, LfuTable
+from shoal.node.dataset.structures.lfu import LfuSettings
 
 
 class Keyspace(KeyspaceState):
@@ -22,8 +22,6 @@ class Keyspace(KeyspaceState):
         self.databases = [Database(self, index) for index in range(databases)]
         self.functions: tuple[bytes, ...] = ()
         """The sources of the function libraries, which are saved and replicated with the data."""
-        self.saves_access_info = False
-        """Whether snapshots include idle times or LFU counters. Only LRU and LFU policies need them."""
         self.saves_for_valkey = False
         """Whether files and DUMP use Valkey's format for hashes with field expiry instead of Redis's."""
         self.restores_as_commands = False
@@ -48,22 +46,14 @@ class Keyspace(KeyspaceState):
                 queue[index, key] = None
 
     def set_lfu(self, settings: LfuSettings | None) -> None:
-        """Convert all access tables to LFU counters, or with None to plain access times."""
-        if settings is self.lfu_settings:
-            return
+        """Start to count accesses for LFU, or stop with None."""
         self.lfu_settings = settings
-        for database in self.databases:
-            for group, last_access in enumerate(database.last_access):
-                if last_access is not None:
-                    times = last_access.times() if isinstance(last_access, LfuTable) else last_access
-                    converted = times if settings is None else LfuTable(settings, times.items())
-                    database.replace_access_table(group, converted)
 
     def empty_copy(self) -> Keyspace:
         """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
         copy = Keyspace(len(self.databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
-        copy.set_lfu(self.lfu_settings)
+        copy.lfu_settings, copy.discarded = self.lfu_settings, self.discarded
         return copy
 
     def close(self) -> None:
@@ -71,12 +61,13 @@ class Keyspace(KeyspaceState):
 
         It forms cycles with its databases and its clock, and the node's garbage collector skips old objects.
         """
+        self.flush(lazily=True)
         self.databases.clear()
         del self.unix_us
 
-    def flush(self) -> int:
-        """Drop every key of every database; returns how many."""
-        removed = sum(database.drop_all() for database in self.databases)
+    def flush(self, *, lazily: bool = False) -> int:
+        """Drop every key of every database; returns how many. See `Database.flush`."""
+        removed = sum(database.drop_all(lazily=lazily) for database in self.databases)
         if self.on_change is not None:
             self.on_change(None, by_command=True)
         return removed
@@ -86,30 +77,26 @@ class Keyspace(KeyspaceState):
         return any(
             mine.peek(key) is not None
             for mine, theirs in zip(self.databases, other.databases, strict=True)
-            for table in theirs.tables
-            for key in table
+            for key, _ in theirs.items()
         )
 
     def merge(self, other: Keyspace) -> None:
         """Add all keys of `other`, replacing existing ones. Each key keeps its last access."""
-        other.set_lfu(self.lfu_settings)
         for mine, theirs in zip(self.databases, other.databases, strict=True):
-            for table in theirs.tables:
-                for key, value in table.items():
-                    mine.set(key, value)
-                    mine.set_expiry(key, theirs.expiry(key))
-                    watch_fields(mine, key, value)
-                    mine.restore_access(key, theirs.access_table(key)[key])
+            for key, value in theirs.items():
+                mine.set(key, value)
+                mine.set_expiry(key, theirs.expiry(key))
+                watch_fields(mine, key, value)
+                if last_access := theirs.store.last_access(key):
+                    mine.store.set_last_access(key, *last_access)
 
     def adopt(self, other: Keyspace) -> None:
         """Replace the contents with those of `other`, which must not be used afterwards."""
-        other.set_lfu(self.lfu_settings)  # the policy may have changed during loading
-        self.flush()
+        self.flush(lazily=True)
         self.local_expiries.clear()
         self.functions = other.functions
         for mine, theirs in zip(self.databases, other.databases, strict=True):
-            for name in CONTENTS:
-                setattr(mine, name, getattr(theirs, name))
+            mine.exchange_keys(theirs)
             for watchers in mine.watchers.values():
                 for watcher in watchers:
                     watcher.watched_key_changed()
@@ -128,10 +115,7 @@ class Keyspace(KeyspaceState):
             if a.peek(key) is not None or b.peek(key) is not None
             for watcher in watchers
         ]
-        for name in CONTENTS:
-            mine, other = getattr(a, name), getattr(b, name)
-            setattr(a, name, other)
-            setattr(b, name, mine)
+        a.exchange_keys(b)
         for watcher in touched:
             watcher.watched_key_changed()
         self.changes += 1

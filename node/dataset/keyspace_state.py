@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.observers import ChangeListener, Snapshot
-from shoal.node.dataset.structures.lfu import LfuSettings, LfuTable
+from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
+from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.values import Value
 
 
@@ -25,6 +26,8 @@ class KeyspaceState:
 
         self.changes = 0
         """Counts changed elements, for save points. A command that adds nothing to it is not propagated."""
+        self.flushes = 0
+        """How often a database was flushed."""
         self.hits = 0
         self.misses = 0
         self.expired = 0
@@ -39,12 +42,18 @@ class KeyspaceState:
         self.local_expiries: dict[tuple[int, bytes], None] = {}
         """An ordered set of (database, key): the keys that a client of a writable replica gave a TTL."""
         self.lfu_settings: LfuSettings | None = None
-        """None unless an LFU policy is set; see `Keyspace.set_lfu`."""
+        """None unless an LFU policy is set."""
+        self.saves_access_info = False
+        """Whether snapshots include idle times or LFU counters. Only LRU and LFU policies need them."""
         self.is_propagating = True
         """Whether changes go to a replica or the AOF."""
 
         self.snapshots: list[Snapshot] = []
         """The snapshots in progress."""
+        self.held_values: dict[int, int] = {}
+        """The `id` of each value that must not be modified, with the number of snapshots that hold it."""
+        self.discarded: list[DiscardedKeys] = []
+        """Flushed keys that the server frees in the background."""
         self.on_expired: Callable[[int, bytes], None] = lambda index, key: None
         self.on_fields_expired: Callable[[int, bytes, list[bytes]], None] = lambda index, key, fields: None
         self.on_flushed: Callable[[], None] | None = None
@@ -74,5 +83,5 @@ class KeyspaceState:
         self.has_listeners = listener is not None or self.on_event is not None
 
     def new_access_table(self) -> dict[bytes, int]:
-        """Return an empty table for `Database.last_access` that suits the eviction policy."""
-        return {} if self.lfu_settings is None else LfuTable(self.lfu_settings)
+        """Return an empty table for `Database.replace_access_table`."""
+        return {}

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from shoal.node.dataset.slot_tables import SlotTables
-from shoal.node.dataset.types.values import Value
-
 
 class Watcher(Protocol):
     """Observes single keys, for WATCH and blocked clients."""
@@ -27,15 +24,14 @@ class Snapshot(Protocol):
 
     total: int
     """The number of keys when the snapshot started."""
-    keys_written: int
-    """The number of keys written so far, in order or ahead of a change."""
+
+    @property
+    def keys_written(self) -> int:
+        """The number of keys written so far, in order or ahead of a change."""
 
     @property
     def copied(self) -> int:
         """The bytes written early because their keys were about to change."""
 
-    def before_change(self, database: SlotTables, slot: int, key: bytes) -> None:
-        """Called before a key is altered, added or removed, so that its old value can be kept."""
-
-    def holds(self, value: Value) -> bool:
-        """Whether the snapshot still needs this object, which must then not be modified."""
+    def write_early(self) -> None:
+        """Write the keys that were preserved because they are about to change."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from itertools import chain, islice
 
 from shoal.node.dataset.eviction.last_access import AccessInfo
@@ -39,12 +39,6 @@ class AofWriter:
         data = b"".join(self._parts)
         self._parts = []
         return data
-
-    def add_short_strings(
-        self, database: int, keys: Mapping[bytes, Value], expires: Mapping[bytes, int]
-    ) -> int:
-        """Decline: this format has no bulk path."""
-        return 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         """Write a key and return its size in bytes. No command can restore `access`."""

@@ -62,12 +62,17 @@ class RdbLoader:
             elif type(event) is EmptyKey:
                 self.empty_keys.append(event.key)
 
-    def _add_short_strings(self, strings: ShortStrings) -> None:
-        index, values = strings
-        duplicate = self._database(index).add_many(values)
-        if duplicate is not None:
-            raise RdbError(f"the key {duplicate!r} comes twice")
-        self.loaded += len(values)
+    def _add_short_strings(self, batch: ShortStrings) -> None:
+        index, strings = batch
+        if self._keyspace.on_new_key is not None:
+            self.apply(batch.entries())
+            return
+        try:
+            expired = self._database(index).store.load(strings, keep_expired=self._keep_expired)
+        except KeyError as error:
+            raise RdbError(f"the key {error.args[0]!r} comes twice") from None
+        self.expired += [(index, key) for key in expired]
+        self.loaded += len(strings) - len(expired)
 
     def _database(self, index: int) -> Database:
         databases = self._keyspace.databases

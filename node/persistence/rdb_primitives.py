@@ -13,7 +13,7 @@ StringEncoder: TypeAlias = Callable[[bytes | bytearray], bytes]
 MIN_COMPRESSED_BYTES = 21
 """Shorter strings are never compressed."""
 
-_MIN_SAVED_BYTES = 4
+MIN_SAVED_BYTES = 4
 _COMPRESSED = b"\xc3"
 _ONE_BYTE = [bytes((size,)) for size in range(64)]
 
@@ -28,7 +28,7 @@ def encode_compressed(text: bytes | bytearray) -> bytes:
     """Encode a string, compressed if that saves at least four bytes."""
     size = len(text)
     if size >= MIN_COMPRESSED_BYTES:
-        packed = compress(bytes(text), size - _MIN_SAVED_BYTES)
+        packed = compress(bytes(text), size - MIN_SAVED_BYTES)
         if packed is not None:
             return _COMPRESSED + encode_length(len(packed)) + encode_length(size) + packed
     return encode_string(text)

@@ -9,15 +9,20 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
+from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.types.values import Value
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader, is_empty
 
-_SHORT_STRING_KEY_BYTES = 1 + 2 * 64
-"""The maximum size of a type byte, key and value when both lengths fit in six bits."""
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_batches import decode_batch
+else:
+    from shoal.node.persistence.rdb_batches import decode_batch
+
 _MODULE_VALUE_END = 0
 _MODULE_INTEGERS = (1, 2)
 _MODULE_SIZES = {3: 4, 4: 8}
@@ -38,10 +43,17 @@ class RdbEntry(NamedTuple):
 
 
 class ShortStrings(NamedTuple):
-    """A batch of keys with short string values and no expiry or last access."""
+    """A batch of keys with short string values."""
 
     database: int
-    values: dict[bytes, Value]
+    strings: StringBatch
+
+    def entries(self) -> list[RdbEntry]:
+        records = self.strings.records()
+        return [
+            RdbEntry(self.database, key, value, expiry_ms, *access)
+            for key, value, expiry_ms, access in records
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +167,9 @@ class RdbReader:
         key = source.string()
         if kind == rdb.STRING:
             self._add_entry(key, source.string())
-            self._read_short_strings(source)
+            strings, source.position = decode_batch(source.data, source.position)
+            if strings:
+                self._events.append(ShortStrings(self._database, strings))
             return
         self._key = key
         try:
@@ -163,29 +177,6 @@ class RdbReader:
         except RdbError as error:
             raise RdbError(f"cannot load the key {key!r}: {error}") from None
         self._read_value(source, self._value)
-
-    def _read_short_strings(self, source: RdbSource) -> None:
-        """Read a run of plain short strings, which are most keys of most datasets.
-
-        This is three times faster than reading them one by one. A duplicate key ends the run, so that the
-        loader sees and rejects it.
-        """
-        data, position = source.data, source.position
-        values: dict[bytes, Value] = {}
-        while position < len(data) - _SHORT_STRING_KEY_BYTES and data[position] == rdb.STRING:
-            key_start = position + 2
-            key_end = key_start + data[position + 1]
-            value_start = key_end + 1
-            if key_end - key_start >= 64 or data[key_end] >= 64:
-                break
-            key = data[key_start:key_end]
-            if key in values:
-                break
-            position = value_start + data[key_end]
-            values[key] = data[value_start:position]
-        if values:
-            source.position = position
-            self._events.append(ShortStrings(self._database, values))
 
     def _read_value(self, source: RdbSource, reader: ValueReader) -> None:
         try:

@@ -11,10 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import chain, islice
 from struct import pack
-from typing import cast
 
-from shoal.node.dataset.eviction.last_access import NO_ACCESS_INFO, AccessInfo
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo, StringBatch
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -25,7 +24,6 @@ from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.lzf import CAN_COMPRESS
 from shoal.node.persistence.rdb_primitives import (
-    MIN_COMPRESSED_BYTES,
     StringEncoder,
     encode_compressed,
     encode_length,
@@ -34,8 +32,11 @@ from shoal.node.persistence.rdb_primitives import (
 from shoal.node.persistence.rdb_streams import encode_stream
 
 if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_batches import encode_batch
     from shoal.node.persistence.native.rdb_strings import encode_each as _encode_each
 else:
+    from shoal.node.persistence.rdb_batches import encode_batch
+
     _encode_each = map
 
 _PIECE_ELEMENTS = 1000
@@ -53,11 +54,8 @@ class RdbWriter:
     def __init__(self, *, checksum: bool = True, compress: bool = False, for_valkey: bool = False) -> None:
         self._with_checksum = checksum
         self._for_valkey = for_valkey
-        compress = compress and CAN_COMPRESS
-        self._string: StringEncoder = encode_compressed if compress else encode_string
-        self._inline_limit = MIN_COMPRESSED_BYTES if compress else 64
-        """Shorter values are written uncompressed, with a one-byte length."""
-        self._short_lengths = _SHORT_LENGTHS[: self._inline_limit]
+        self._compress = compress and CAN_COMPRESS
+        self._string: StringEncoder = encode_compressed if self._compress else encode_string
         self._checksum = 0
         self._parts: list[bytes] = []
         self._deferred: list[bytes] | None = None
@@ -76,26 +74,11 @@ class RdbWriter:
         """Write the source of one function library."""
         self._parts += (_FUNCTION, encode_string(code))
 
-    def add_short_strings(
-        self, database: int, keys: Mapping[bytes, Value], expires: Mapping[bytes, int]
-    ) -> int:
-        """Write all keys and return their size if all are short strings without expiry. Else return 0.
-
-        This is the common case, and twice as fast as calling `add` for each key. Checking the values first
-        would lose that gain, so a wrong type or length is detected by the exception that it causes.
-        """
-        if not keys or database != self._database or self._deferred is not None:
-            return 0  # the first key of a database needs a SELECTDB opcode
-        if expires and not expires.keys().isdisjoint(keys):
-            return 0
-        heads, lengths, strings = _STRING_HEADS, self._short_lengths, cast("Mapping[bytes, bytes]", keys)
-        try:
-            entries = [heads[len(key)] + key + lengths[len(value)] + value for key, value in strings.items()]
-        except (IndexError, TypeError):
-            return 0
-        written = b"".join(entries)
-        self._parts.append(written)
-        return len(written)
+    def add_batch(self, database: int, strings: StringBatch) -> int:
+        """Like `add` for each key, but faster."""
+        entries = self._select(database) + encode_batch(strings, compress=self._compress)
+        (self._parts if self._deferred is None else self._deferred).append(entries)
+        return max(len(entries), strings.size)
 
     def add(
         self,
@@ -107,20 +90,10 @@ class RdbWriter:
     ) -> int:
         """Write a key and return its size in bytes. The value may change as soon as this returns.
 
-        The size measures work, so a compressed string counts in full. Plain short strings are encoded inline.
+        The size measures work, so a compressed string counts in full.
         """
-        if (
-            type(value) is bytes
-            and len(value) < self._inline_limit
-            and len(key) < 64
-            and database == self._database
-            and expiry_ms is None
-            and access is NO_ACCESS_INFO
-        ):
-            entry = _STRING_HEADS[len(key)] + key + _SHORT_LENGTHS[len(value)] + value
-        else:
-            kind, body = encode_value(value, self._string, for_valkey=self._for_valkey)
-            entry = self._head(database, key, kind, expiry_ms, access) + body
+        kind, body = encode_value(value, self._string, for_valkey=self._for_valkey)
+        entry = self._head(database, key, kind, expiry_ms, access) + body
         (self._parts if self._deferred is None else self._deferred).append(entry)
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
 
@@ -160,10 +133,13 @@ class RdbWriter:
             head = _IDLE + encode_length(access.idle_seconds) + head
         if expiry_ms is not None:
             head = _EXPIRY + expiry_ms.to_bytes(8, "little", signed=True) + head
-        if database != self._database:
-            self._database = database
-            head = _SELECT + encode_length(database) + head
-        return head
+        return self._select(database) + head
+
+    def _select(self, database: int) -> bytes:
+        if database == self._database:
+            return b""
+        self._database = database
+        return _SELECT + encode_length(database)
 
     def end(self) -> None:
         """Write the EOF opcode and the checksum."""
@@ -261,8 +237,6 @@ _VALKEY_EXPIRING_HASH = bytes((rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET,))
 _STRING, _LIST, _SET, _HASH, _SORTED_SET, _STREAM = (
     bytes((kind,)) for kind in (rdb.STRING, rdb.LIST, rdb.SET, rdb.HASH, rdb.SORTED_SET, rdb.STREAM_2)
 )
-_SHORT_LENGTHS = tuple(bytes((length,)) for length in range(64))
-_STRING_HEADS = tuple(_STRING + length for length in _SHORT_LENGTHS)
 _AUX, _FUNCTION, _EXPIRY, _IDLE, _FREQUENCY, _SELECT, _END = (
     bytes((opcode,))
     for opcode in (

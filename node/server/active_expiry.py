@@ -1,7 +1,8 @@
 """Deletes expired keys and hash fields in the background.
 
 An access detects an expired key by itself. This cycle is for keys that nobody accesses. It deletes a bounded
-number per turn, so that a million keys with the same expiry do not stall clients.
+number per turn, so that a million keys with the same expiry do not stall clients. The cycle also frees
+discarded keys (`lazy_free.py`).
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.server.context import ServerContext
+from shoal.node.server.lazy_free import free_discarded
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.propagation import Propagation
 
@@ -30,15 +32,17 @@ class ActiveExpiry:
 
     @property
     def is_behind(self) -> bool:
-        """Whether the last cycle left expired keys behind."""
+        """Whether the last cycle left work behind."""
         return self.next_ms <= self._context.keyspace.steady_ms
 
     def run(self, steady_ms: int) -> None:
         """Delete one batch of expired keys and fields from each database."""
         self.next_ms = steady_ms + EXPIRE_EVERY_MS
+        keyspace = self._context.keyspace
+        if keyspace.discarded and free_discarded(keyspace, self._timer.clock_ns):
+            self.next_ms = steady_ms
         if not self.is_on:
             return
-        keyspace = self._context.keyspace
         if keyspace.local_expiries and not self._context.gates.is_primary:
             keyspace.expire_local_keys(EXPIRED_KEYS_PER_TURN)
             self._propagation.propagate_each()
@@ -46,7 +50,10 @@ class ActiveExpiry:
             return
         began_ns = self._timer.clock_ns()
         for database in keyspace.databases:
-            if database.expires.count and database.expire_due(EXPIRED_KEYS_PER_TURN) == EXPIRED_KEYS_PER_TURN:
+            if (
+                database.store.expiry_count
+                and database.expire_due(EXPIRED_KEYS_PER_TURN) == EXPIRED_KEYS_PER_TURN
+            ):
                 self.next_ms = steady_ms
             hashes = database.expiring_hashes
             if hashes.count and expire_due_fields(database, EXPIRED_KEYS_PER_TURN) >= EXPIRED_KEYS_PER_TURN:

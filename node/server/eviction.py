@@ -24,9 +24,9 @@ from shoal.node.commands.spec import Flag
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.pool import EvictionPool
 from shoal.node.dataset.structures.lfu import LfuSettings
-from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
+from shoal.node.server.lazy_free import free_discarded
 from shoal.node.server.memory_usage import MemoryUsage
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.propagation import Propagation
@@ -132,6 +132,13 @@ class Eviction:
             self._headroom = 0
             self._set_gates(is_near=False, is_out=False)
             return
+        if self._context.keyspace.discarded:
+            self.is_evicting = False
+            if free_discarded(self._context.keyspace, self._timer.clock_ns):
+                # Do not evict or refuse anything because of memory that is being freed.
+                self._headroom, self._changes_seen = UNKNOWN, -1
+                self._set_gates(is_near=False, is_out=False)
+                return
         is_hopeless = self._gates.is_out_of_memory and self._changes_seen == self._context.keyspace.changes
         if is_hopeless and self._context.keyspace.steady_ms < self._retry_at_ms:
             return  # nothing has been freed since it was last tried
@@ -175,9 +182,7 @@ class Eviction:
 
     def _evict_key(self, database: Database, key: bytes) -> int:
         """Evict a key and return its estimated size."""
-        value, expires = database.stored(key), database.expiry(key) is not None
-        assert value is not None
-        freed = key_bytes(key, value, expires=expires, samples=SAMPLES_PER_VALUE)
+        freed = database.store.memory_bytes(key, SAMPLES_PER_VALUE)
         database.drop(key, "evicted")
         self._context.keyspace.evicted += 1
         self._propagation.record_deletion(database.index, key)

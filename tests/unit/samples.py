@@ -123,9 +123,7 @@ def plain_keyspace(keyspace: Keyspace) -> Plain:
     return {
         (database.index, key): (plain(value), database.expiry(key))
         for database in keyspace.databases
-        if len(database)
-        for table in filter(None, database.tables)
-        for key, value in table.items()
+        for key, value in database.items()
     }
 
 

@@ -29,7 +29,7 @@ FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
 )
 def flushdb(call: Call, *mode: bytes) -> Reply:
     _require_flush_mode(mode)
-    _count_flushed(call, mode, call.db.flush())
+    _count_flushed(call, mode, call.db.flush(lazily=_is_async(mode)))
     call.propagate(b"FLUSHDB", *mode)
     return OK
 
@@ -50,16 +50,20 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
 def flushall(call: Call, *mode: bytes) -> Reply:
     """Propagated even if the dataset is empty, because a replica's may not be."""
     _require_flush_mode(mode)
-    _count_flushed(call, mode, call.keyspace.flush())
+    _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(mode)))
     call.propagate(b"FLUSHALL", *mode)
     if call.keyspace.on_flushed is not None:
         call.keyspace.on_flushed()
     return OK
 
 
+def _is_async(mode: tuple[bytes, ...]) -> bool:
+    return bool(mode) and mode[0].upper() == b"ASYNC"
+
+
 def _count_flushed(call: Call, mode: tuple[bytes, ...], keys: int) -> None:
     """Redis 8.0 and Valkey 8.1 both count the keys as freed lazily, with ASYNC and without a mode."""
-    if not mode or mode[0].upper() == b"ASYNC":
+    if not mode or _is_async(mode):
         call.keyspace.lazily_freed += keys
 
 

@@ -129,11 +129,11 @@ def type_(call: Call, key: bytes) -> Reply:
     arguments=(key_arg(), key_arg("newkey", spec=1)),
 )
 def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
-    table = call.db.table_for_change(key)
-    if table is None:
+    value = call.db.touch(key)
+    if value is None:
         raise CommandError(NO_SUCH_KEY)
     if key != new_key:
-        _rename(call.db, key, new_key, table[key])
+        _rename(call.db, key, new_key, value)
     return OK
 
 
@@ -150,12 +150,12 @@ def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
     history=(("3.2.0", "Allows renaming a key to its own name."),),
 )
 def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
-    table = call.db.table_for_change(key)
-    if table is None:
+    value = call.db.touch(key)
+    if value is None:
         raise CommandError(NO_SUCH_KEY)
     if call.db.peek(new_key) is not None:
         return 0
-    _rename(call.db, key, new_key, table[key])
+    _rename(call.db, key, new_key, value)
     return 1
 
 
@@ -234,10 +234,9 @@ def move(call: Call, key: bytes, database: bytes) -> Reply:
     source, target = call.db, databases[parse_database(database, len(databases))]
     if source is target:
         raise CommandError(SAME_OBJECT)
-    table = source.table_for_change(key)
-    if table is None or target.peek(key) is not None:
+    value = source.touch(key)
+    if value is None or target.peek(key) is not None:
         return 0
-    value = table[key]
     expiry = source.expiry(key)
     source.delete(key)
     place(target, key, value, expiry)

@@ -59,10 +59,10 @@ def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[
     tips=("request_policy:all_shards", "nondeterministic_output_order"),
 )
 def keys(call: Call, pattern: bytes) -> Reply:
-    every = call.db.keys()
+    every = call.db.visible_keys()
     found = list(every if pattern == b"*" else filter(compile_glob(pattern), every))
-    if call.db.expires.next(call.now_ms) is None:
-        return found  # no key is expired
+    if not call.db.may_have_expired_keys():
+        return found
     return [key for key in found if call.db.peek(key) is not None]
 
 
@@ -98,4 +98,4 @@ def randomkey(call: Call) -> Reply:
     tips=("request_policy:all_shards", "response_policy:agg_sum"),
 )
 def dbsize(call: Call) -> Reply:
-    return len(call.db)
+    return call.db.count_visible()

@@ -1,8 +1,8 @@
 # What a compiled handler receives, and the rule that it follows.
 #
 # A handler runs the common case of its command and returns DONE. For anything else, such as an error, a rare
-# option or an expired key, it returns DECLINED *before it changes or counts anything*. The Python handler then
-# runs the command, so each error text and each rare rule exists only once. What a declining handler has
+# option or an expired key, it returns DECLINED *before it changes or counts anything*. The Python handler
+# then runs the command, so each error text and each rare rule exists only once. What a declining handler has
 # written to `reply` and `propagated` is discarded.
 #
 # The caller has checked the arity, the slot of every key and the gates, and knows that nothing listens for
@@ -12,6 +12,9 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from shoal.node.dataset.native.key_entry cimport Entry
+from shoal.node.dataset.native.key_store cimport KeyStore
+from shoal.node.dataset.native.key_table cimport Place
 from shoal.node.resp.native.buffer cimport Buffer, Slice
 
 cdef enum Outcome:
@@ -38,6 +41,12 @@ cdef class NativeCall:
     cdef int resp
     cdef int64_t now_ms, steady_ms
     cdef bint is_propagating
+    cdef bint hides_expired, ignores_expiry  # the expiry mode
+    cdef KeyStore store
+    cdef object keyspace, lfu_settings, expiring_hashes
+    cdef dict watchers, held_values
+
+    cdef Place place  # of the key that was looked up last
 
     # Results
     cdef Buffer reply, propagated
@@ -54,6 +63,14 @@ cdef class NativeCall:
     cdef int touch(self) except -1
     cdef int add(self, value) except -1
     cdef int remove(self) except -1
+
+    # Any key. `count_read`, `touch` and `remove` then apply to it.
+    cdef bint look_up(self, int position) noexcept
+    cdef bint look_up_for_change(self, int position) except -1
+    cdef void count_lookup(self) noexcept
+    cdef void prefetch_keys(self, int step) noexcept
+    cdef int store_string(self, Slice text, int64_t expiry_ms) except -1
+    cdef int _record_write(self, Entry* entry) except -1
 
 
 ctypedef Outcome (*HandlerFunction)(NativeCall call) except FAILED

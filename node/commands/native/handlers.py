@@ -1,11 +1,13 @@
 """All compiled handlers, by command name."""
 
-from shoal.node.commands.native import connection, lists, sorted_sets, streams, tables
+from shoal.node.commands.native import connection, keys, lists, sorted_sets, streams, strings, tables
 
 HANDLERS = {
     **connection.HANDLERS,
+    **keys.HANDLERS,
     **lists.HANDLERS,
     **sorted_sets.HANDLERS,
     **streams.HANDLERS,
+    **strings.HANDLERS,
     **tables.HANDLERS,
 }

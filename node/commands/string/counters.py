@@ -36,12 +36,11 @@ WRITES = Flag.WRITE | Flag.DENYOOM | Flag.FAST
 def incr(call: Call, key: bytes, amount: int = 1) -> Reply:
     """Also implements INCRBY, DECR and DECRBY. INCR is the most common, so it avoids the extra call."""
     db = call.db
-    table = db.table_for_change(key)
-    if table is None:
+    value = db.touch(key)
+    if value is None:
         db.set(key, b"%d" % amount)
         db.changed(key, "incrby")
         return amount
-    value = table[key]
     if type(value) is not bytes and type(value) is not bytearray:
         raise CommandError(WRONG_TYPE)
     old = parse_integer(value)
@@ -50,7 +49,7 @@ def incr(call: Call, key: bytes, amount: int = 1) -> Reply:
     number = old + amount
     if not INT64_MIN <= number <= INT64_MAX:
         raise CommandError("ERR increment or decrement would overflow")
-    table[key] = b"%d" % number
+    db.replace(key, b"%d" % number)
     db.changed(key, "incrby")
     return number
 

@@ -3,7 +3,7 @@
 - `pool.py`: picks a key according to `maxmemory-policy`. Start here.
 - `last_access.py`: reads and sets a key's idle time or LFU counter.
 
-`Database` records accesses itself, in a plain dict or in the table of `structures/lfu.py`.
+The key store records accesses itself. `structures/lfu.py` explains the counters.
 
 May import `Keyspace`, `Database` and the layers below them.
 """

@@ -12,10 +12,10 @@ from __future__ import annotations
 from bisect import insort
 from random import Random
 
-from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.database import Database
+from shoal.node.dataset.eviction.last_access import frequency, idle_ms
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.structures.lfu import MAX_COUNT, LfuTable
+from shoal.node.dataset.structures.lfu import MAX_COUNT
 
 POOL_SIZE = 16
 
@@ -48,7 +48,7 @@ class EvictionPool:
     def _next_to_expire(self) -> Victim | None:
         earliest: tuple[int, Database, bytes] | None = None
         for database in self._keyspace.databases:
-            found = database.expires.next()
+            found = database.store.next_expiry()
             if found is not None and (earliest is None or found[0] < earliest[0]):
                 earliest = (found[0], database, found[1])
         return None if earliest is None else earliest[1:]
@@ -69,7 +69,7 @@ class EvictionPool:
             while self._pool:
                 _, index, key = self._pool.pop()
                 database = self._keyspace.databases[index]
-                if database.stored(key) is not None and (not is_volatile or database.expiry(key) is not None):
+                if database.is_visible(key) and (not is_volatile or database.expiry(key) is not None):
                     return database, key
         return None
 
@@ -77,7 +77,7 @@ class EvictionPool:
         """Add a sample from each database to the pool. Returns False if there are no candidates."""
         found = False
         pooled = {candidate[1:] for candidate in self._pool}
-        for database in self._keyspace.databases:
+        for database in [database for database in self._keyspace.databases if database.store]:
             for key in _sample(database, self._rng, samples, is_volatile=is_volatile):
                 found = True
                 if (database.index, key) not in pooled:
@@ -88,23 +88,10 @@ class EvictionPool:
 
     def _score(self, database: Database, key: bytes) -> int:
         """Return the idle time or the inverted LFU counter. The highest score is evicted first."""
-        last_access, steady_ms = database.access_table(key), self._keyspace.steady_ms
-        if isinstance(last_access, LfuTable):
-            return MAX_COUNT - last_access.count(key, steady_ms)
-        return steady_ms - last_access.get(key, steady_ms)
+        count = frequency(database, key)
+        return idle_ms(database, key) if count is None else MAX_COUNT - count
 
 
 def _sample(database: Database, rng: Random, count: int, *, is_volatile: bool) -> list[bytes]:
     """Sample up to `count` keys, only those with an expiry if volatile. Fast, but not quite uniform."""
-    if is_volatile:
-        return database.expires.random_keys(rng, count)
-    if not len(database):
-        return []
-    slot = database.next_slot(rng.randrange(SLOT_COUNT))
-    if slot is None:
-        slot = database.next_slot(0)
-    keys: list[bytes] = []
-    while slot is not None and len(keys) < count:
-        keys += database.tables[slot].random_keys(rng, count - len(keys))
-        slot = database.next_slot(slot + 1)
-    return keys
+    return database.store.sample_expiring(rng, count) if is_volatile else database.sample(rng, count)

@@ -1,4 +1,4 @@
-"""An index of keys by expiry. A database has one for its keys and one for its hashes with field expiry.
+"""An index of keys by expiry. It serves the pure key store, and each database's hashes with field expiry.
 
 With a million keys, resizing a single dict or compacting a single heap would stall all clients for a third of
 a second. So each group of slots has its own `ExpiryHeap`, and a heap of groups finds the earliest expiry.
@@ -6,53 +6,75 @@ a second. So each group of slots has its own `ExpiryHeap`, and a heap of groups 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush, heapreplace
 from math import inf
 from random import Random
 
-from shoal.node.dataset.slot_tables import NO_EXPIRIES, TIMES_GROUPS, TIMES_SHIFT
+from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 
-ORDER_LIMIT = 4 * TIMES_GROUPS
+GROUP_SHIFT = 5
+GROUP_COUNT = SLOT_COUNT >> GROUP_SHIFT
+"""A group is 32 slots, which makes 512 groups.
+
+A dict resizes all at once: 16 ms for 350,000 entries, growing linearly. With 512 tables and 20 million keys,
+each holds 40,000 and resizes in 1 ms. More tables would waste memory on small datasets and miss the CPU cache
+more often.
+"""
+
+ORDER_LIMIT = 4 * GROUP_COUNT
+
+
+def slots_of_group(group: int) -> range:
+    return range(group << GROUP_SHIFT, group + 1 << GROUP_SHIFT)
 
 
 class ExpiryIndex:
     """Maps keys to their expiry in Unix milliseconds and finds the earliest."""
 
-    __slots__ = ("_groups", "_order", "count")
+    __slots__ = ("_order", "_paused", "count", "heaps")
 
     def __init__(self) -> None:
         self.count = 0
-        self._groups: list[ExpiryHeap | None] = [None] * TIMES_GROUPS
+        self.heaps: list[ExpiryHeap | None] = [None] * GROUP_COUNT
         self._order: list[tuple[int, int]] = []
         """A heap of (time, group). Each group has an entry no later than its earliest expiry."""
+        self._paused: frozenset[int] = frozenset()
+        """The groups that are left out of `_order`."""
 
     def group_table(self, slot: int) -> Mapping[bytes, int]:
-        """Return the expiries of the slot's group. The mapping stays valid until `release_group`."""
-        heap = self._groups[slot >> TIMES_SHIFT]
-        return NO_EXPIRIES if heap is None else heap.at
+        """Return the expiries of the slot's group. The mapping is valid until the next change."""
+        heap = self.heaps[slot >> GROUP_SHIFT]
+        return {} if heap is None else heap.at
 
-    def release_group(self, slot: int) -> None:
-        """Free the table of the slot's group, which must be empty."""
-        self._groups[slot >> TIMES_SHIFT] = None
+    def is_due(self, slot: int, key: bytes, now_ms: int) -> bool:
+        heap = self.heaps[slot >> GROUP_SHIFT]
+        return heap is not None and key in heap.at and heap.at[key] <= now_ms
+
+    def pause(self, slots: Iterable[int]) -> None:
+        """Set the slots whose groups `next`, `pop_due` and `random_keys` skip."""
+        self._paused = frozenset(slot >> GROUP_SHIFT for slot in slots)
+        self._rebuild_order()
 
     def set(self, slot: int, key: bytes, at_ms: int) -> None:
-        group = slot >> TIMES_SHIFT
-        heap = self._groups[group]
+        group = slot >> GROUP_SHIFT
+        heap = self.heaps[group]
         if heap is None:
-            heap = self._groups[group] = ExpiryHeap()
+            heap = self.heaps[group] = ExpiryHeap()
         self.count += key not in heap.at
-        if heap.set(key, at_ms):
+        if heap.set(key, at_ms) and group not in self._paused:
             heappush(self._order, (at_ms, group))
             if len(self._order) > ORDER_LIMIT:
                 self._rebuild_order()
 
     def discard(self, slot: int, key: bytes) -> None:
-        heap = self._groups[slot >> TIMES_SHIFT]
+        heap = self.heaps[slot >> GROUP_SHIFT]
         if heap is not None and heap.discard(key):
             self.count -= 1
+            if not heap.at:
+                self.heaps[slot >> GROUP_SHIFT] = None
 
     def next(self, until_ms: float = inf) -> tuple[int, bytes] | None:
         """Return the earliest expiry and its key, or None if there is none up to `until_ms`.
@@ -62,7 +84,7 @@ class ExpiryIndex:
         order = self._order
         while order and order[0][0] <= until_ms:
             at_ms, group = order[0]
-            found = _next_of(self._groups[group])
+            found = _next_of(self.heaps[group])
             if found is None:
                 heappop(order)
             elif found[0] == at_ms:
@@ -76,30 +98,32 @@ class ExpiryIndex:
         found = self.next(now_ms)
         if found is None:
             return None
-        self.discard(self._order[0][1] << TIMES_SHIFT, found[1])
+        self.discard(self._order[0][1] << GROUP_SHIFT, found[1])
         return found[1]
 
     def _rebuild_order(self) -> None:
-        nexts = [(_next_of(heap), group) for group, heap in enumerate(self._groups)]
+        nexts = [
+            (_next_of(heap), group) for group, heap in enumerate(self.heaps) if group not in self._paused
+        ]
         self._order = [(found[0], group) for found, group in nexts if found is not None]
         heapify(self._order)
 
     def __iter__(self) -> Iterator[bytes]:
         """Iterate over the keys. The index must not change meanwhile."""
-        for heap in self._groups:
+        for heap in self.heaps:
             yield from () if heap is None else heap.at
 
     def values(self) -> Iterator[int]:
-        for heap in self._groups:
+        for heap in self.heaps:
             yield from () if heap is None else heap.at.values()
 
     def random_keys(self, rng: Random, count: int) -> list[bytes]:
         """Sample up to `count` keys, possibly with repeats. Fast, but not quite uniform."""
         found: list[bytes] = []
-        start = rng.randrange(TIMES_GROUPS)
-        for step in range(TIMES_GROUPS if self.count else 0):
-            heap = self._groups[(start + step) % TIMES_GROUPS]
-            if heap is not None and heap.at:
+        start = rng.randrange(GROUP_COUNT)
+        for step in range(GROUP_COUNT if self.count else 0):
+            group = (start + step) % GROUP_COUNT
+            if (heap := self.heaps[group]) is not None and group not in self._paused:
                 found += heap.random_names(rng, count - len(found))
                 if len(found) >= count:
                     break
@@ -114,11 +138,11 @@ class ExpiryIndex:
         ensure(in_order, "the heap of the groups is one: no entry is greater than those below it")
         ensure(len(order) <= ORDER_LIMIT, "the heap of the groups stays short")
         count = 0
-        for group, heap in enumerate(self._groups):
+        for group, heap in enumerate(self.heaps):
             if heap is not None and heap.at:
                 heap.check()
                 count += len(heap.at)
-                is_found = first.get(group, inf) <= min(heap.at.values())
+                is_found = group in self._paused or first.get(group, inf) <= min(heap.at.values())
                 ensure(is_found, "the heap knows of each group no later than its soonest moment is")
         ensure(count == self.count, "the keys with a moment are counted")
 

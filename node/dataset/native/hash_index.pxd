@@ -140,7 +140,8 @@ cdef inline uint16_t _tag_of(const Segment* segment, uint64_t key_hash) noexcept
 
 
 cdef inline Cell* _home(const Segment* segment, uint16_t tag) noexcept:
-    return segment.cells + (<size_t>tag * segment.capacity >> TAG_BITS)
+    """Where probing starts. The factor spreads adjacent tags, which a copy in scan order inserts together."""
+    return segment.cells + (<size_t><uint16_t>(tag * 40503U) * segment.capacity >> TAG_BITS)
 
 
 cdef inline Cell* _after(const Segment* segment, Cell* cell) noexcept:

@@ -30,6 +30,8 @@ cdef enum:
     MAX_JOINED_SIZE = 512
     MAX_DEPTH = 32  # a cursor must hold a prefix and a tag
     TAG_COUNT = 65536
+    BIN_COUNT = 1024
+    TAGS_PER_BIN = 64
     PREFETCH_DISTANCE = 12
 
 cdef PyHash_FuncDef* PYTHON_HASH = PyHash_GetFuncDef()
@@ -96,10 +98,7 @@ cdef void release_with_entries(HashIndex* index, EntryAction drop) noexcept:
 
 
 cdef int reserve(HashIndex* index, Py_ssize_t size) except -1:
-    """Prepare a new index for `size` entries.
-
-    Without this, entries that arrive in the order of a scan crowd together at one end of each segment.
-    """
+    """Prepare a new index for `size` entries, so that adding them needs no resizes."""
     cdef int depth = 0
     cdef uint64_t prefix, key_hash
     cdef Segment larger
@@ -121,7 +120,7 @@ cdef int reserve(HashIndex* index, Py_ssize_t size) except -1:
 
 
 cdef int share(HashIndex* index, HashIndex* copy, EntryAction retain) except -1:
-    """Make the new index `copy` use the same segments. From now on, both need `unshare` before each change."""
+    """Make the new index `copy` use the same segments. Both then need `unshare` before each change."""
     cdef Py_ssize_t position
     if index.directory is NULL:
         _create_directory(index)
@@ -294,9 +293,9 @@ cdef void _halve_directory(HashIndex* index) noexcept:
     for position in range(_positions(index)):
         directory.segments[position] = directory.segments[2 * position]
         directory.deepest += directory.segments[position].depth == directory.depth
-    cdef Segment** shorter = <Segment**>PyMem_Realloc(directory.segments, _positions(index) * sizeof(Segment*))
+    cdef void* shorter = PyMem_Realloc(directory.segments, _positions(index) * sizeof(Segment*))
     if shorter is not NULL:
-        directory.segments = shorter
+        directory.segments = <Segment**>shorter
 
 
 cdef int _split(HashIndex* index, KeyOf key_of, uint64_t key_hash) except -1:
@@ -394,46 +393,57 @@ cdef int64_t scan(
     The visitor must not change the index.
     """
     cdef Segment* segment
-    cdef int first_tag, tags, unused_bits
+    cdef int first_tag, end_tag, unused_bits
     count = max(count, 1)
     while count > 0 and not cursor >> CURSOR_BITS:
         segment = _segment_of(index, cursor << (64 - CURSOR_BITS))
         unused_bits = CURSOR_BITS - TAG_BITS - segment.depth
         first_tag = <uint16_t>(cursor >> unused_bits)
-        tags = TAG_COUNT - first_tag
-        if count < segment.size:  # aim low, because a range may hold more entries than expected
-            tags = min(tags, count * TAG_COUNT // (2 * segment.capacity))
-        if segment.size:
-            count -= _visit_range(segment, key_of, cursor, first_tag, first_tag + tags - 1, visit, context)
-        cursor = ((cursor >> unused_bits) + tags) << unused_bits
+        end_tag = TAG_COUNT if count >= segment.size else _end_of_range(segment, first_tag, count)
+        count -= _visit_range(segment, key_of, cursor, first_tag, end_tag, visit, context)
+        cursor = ((cursor >> unused_bits) + end_tag - first_tag) << unused_bits
     return 0 if cursor >> CURSOR_BITS else cursor
 
 
+cdef int _end_of_range(const Segment* segment, int first_tag, int count) noexcept:
+    """Return the end of a range of tags with about `count` entries."""
+    cdef uint16_t[BIN_COUNT] histogram
+    cdef int position
+    cdef Cell cell
+    memset(histogram, 0, sizeof(histogram))
+    for cell in segment.cells[:segment.capacity]:
+        histogram[<uint16_t>cell // TAGS_PER_BIN] += (cell != 0) & (<uint16_t>cell >= first_tag)
+    for position in range(first_tag // TAGS_PER_BIN, BIN_COUNT):
+        if count <= 0 and histogram[position]:
+            return position * TAGS_PER_BIN
+        count -= histogram[position]
+    return TAG_COUNT
+
+
 cdef int _visit_range(
-    Segment* segment, KeyOf key_of, uint64_t cursor, int first_tag, int last_tag, Visitor visit, void* context
+    Segment* segment, KeyOf key_of, uint64_t cursor, int first_tag, int end_tag, Visitor visit, void* context
 ) except -1:
-    """Visit the entries with these tags, and return their number."""
-    cdef Cell* cell = _home(segment, first_tag)
-    cdef int step, tag, visited = 0, last_home = _home(segment, last_tag) - cell
-    for step in range(segment.capacity):
-        _prefetch_ahead(segment, cell - segment.cells)
-        tag = <uint16_t>cell[0]
-        if not cell[0]:
-            if step >= last_home:
-                break
-        elif first_tag <= tag <= last_tag:
-            # After a join, the cursor may be in the middle of the first tag.
-            if tag > first_tag or cursor_of(hash_of(key_of(entry_in(cell)))) >= cursor:
-                visit(entry_in(cell), context)
-                visited += 1
-        cell = _after(segment, cell)
+    """Visit the entries in a range of tags, and return their number."""
+    cdef Cell[MAX_CAPACITY] chosen
+    cdef int count = 0, visited = 0
+    cdef Cell cell
+    for cell in segment.cells[:segment.capacity]:  # has no branch, because the CPU could not predict it
+        chosen[count] = cell
+        count += (cell != 0) & (<uint16_t>cell >= first_tag) & (<uint16_t>cell < end_tag)
+    for cell in chosen[:count]:
+        prefetch_memory(entry_in(&cell))
+    for cell in chosen[:count]:
+        # After a join, the cursor may be in the middle of the first tag.
+        if <uint16_t>cell > first_tag or cursor_of(hash_of(key_of(entry_in(&cell)))) >= cursor:
+            visit(entry_in(&cell), context)
+            visited += 1
     return visited
 
 
 cdef void* random_entry(HashIndex* index, uint64_t* random_state) noexcept:
     """Return a uniformly random entry, or NULL if there is none.
 
-    Each try picks every cell of every segment with the same probability. Tries that hit no entry are repeated.
+    Each try picks every cell of every segment with the same probability. A try without a hit is repeated.
     """
     cdef uint64_t bits, cells = _segment_at(index, 0).capacity if _positions(index) == 1 else MAX_CAPACITY
     cdef Py_ssize_t position, cell

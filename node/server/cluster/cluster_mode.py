@@ -67,7 +67,7 @@ class KeyCounts:
         self._database = keyspace.databases[0]
 
     def count_keys_in_slot(self, slot: int) -> int:
-        return len(self._database.tables[slot])
+        return self._database.count_in_slot(slot)
 
     def is_empty(self) -> bool:
         return not len(self._database)
@@ -119,8 +119,7 @@ class ClusterMode:
         """
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)
-        tables = self._context.keyspace.databases[0].tables
-        slots = tuple(slot for slot, table in enumerate(tables) if table)
+        slots = tuple(self._context.keyspace.databases[0].occupied_slots())
         if slots:
             self.step(DataLoaded(slots))
         self._update_gates()

@@ -56,7 +56,7 @@ def keys_along(
     """Choose the extra keys."""
     database = session.db
     # Start where the next GETKEYSINSLOT would, so that no holes are left in the table.
-    _cursor, candidates = database.tables[slot].scan(0, MAX_KEYS + len(named))
+    _cursor, candidates = database.scan_slot(slot, 0, MAX_KEYS + len(named))
     left = set(named) | context.gates.migrating_keys
     along: list[MovingKey] = []
     size = 0

@@ -235,7 +235,7 @@ def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
     number = require_integer(slot)
     if not 0 <= number < SLOT_COUNT:
         raise CommandError("ERR Invalid slot")
-    return len(session.keyspace.databases[0].tables[number])
+    return session.keyspace.databases[0].count_in_slot(number)
 
 
 @command(
@@ -254,8 +254,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     number, limit = require_integer(slot), require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
-    # Iterating a dict from its start would step over every entry that the migration has already deleted.
-    _cursor, keys = session.keyspace.databases[0].tables[number].scan(0, limit)
+    _cursor, keys = session.keyspace.databases[0].scan_slot(number, 0, limit)
     del keys[limit:]
     if number in cluster.view.migrating:
         record_listed(session, number, keys)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.cluster.effects import Level, LogLine
-from shoal.cluster.slots import key_slot
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.algorithms.glob import glob_match
@@ -129,7 +128,7 @@ def _digest_value(session: ServerSession, *keys: bytes) -> Reply:
 
 
 def _object(session: ServerSession, key: bytes) -> Reply:
-    value = session.db.tables[key_slot(key)].get(key)  # includes expired keys
+    value = session.db.stored(key)  # includes expired keys
     if value is None:
         raise CommandError("ERR no such key")
     idle = idle_seconds(session.db, key)

@@ -7,7 +7,6 @@ such as jemalloc's arenas, forks and I/O threads, are in `info_constants.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from itertools import islice
 from typing import TYPE_CHECKING
 
 from shoal import __version__
@@ -199,7 +198,7 @@ def _memory(server: Server) -> Fields:
         ("mem_aof_buffer", server.aof.unwritten_bytes),
         ("mem_allocator", "python"),
         ("active_defrag_running", 0),
-        ("lazyfree_pending_objects", 0),
+        ("lazyfree_pending_objects", sum(map(len, server.keyspace.discarded))),
         ("lazyfreed_objects", server.keyspace.lazily_freed),
     ]
 
@@ -403,7 +402,7 @@ def _keyspace(server: Server) -> Fields:
     return [
         (
             f"db{database.index}",
-            f"keys={len(database)},expires={database.expires.count},avg_ttl={average_ttl_ms(database)}",
+            f"keys={len(database)},expires={database.store.expiry_count},avg_ttl={average_ttl_ms(database)}",
         )
         for database in server.keyspace.databases
         if len(database)
@@ -412,7 +411,7 @@ def _keyspace(server: Server) -> Fields:
 
 def average_ttl_ms(database: Database) -> int:
     """Estimate the mean TTL of the keys that have one."""
-    sample = list(islice(database.expires.values(), EXPIRIES_SAMPLED))
+    sample = database.store.some_expiries(EXPIRIES_SAMPLED)
     now_ms = database.keyspace.now_ms
     return sum(max(at_ms - now_ms, 0) for at_ms in sample) // len(sample) if sample else 0
 

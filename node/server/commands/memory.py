@@ -9,7 +9,6 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at
 from shoal.node.dataset.algorithms.numbers import require_integer
-from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
@@ -50,7 +49,7 @@ def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
     value = session.db.peek(key)
     if value is None:
         return None
-    return key_bytes(key, value, expires=session.db.expiry(key) is not None, samples=samples)
+    return session.db.store.memory_bytes(key, samples)
 
 
 @command(

@@ -47,7 +47,7 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
     if session.user.is_limited:
         for key in values:
             session.server.acl.check(session, COMMANDS[b"restore"], (b"RESTORE", key))
-    existing = [key for key in database.among(slot, values) if database.peek(key) is not None]
+    existing = [key for key in values if database.peek(key) is not None]
     arrivals = session.server.imported_keys
     if existing and not (arriving.replace or arrivals.are_unchanged(slot, existing)):
         raise CommandError(BUSY_KEY)

@@ -100,7 +100,7 @@ def _databases(server: Server) -> Iterator[Metric]:
         name = f"db{database.index}"
         if len(database) or database.index < always_listed:
             keys.add(len(database), db=name)
-            expiring.add(database.expires.count, db=name)
+            expiring.add(database.store.expiry_count, db=name)
         if len(database):
             ttls.add(average_ttl_ms(database) / 1000, db=name)
     yield from (keys, expiring, ttls)

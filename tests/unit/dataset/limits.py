@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from shoal.node.dataset import database, snapshot
+from shoal.node.dataset import snapshot
+from shoal.node.dataset.storage import key_cursor
 from shoal.node.dataset.structures import extendible_hashing, table
 from shoal.node.dataset.types import hash_shapes, pure_hashes
 from shoal.node.implementation import IS_COMPILED
@@ -39,7 +40,7 @@ HASHING = Hashing()
 def low_limits() -> Iterator[None]:
     """Make tables wide at 17 keys and values large at 13 elements, and shrink the shape caches."""
     limits: dict[Any, dict[str, int]] = {
-        database: {"MAX_DICT_SIZE": IN_ONE_DICT},
+        key_cursor: {"MAX_BATCH_KEYS": 3},
         table: {
             "MAX_DICT_SIZE": IN_ONE_DICT,
             "MAX_BUCKET_SIZE": IN_BUCKET,
@@ -48,7 +49,7 @@ def low_limits() -> Iterator[None]:
         extendible_hashing: {"MAX_BUCKET_SIZE": IN_BUCKET, "JOIN_THRESHOLD": IN_BUCKET // 4},
         pure_hashes: {"MAX_PACKED_BYTES": 64},
         hash_shapes: {"MAX_FIELDS": 6, "MAX_SHAPES": 20, "MAX_SEEN": 40},
-        snapshot: {"LARGE_VALUE_ELEMENTS": 12, "MAX_KEYS_AHEAD": 3, "MAX_KEYS_PER_BATCH": 4},
+        snapshot: {"LARGE_VALUE_ELEMENTS": 12},
     }
     with pytest.MonkeyPatch.context() as patch:
         for module, values in limits.items():

@@ -121,21 +121,22 @@ def test_a_corrupt_value_is_reported_with_its_key(
 
 
 def put_elsewhere(database: Database) -> None:
-    database.add_all(key_slot(b"another"), {b"astray": b""})
-
-
-def set_lfu(database: Database) -> None:
-    database.keyspace.lfu_settings = LfuSettings(Random(1))
+    database.set(b"astray", b"")
+    tables, slot = database.store.tables, key_slot(b"astray")
+    tables[slot], tables[slot ^ 1] = tables[slot ^ 1], tables[slot]
 
 
 TABLES: dict[str, Callable[[Database], object]] = {
-    "a slot that is not its own": put_elsewhere,
-    "the keys of each group of slots are counted": lambda database: database.group_counts.reverse(),
-    "when they were used": lambda database: database.access_table(b"list").clear(),
-    "only keys that are there expire": lambda database: database.expires.set(key_slot(b"list"), b"none", 1),
-    "the keys with a moment are counted": lambda database: setattr(database.expires, "count", 1),
-    "uses are counted if the policy asks for it": set_lfu,
+    "only hashes that exist": lambda database: database.expiring_hashes.set(0, b"none", 1),
 }
+if not IS_COMPILED:  # Python cannot corrupt the compiled store
+    TABLES |= {
+        "a slot that is not its own": put_elsewhere,
+        "are those of its slots": lambda database: database.store.tables[key_slot(b"list")].put(b"none", b""),
+        "each key has a last access": lambda database: setattr(database.store, "_size", 1),
+        "only keys that exist expire": lambda database: database.store.expiries.set(0, b"none", 1),
+        "the keys with a moment are counted": lambda database: setattr(database.store.expiries, "count", 1),
+    }
 
 
 @pytest.mark.parametrize(("rule", "broken"), TABLES.items(), ids=TABLES)

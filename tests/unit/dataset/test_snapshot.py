@@ -1,6 +1,6 @@
 """A snapshot holds the dataset as it was at the start, whatever is written meanwhile."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from unittest.mock import patch
 
 import pytest
@@ -10,15 +10,11 @@ from hypothesis import strategies as st
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset import snapshot
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.last_access import NO_ACCESS_INFO, AccessInfo
+from shoal.node.dataset.eviction.last_access import AccessInfo
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.snapshot import (
-    LARGE_VALUE_ELEMENTS,
-    MAX_KEYS_AHEAD,
-    MAX_KEYS_PER_BATCH,
-    SnapshotIterator,
-)
+from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SnapshotIterator
+from shoal.node.dataset.storage.records import MAX_BATCH_KEYS
 from shoal.node.dataset.types.hashes import HashValue, hash_of
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -69,13 +65,6 @@ class RecordingSink:
 
     def __init__(self) -> None:
         self.keys: Plain = {}
-
-    def add_short_strings(
-        self, database: int, keys: Mapping[bytes, Value], expires: Mapping[bytes, int]
-    ) -> int:
-        if any(type(value) is not bytes or key in expires for key, value in keys.items()):
-            return 0
-        return sum(self.add(database, key, value, None, NO_ACCESS_INFO) for key, value in keys.items())
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         assert (database, key) not in self.keys
@@ -221,7 +210,7 @@ def test_a_step_keeps_to_its_budget_even_in_one_huge_slot(key):
     iterator, before = SnapshotIterator(keyspace, sink), 0
     while len(sink.keys) < 4500:
         iterator.step(100)
-        assert 100 <= len(sink.keys) - before < 100 + MAX_KEYS_PER_BATCH
+        assert 100 <= len(sink.keys) - before < 120
         before = len(sink.keys)
 
 
@@ -272,7 +261,7 @@ def test_a_large_value_is_written_in_steps_while_other_keys_change():
 
 
 def test_keys_that_change_early_are_written_in_bounded_batches():
-    keyspace, keys = Keyspace(1), [b"key:%d" % number for number in range(2 * MAX_KEYS_AHEAD + 10)]
+    keyspace, keys = Keyspace(1), [b"key:%d" % number for number in range(2 * MAX_BATCH_KEYS + 10)]
     for key in keys:
         keyspace.databases[0].set(key, b"old")
     sink = RecordingSink()
@@ -281,7 +270,7 @@ def test_keys_that_change_early_are_written_in_bounded_batches():
         keyspace.databases[0].set(key, b"new")
         assert iterator.keys_written == count
         assert iterator.copied >= count
-        assert count - len(sink.keys) < MAX_KEYS_AHEAD
+        assert count - len(sink.keys) < MAX_BATCH_KEYS
     iterator.step(0)
     assert sink.keys == {(0, key): (b"old", None) for key in keys}
 

@@ -18,6 +18,7 @@ from shoal.node.persistence.rdb_reader import (
     FunctionLibrary,
     RdbEntry,
     RdbReader,
+    ShortStrings,
 )
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, ROOT, VALKEY8_SERVER, needs
 from tests.unit.real_server import fill, real_server
@@ -50,7 +51,7 @@ def events_of(data: bytes) -> list[object]:
     reader = RdbReader()
     events = reader.feed(data)
     assert reader.finished
-    return events
+    return [one for event in events for one in (event.entries() if type(event) is ShortStrings else [event])]
 
 
 def refusal(data: bytes) -> str:

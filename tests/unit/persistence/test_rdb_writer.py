@@ -222,13 +222,22 @@ def test_auxiliary_fields_functions_and_idle_times_are_loaded():
     assert keyspace.databases[0].access_table(b"k")[b"k"] == NOW_MS - 60_000
 
 
+def batch_of(values: dict[bytes, bytes]) -> ShortStrings:
+    writer = RdbWriter()
+    writer.header({})
+    for key, value in {b"the first key is read alone": b"", **values, b"long": bytes(2000)}.items():
+        writer.add(0, key, value, None)
+    [batch] = [event for event in RdbReader().feed(writer.take()) if isinstance(event, ShortStrings)]
+    return batch
+
+
 def test_an_unknown_database_or_a_duplicate_key_is_rejected():
     entry = RdbEntry(0, b"k", b"v", None, None, None)
     with pytest.raises(RdbError, match="twice"):
         RdbLoader(Keyspace(1)).apply([entry, entry])
     with pytest.raises(RdbError, match="database 1"):
         RdbLoader(Keyspace(1)).apply([entry._replace(database=1)])
-    run = ShortStrings(0, {b"j": b"v", b"k": b"v"})
+    run = batch_of({b"j": b"v", b"k": b"v"})
     for events in ([entry, run], [run, entry], [run, run]):
         with pytest.raises(RdbError, match="twice"):
             RdbLoader(Keyspace(1)).apply(events)
@@ -264,7 +273,7 @@ def test_loading_a_batch_equals_loading_keys_one_by_one(is_watched):
             iterators.append(SnapshotIterator(keyspace, RdbWriter()))
     RdbLoader(one_by_one).apply(RdbEntry(0, key, value, None, None, None) for key, value in values.items())
     loader = RdbLoader(together)
-    loader.apply([ShortStrings(0, values)])
+    loader.apply([batch_of(values)])
     assert loader.loaded == 500
     assert plain_keyspace(together) == plain_keyspace(one_by_one)
     assert len(together) == len(one_by_one) == 800

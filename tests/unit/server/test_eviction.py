@@ -9,14 +9,15 @@ from random import Random
 
 import pytest
 
-from shoal.node.dataset.structures.lfu import NEW, LfuSettings, LfuTable
-from shoal.node.dataset.types.sizes import key_bytes
+from shoal.node.dataset.eviction.last_access import frequency
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.server.command_entry import WRITES
 from shoal.node.server.host import NoHost
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.server import Server
-from tests.unit.server.client import NOW_MS, Client, World, fields
+from tests.unit.server.client import Client, World, fields
 
 REFUSED = "OOM command not allowed when used memory > 'maxmemory'."
 VALUE = "v" * 1000
@@ -34,11 +35,9 @@ class CountingHost(NoHost):
         self.measured += 1
         unfinished = sum(session.parser.buffered for session in self.server.sessions.values())
         return unfinished + sum(
-            key_bytes(key, value, expires=database.expiry(key) is not None, samples=0)
+            database.store.memory_bytes(key, 0)
             for database in self.server.keyspace.databases
-            if len(database)
-            for table in filter(None, database.tables)
-            for key, value in table.items()
+            for key, _ in database.items()
         )
 
 
@@ -324,22 +323,23 @@ def test_lfu_counting_survives_a_flush(client: Client) -> None:
 )
 def test_access_counters_grow_logarithmically(factor: int, hits: int, low: int, high: int) -> None:
     """The table of Redis's page: with the factor 10 a thousand hits lead to 18."""
-    table = LfuTable(LfuSettings(Random(7), log_factor=factor))
-    for _ in range(hits + 1):
-        table[b"k"] = NOW_MS
-    assert low <= table.count(b"k", NOW_MS) <= high
+    assert low <= counter_after(LfuSettings(Random(7), log_factor=factor), hits) <= high
 
 
 def test_access_counters_saturate_at_255_and_decay() -> None:
     rules = LfuSettings(Random(7), log_factor=0, decay_minutes=2)
-    table = LfuTable(rules)
-    for _ in range(300):
-        table[b"k"] = NOW_MS
-    assert table.count(b"k", NOW_MS) == 255
-    assert table.count(b"k", NOW_MS + 20 * MINUTE_MS) == 245
-    assert table.count(b"k", NOW_MS + 2000 * MINUTE_MS) == 0
+    assert [counter_after(rules, 300, idle_minutes) for idle_minutes in (0, 20, 2000)] == [255, 245, 0]
     rules.decay_minutes = 0
-    assert table.count(b"k", NOW_MS + 2000 * MINUTE_MS) == 255
+    assert counter_after(rules, 300, 2000) == 255
+
+
+def counter_after(rules: LfuSettings, hits: int, idle_minutes: int = 0) -> int | None:
+    keyspace = Keyspace(1)
+    keyspace.set_lfu(rules)
+    for _ in range(hits + 1):
+        keyspace.databases[0].set(b"k", b"v")
+    keyspace.steady_ms += idle_minutes * MINUTE_MS
+    return frequency(keyspace.databases[0], b"k")
 
 
 class LargeHost(NoHost):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 import pytest
 
@@ -97,11 +97,6 @@ class RecordingSink:
 
     def __init__(self) -> None:
         self.values: dict[bytes, object] = {}
-
-    def add_short_strings(
-        self, database: int, keys: Mapping[bytes, Value], expires: Mapping[bytes, int]
-    ) -> int:
-        return 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, usage: AccessInfo) -> int:
         self.values[key] = plain(value)

@@ -12,19 +12,19 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.node.dataset.database import CONTENTS
 from shoal.node.dataset.expiry import key_expiry as expiries
-from shoal.node.dataset.expiry.key_expiry import ORDER_LIMIT, ExpiryIndex
+from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT, ORDER_LIMIT, ExpiryIndex
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.slot_tables import EMPTY_TABLE, TIMES_SHIFT
 from shoal.node.dataset.structures import expiry_heap
 from shoal.node.dataset.structures.lfu import LfuSettings
+from shoal.node.implementation import IS_COMPILED
 
 KEYS = 20_000
 NOW_MS = 1_700_000_000_000
 
 
+@pytest.mark.skipif(IS_COMPILED, reason="the compiled store has no Python containers")
 @pytest.mark.parametrize("is_lfu", [False, True])
 def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_lfu: bool) -> None:
     keyspace = Keyspace(1)
@@ -38,19 +38,19 @@ def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_lfu
     keyspace.set_lfu(LfuSettings(Random(1)) if is_lfu else None)
     database.set_strings(keys[:100], keys[:100])
     assert len(database) == KEYS
-    assert database.expires.count == KEYS - 100
-    sizes = [len(part) for name in CONTENTS for part in containers(getattr(database, name))]
+    assert database.store.expiry_count == KEYS - 100
+    sizes = [len(part) for part in containers(database.store)]
     assert max(size for size in sizes if size != SLOT_COUNT) <= ORDER_LIMIT < KEYS / 5
 
 
 def containers(root: object) -> Iterator[dict[object, object] | list[object]]:
-    """Yield every dict and list that is reachable from an object, except through classes."""
+    """Yield every dict and list that is reachable from an object, except through classes and keyspaces."""
     seen, waiting = {id(root)}, [root]
     while waiting:
         found = waiting.pop()
         if isinstance(found, dict | list):
             yield found
-        if isinstance(found, type):
+        if isinstance(found, type | Keyspace):
             continue
         for referent in gc.get_referents(found):
             if id(referent) not in seen and not isinstance(referent, bytes | int | str):
@@ -101,11 +101,10 @@ class ExpiriesChanges(RuleBasedStateMachine):
     @rule(slot=st.sampled_from(SLOTS))
     def release_group(self, slot: int) -> None:
         """As when the last key of a group of slots is deleted."""
-        for other, key in [at for at in self.model if at[0] >> TIMES_SHIFT == slot >> TIMES_SHIFT]:
+        for other, key in [at for at in self.model if at[0] >> GROUP_SHIFT == slot >> GROUP_SHIFT]:
             self.expiries.discard(other, key)
             del self.model[other, key]
-        self.expiries.release_group(slot)
-        assert not self.expiries.group_table(slot)
+        assert self.expiries.heaps[slot >> GROUP_SHIFT] is None
 
     @rule(now_ms=TIMES, count=st.integers(1, 9))
     def pop_due(self, now_ms: int, count: int) -> None:
@@ -170,7 +169,11 @@ def test_a_refilled_slot_tracks_expiry_and_last_access_again() -> None:
         assert database.expiry(b"k") == at_ms
         assert database.access_table(b"k") == {b"k": NOW_MS}
         assert database.delete(b"k")
-        assert (database.expires.count, database.expiry(b"k"), database.access_table(b"k")) == (0, None, {})
+        assert (database.store.expiry_count, database.expiry(b"k"), database.access_table(b"k")) == (
+            0,
+            None,
+            {},
+        )
     assert database.expire_due(10) == 0
 
 
@@ -178,7 +181,7 @@ def test_a_group_of_slots_shares_its_tables_and_frees_them_with_its_last_key() -
     keyspace = Keyspace(1)
     keyspace.now_ms = NOW_MS
     database = keyspace.databases[0]
-    keys = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> TIMES_SHIFT == 7]
+    keys = [key for number in range(9999) if key_slot(key := b"key:%d" % number) >> GROUP_SHIFT == 7]
     assert len({key_slot(key) for key in keys}) > 5
     for key in keys:
         database.set(key, b"v")
@@ -189,10 +192,10 @@ def test_a_group_of_slots_shares_its_tables_and_frees_them_with_its_last_key() -
     assert [database.expiry(key) for key in keys] == [NOW_MS + 1] * len(keys)
     keyspace.now_ms += 1
     assert database.expire_due(len(keys) + 1) == len(keys)
-    assert database.tables == [EMPTY_TABLE] * SLOT_COUNT
-    assert not any(database.last_access) and not any(map(database.expires.group_table, range(SLOT_COUNT)))
+    assert not any(database.last_access) and not list(database.occupied_slots())
+    database.store.check()
     database.set(keys[1], b"w")
-    assert (database.expiry(keys[1]), database.expires.next()) == (None, None)
+    assert (database.expiry(keys[1]), database.store.next_expiry()) == (None, None)
 
 
 def test_keepttl_on_an_expired_key_creates_a_key_without_expiry() -> None:

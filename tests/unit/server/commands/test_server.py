@@ -33,7 +33,7 @@ def test_memory_usage_grows_with_what_a_key_holds() -> None:
     for number in range(50):
         client("RPUSH", "list", f"{number:0100}")
     small, large = client("MEMORY", "USAGE", "small"), client("MEMORY", "USAGE", "large")
-    assert 50 < small < 300
+    assert 40 < small < 300
     assert 10_000 < large < 10_400
     everything = client("MEMORY", "USAGE", "list", "SAMPLES", 0)
     assert 50 * 100 < everything == client("MEMORY", "USAGE", "list")

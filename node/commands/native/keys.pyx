@@ -1,0 +1,130 @@
+"""DEL, UNLINK, EXISTS, EXPIRE, TTL and their variants."""
+
+from libc.stdint cimport INT64_MAX, uint64_t
+
+from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, Outcome, handler
+from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, expiry_of
+from shoal.node.dataset.native.key_table cimport write_expiry
+from shoal.node.resp.native.buffer cimport literal, parse_integer
+from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer, write_integer
+
+
+cdef bint may_change_all(NativeCall call, int step) except -1:
+    """Check the keys of a command with several, before it changes the first."""
+    cdef int position = 1
+    call.prefetch_keys(step)
+    while position < call.argc and call.look_up_for_change(position):
+        position += step
+    return position >= call.argc
+
+
+cdef Outcome delete(NativeCall call) except FAILED:
+    cdef int64_t before = call.changes
+    cdef int position
+    if not may_change_all(call, 1):
+        return DECLINED
+    for position in range(1, call.argc):
+        call.look_up(position)
+        if call.place.entry is not NULL:
+            call.remove()
+            call.changes += 1
+    write_integer(&call.reply, call.changes - before)
+    return DONE
+
+
+cdef Outcome unlink(NativeCall call) except FAILED:
+    cdef int position
+    for position in range(1, call.argc):
+        call.look_up(position)
+        if call.place.entry is not NULL and call.place.entry.has_object:
+            return DECLINED  # it may count as freed lazily
+    return delete(call)
+
+
+cdef Outcome exists(NativeCall call) except FAILED:
+    cdef int position, found = 0
+    call.prefetch_keys(1)
+    for position in range(1, call.argc):
+        if not call.look_up(position):
+            return DECLINED
+        found += call.place.entry is not NULL
+    call.hits += found
+    call.misses += call.argc - 1 - found
+    write_integer(&call.reply, found)
+    return DONE
+
+
+cdef int64_t parse_expiry(NativeCall call, Slice amount, int64_t scale, int64_t base_ms) noexcept:
+    """Convert a positive amount to Unix milliseconds. If the result is NO_EXPIRY, decline."""
+    cdef int64_t number
+    if call.hides_expired:  # a writable replica must remember the key
+        return NO_EXPIRY
+    if base_ms < 0 or not parse_integer(amount, &number) or not 0 < number <= (INT64_MAX - base_ms) // scale:
+        return NO_EXPIRY
+    return base_ms + number * scale
+
+
+cdef Outcome _expire(NativeCall call, int64_t scale, int64_t base_ms) except FAILED:
+    cdef int64_t at_ms = parse_expiry(call, call.argv[2], scale, base_ms)
+    if call.argc > 3 or at_ms == NO_EXPIRY or (at_ms <= call.now_ms and not call.ignores_expiry):
+        return DECLINED
+    if not call.look_up_for_change(1):
+        return DECLINED
+    write_integer(&call.reply, call.place.entry is not NULL)
+    if call.place.entry is NULL:
+        return DONE
+    if call.is_propagating:
+        write_array(&call.propagated, 3)
+        write_bulk(&call.propagated, literal(b"PEXPIREAT"))
+        write_bulk(&call.propagated, call.argv[1])
+        write_bulk_integer(&call.propagated, at_ms)
+    write_expiry(&call.store.table, &call.place, at_ms)
+    call.changes += 1
+    return DONE
+
+
+cdef Outcome expire(NativeCall call) except FAILED:
+    return _expire(call, 1000, call.now_ms)
+
+
+cdef Outcome pexpire(NativeCall call) except FAILED:
+    return _expire(call, 1, call.now_ms)
+
+
+cdef Outcome pexpireat(NativeCall call) except FAILED:
+    return _expire(call, 1, 0)
+
+
+cdef Outcome _time_left(NativeCall call, int scale) except FAILED:
+    cdef uint64_t left_ms
+    if call.ignores_expiry or not call.look_up(1):
+        return DECLINED
+    call.count_lookup()
+    if call.place.entry is NULL:
+        write_integer(&call.reply, -2)
+    elif not call.place.entry.has_expiry:
+        write_integer(&call.reply, -1)
+    else:
+        left_ms = expiry_of(call.place.entry) - call.now_ms
+        write_integer(&call.reply, (left_ms + scale // 2) // scale)
+    return DONE
+
+
+cdef Outcome ttl(NativeCall call) except FAILED:
+    return _time_left(call, 1000)
+
+
+cdef Outcome pttl(NativeCall call) except FAILED:
+    return _time_left(call, 1)
+
+
+HANDLERS = {
+    "DEL": handler(delete),
+    "UNLINK": handler(unlink),
+    "EXISTS": handler(exists),
+    "EXPIRE": handler(expire),
+    "PEXPIRE": handler(pexpire),
+    "PEXPIREAT": handler(pexpireat),
+    "TTL": handler(ttl),
+    "PTTL": handler(pttl),
+}

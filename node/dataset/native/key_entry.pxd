@@ -1,0 +1,116 @@
+# A key with everything that belongs to it, in one allocation:
+#
+#     header (16 bytes) | timer (12 bytes, if it has an expiry) | key | payload
+#
+# The payload is a short string itself, or a reference to any other value.
+
+from cpython.mem cimport PyMem_Free
+from cpython.ref cimport Py_XDECREF, PyObject
+from libc.stdint cimport int64_t, uint32_t
+from libc.string cimport memcpy
+
+from shoal.node.dataset.native.timer_heap cimport Timer
+from shoal.node.resp.native.buffer cimport Slice, to_bytes
+
+cdef extern from *:
+    """
+    #include <stdint.h>
+
+    /* Cython cannot declare bit fields. */
+    typedef struct {
+        int64_t last_access_ms : 44;
+        uint64_t frequency : 8, payload_size : 10, has_expiry : 1, has_object : 1;
+        uint32_t key_size, version;
+    } ShoalKeyEntry;
+    """
+    ctypedef struct Entry "ShoalKeyEntry":
+        int64_t last_access_ms
+        int frequency  # the LFU counter at the last access
+        int payload_size
+        bint has_expiry, has_object
+        uint32_t key_size
+        uint32_t version  # see `key_cursor.pyx`
+
+    const int64_t NO_EXPIRY "INT64_MIN"
+
+cdef enum:
+    SHORT_BYTES = 1024  # a short string has fewer
+    # As in `structures/lfu.py`
+    NEW_FREQUENCY = 5
+    MAX_FREQUENCY = 255
+    MINUTE_MS = 60000
+
+
+cdef inline size_t entry_bytes(size_t key_size, size_t payload_size, bint has_expiry) noexcept:
+    """Rounded up as the allocator does, so that a value of a similar size can be written in place."""
+    return (sizeof(Entry) + has_expiry * sizeof(Timer) + key_size + payload_size + 15) & ~<size_t>15
+
+
+cdef inline size_t allocated_bytes(const Entry* entry) noexcept:
+    return entry_bytes(entry.key_size, entry.payload_size, entry.has_expiry)
+
+
+cdef inline Timer* timer_of(const Entry* entry) noexcept:
+    return <Timer*>(entry + 1)
+
+
+cdef inline Entry* entry_of(const void* timer) noexcept:
+    return <Entry*>timer - 1
+
+
+cdef inline int64_t expiry_of(const Entry* entry) noexcept:
+    return timer_of(entry).at_ms if entry.has_expiry else NO_EXPIRY
+
+
+cdef inline bint is_due(const Entry* entry, int64_t now_ms) noexcept:
+    return entry.has_expiry and timer_of(entry).at_ms <= now_ms
+
+
+cdef inline Slice key_of(const void* address) noexcept:
+    cdef const Entry* entry = <const Entry*>address
+    return Slice(<const char*>(entry + 1) + entry.has_expiry * sizeof(Timer), entry.key_size)
+
+
+cdef inline Slice payload_of(const Entry* entry) noexcept:
+    return Slice(key_of(entry).data + entry.key_size, entry.payload_size)
+
+
+cdef inline PyObject* object_of(const Entry* entry) noexcept:
+    """A borrowed reference, or NULL for a short string."""
+    cdef PyObject* value = NULL
+    if entry.has_object:
+        memcpy(&value, payload_of(entry).data, sizeof(value))
+    return value
+
+
+cdef inline object value_of(const Entry* entry):
+    if entry.has_object:
+        return <object>object_of(entry)
+    return to_bytes(payload_of(entry))
+
+
+cdef inline void free_entry(Entry* entry) noexcept:
+    cdef PyObject* value = object_of(entry)
+    PyMem_Free(entry)
+    Py_XDECREF(value)
+
+
+cdef inline int decayed_frequency(const Entry* entry, int64_t steady_ms, lfu_settings) except -1:
+    """See `LfuSettings.decayed`."""
+    cdef int64_t idle_minutes = (steady_ms - entry.last_access_ms) // MINUTE_MS
+    cdef int64_t period = lfu_settings.decay_minutes if idle_minutes > 0 else 0
+    return max(entry.frequency - idle_minutes // period, 0) if period > 0 else entry.frequency
+
+
+cdef inline int record_access(Entry* entry, int64_t steady_ms, lfu_settings) except -1:
+    """See `LfuSettings.increased`. Without an LFU policy, `lfu_settings` is None."""
+    cdef int frequency
+    cdef double chance
+    if lfu_settings is not None:
+        frequency = decayed_frequency(entry, steady_ms, lfu_settings)
+        if frequency < MAX_FREQUENCY:
+            chance = 1 / (max(frequency - NEW_FREQUENCY, 0) * <double>lfu_settings.log_factor + 1)
+            frequency += <double>lfu_settings.rng.random() < chance
+        entry.frequency = frequency
+    entry.last_access_ms = steady_ms
+    return 0

@@ -1,0 +1,3 @@
+from shoal.node.dataset.storage.key_store import KeyStore
+
+__all__ = ["KeyStore"]

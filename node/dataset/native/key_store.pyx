@@ -1,0 +1,304 @@
+"""The compiled key store. `storage/key_store.py` documents its methods."""
+
+cimport cython
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memset
+
+from shoal.node.dataset.native cimport hash_index, key_table
+from shoal.node.dataset.native.hash_index cimport next_random
+from shoal.node.dataset.native.key_cursor cimport KeyCursor, preserve
+from shoal.node.dataset.native.key_entry cimport (
+    NO_EXPIRY,
+    Entry,
+    allocated_bytes,
+    entry_of,
+    expiry_of,
+    is_due,
+    key_of,
+    record_access,
+    value_of,
+)
+from shoal.node.dataset.native.key_table cimport (
+    GROUP_COUNT,
+    GROUP_SLOTS,
+    MAX_PREFETCHED,
+    SLOT_COUNT,
+    Place,
+    locate,
+    next_slot,
+    slot_at,
+)
+from shoal.node.dataset.native.slot_keys cimport DiscardedKeys, Slot, disown, scheduled_slot
+from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
+from shoal.node.dataset.native.timer_heap cimport HeapItem, Timer, TimerHeap, timer_at
+from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
+
+from shoal.node.dataset.types.sizes import value_bytes
+
+cdef enum:
+    INDEX_BYTES_PER_KEY = 12
+
+
+@cython.final
+cdef class KeyStore:
+    def __cinit__(self, keyspace):
+        self.keyspace = keyspace
+
+    def __dealloc__(self):
+        cdef int number
+        for number in range(SLOT_COUNT if self.table.size else 0):
+            if slot_at(&self.table, number) is not NULL:
+                disown(slot_at(&self.table, number))
+        key_table.release(&self.table)
+
+    def __len__(self):
+        return self.table.size
+
+    cdef int report_opened_groups(self) except -1:
+        if self.table.groups_opened:
+            self.keyspace.groups_opened += self.table.groups_opened
+            self.table.groups_opened = 0
+
+    # --- single keys ---------------------------------------------------------------------------------
+
+    def get(self, key, /):
+        cdef Entry* entry = _place(self, key).entry
+        return None if entry is NULL else value_of(entry)
+
+    def peek(self, key, /):
+        cdef Entry* entry = _unexpired(self, key)
+        return None if entry is NULL else value_of(entry)
+
+    def touch(self, key, /):
+        cdef Entry* entry = _unexpired(self, key)
+        if entry is NULL:
+            return None
+        record_access(entry, self.keyspace.steady_ms, self.keyspace.lfu_settings)
+        return value_of(entry)
+
+    def put(self, key, value not None, expiry_ms, /):
+        cdef int64_t at_ms = _native_expiry(expiry_ms), steady_ms = self.keyspace.steady_ms
+        cdef Place place = _place(self, key)
+        cdef bint is_new = place.entry is NULL
+        cdef Entry* entry = key_table.write_value(&self.table, &place, value, at_ms)
+        record_access(entry, steady_ms, None if is_new else self.keyspace.lfu_settings)
+        self.report_opened_groups()
+        return is_new
+
+    def replace(self, key, value not None, /):
+        cdef Place place = _existing(self, key)
+        key_table.write_value(&self.table, &place, value, expiry_of(place.entry))
+
+    def remove(self, key, /):
+        cdef Place place = _existing(self, key)
+        key_table.remove(&self.table, &place)
+
+    def last_access(self, key, /):
+        cdef Entry* entry = _place(self, key).entry
+        return None if entry is NULL else (entry.last_access_ms, entry.frequency)
+
+    def set_last_access(self, key, int64_t steady_ms, uint8_t frequency, /):
+        cdef Entry* entry = _place(self, key).entry
+        if entry is not NULL:
+            entry.last_access_ms, entry.frequency = steady_ms, frequency
+
+    def memory_bytes(self, key, samples, /):
+        cdef Entry* entry = _existing(self, key).entry
+        cdef size_t size = allocated_bytes(entry) + INDEX_BYTES_PER_KEY + entry.has_expiry * sizeof(HeapItem)
+        return size + (value_bytes(value_of(entry), samples) if entry.has_object else 0)
+
+    # --- expiry --------------------------------------------------------------------------------------
+
+    @property
+    def expiry_count(self):
+        return self.table.expiry_count
+
+    def expiry(self, key, /):
+        cdef Entry* entry = _place(self, key).entry if self.table.expiry_count else NULL
+        return None if entry is NULL or not entry.has_expiry else expiry_of(entry)
+
+    def set_expiry(self, key, expiry_ms, /):
+        cdef int64_t at_ms = _native_expiry(expiry_ms)
+        cdef Place place = _place(self, key)
+        if place.entry is not NULL:
+            key_table.write_expiry(&self.table, &place, at_ms)
+
+    def next_expiry(self, until_ms=float("inf"), /):
+        if not self.table.schedule.size:
+            return None
+        cdef Timer* timer = timer_at(&scheduled_slot(timer_at(&self.table.schedule, 0)).expiries, 0)
+        at_ms, key = <object>timer.at_ms, to_bytes(key_of(entry_of(timer)))
+        return (at_ms, key) if at_ms <= until_ms else None
+
+    def pause_expiry(self, slots, /):
+        cdef uint32_t[GROUP_COUNT] paused
+        cdef int number
+        memset(paused, 0, sizeof(paused))
+        for number in slots:
+            paused[_checked(number) // GROUP_SLOTS] |= 1U << number % GROUP_SLOTS
+        key_table.pause_expiry(&self.table, paused)
+
+    # --- sampling ------------------------------------------------------------------------------------
+
+    def random_key(self, rng, /):
+        keys = self.sample(rng, 1)
+        return keys[0] if keys else None
+
+    def sample(self, rng, Py_ssize_t count, /):
+        cdef uint64_t state = rng.getrandbits(64) if self.table.size else 0
+        keys = []
+        while self.table.size and len(keys) < count:
+            _add_key(key_table.random_entry(&self.table, &state), <void*>keys)
+        return keys
+
+    def sample_expiring(self, rng, Py_ssize_t count, /):
+        cdef uint64_t state = rng.getrandbits(64) if self.table.schedule.size else 0
+        cdef Slot* slot
+        keys = []
+        while self.table.schedule.size and len(keys) < count:
+            slot = scheduled_slot(_random_timer(&self.table.schedule, &state))
+            _add_key(entry_of(_random_timer(&slot.expiries, &state)), <void*>keys)
+        return keys
+
+    def some_expiries(self, Py_ssize_t count, /):
+        cdef Slot* slot = next_slot(&self.table, 0) if self.table.expiry_count else NULL
+        cdef Py_ssize_t index, taken
+        expiries = []
+        while slot is not NULL and len(expiries) < count:
+            taken = min(slot.expiries.size, count - len(expiries))
+            for index in range(taken):  # evenly spaced, because a heap starts with its earliest timers
+                expiries.append(timer_at(&slot.expiries, index * slot.expiries.size // taken).at_ms)
+            slot = next_slot(&self.table, slot.number + 1)
+        return expiries
+
+    # --- slots ---------------------------------------------------------------------------------------
+
+    def next_slot(self, int number, /):
+        cdef Slot* slot = next_slot(&self.table, max(number, 0))
+        return None if slot is NULL else slot.number
+
+    def count_in_slot(self, int number, /):
+        cdef Slot* slot = _slot(self, number)
+        return 0 if slot is NULL else slot.entries.size
+
+    def scan_slot(self, int number, uint64_t cursor, Py_ssize_t count, /):
+        keys = []
+        cdef Slot* slot = _slot(self, number)
+        if slot is NULL:
+            return 0, keys
+        return hash_index.scan(&slot.entries, key_of, cursor, count, _add_key, <void*>keys), keys
+
+    # --- all keys ------------------------------------------------------------------------------------
+
+    def discard(self):
+        cdef DiscardedKeys discarded = DiscardedKeys()
+        cdef int number
+        discarded.reserve(min(self.table.size, SLOT_COUNT))
+        for number in range(SLOT_COUNT if self.table.size else 0):
+            if slot_at(&self.table, number) is not NULL:
+                discarded.add(slot_at(&self.table, number))
+        key_table.release(&self.table)
+        return discarded
+
+    def open_cursor(self, slots, /):
+        cdef KeyCursor cursor = KeyCursor(self.keyspace)
+        cdef list chosen = None if slots is None else sorted(set(slots))
+        cdef Py_ssize_t index, count = SLOT_COUNT if chosen is None else len(chosen)
+        cdef Slot* slot
+        cursor.reserve(min(self.table.size, count) if chosen is None else count)
+        for index in range(count):
+            slot = slot_at(&self.table, index) if chosen is None else _slot(self, chosen[index])
+            if slot is not NULL:
+                cursor.add(slot)
+        return cursor
+
+    def preserve(self, key, /):
+        cdef Place place = _place(self, key)
+        return place.entry is not NULL and preserve(place.slot, place.entry, place.key_hash)
+
+    def load(self, StringBatch strings not None, *, bint keep_expired):
+        cdef int64_t now_ms = self.keyspace.now_ms, steady_ms = self.keyspace.steady_ms
+        cdef bint is_lfu = self.keyspace.lfu_settings is not None
+        cdef Py_ssize_t offset = 0, prefetched = 0
+        cdef StringRecord record
+        expired = []
+        while strings.read(&offset, &record):
+            if offset > prefetched:
+                _prefetch_records(self, strings, &prefetched)
+            if NO_EXPIRY < record.expiry_ms <= now_ms and not keep_expired:
+                expired.append(to_bytes(record.key))
+            else:
+                _load_record(self, &record, steady_ms, is_lfu)
+        self.report_opened_groups()
+        return expired
+
+    def check(self):
+        key_table.check(&self.table)
+
+
+cdef inline Place _place(KeyStore store, key) except *:
+    if not isinstance(key, bytes):
+        raise TypeError(f"a key must be bytes, not {type(key).__name__}")
+    cdef Slice text = slice_of(<bytes>key)
+    cdef Place place
+    locate(&store.table, text, slot_of(text), &place)
+    return place
+
+
+cdef Place _existing(KeyStore store, key) except *:
+    cdef Place place = _place(store, key)
+    if place.entry is NULL:
+        raise KeyError(key)
+    return place
+
+
+cdef Entry* _unexpired(KeyStore store, key) except? NULL:
+    cdef int64_t now_ms = store.keyspace.now_ms if store.table.expiry_count else 0
+    cdef Entry* entry = _place(store, key).entry
+    return NULL if entry is NULL or is_due(entry, now_ms) else entry
+
+
+cdef Slot* _slot(KeyStore store, int number) except? NULL:
+    return slot_at(&store.table, _checked(number))
+
+
+cdef int _checked(int slot_number) except -1:
+    if not 0 <= slot_number < SLOT_COUNT:
+        raise IndexError(f"there is no slot {slot_number}")
+    return slot_number
+
+
+cdef int64_t _native_expiry(expiry_ms) except? -1:
+    return NO_EXPIRY if expiry_ms is None else max(<int64_t>expiry_ms, NO_EXPIRY + 1)
+
+
+cdef int _add_key(void* entry, void* keys) except -1:
+    (<list>keys).append(to_bytes(key_of(entry)))
+
+
+cdef Timer* _random_timer(const TimerHeap* heap, uint64_t* random_state) noexcept:
+    return timer_at(heap, next_random(random_state) % heap.size)
+
+
+cdef void _prefetch_records(KeyStore store, StringBatch strings, Py_ssize_t* offset) noexcept:
+    cdef Slice[MAX_PREFETCHED] keys
+    cdef int[MAX_PREFETCHED] slots
+    cdef StringRecord record
+    cdef int count = 0
+    while count < MAX_PREFETCHED and strings.read(offset, &record):
+        keys[count], slots[count] = record.key, slot_of(record.key)
+        count += 1
+    key_table.prefetch(&store.table, keys, slots, count)
+
+
+cdef int _load_record(KeyStore store, const StringRecord* record, int64_t steady_ms, bint is_lfu) except -1:
+    cdef Place place
+    if locate(&store.table, record.key, slot_of(record.key), &place) is not NULL:
+        raise KeyError(to_bytes(record.key))
+    cdef Entry* entry = key_table.write_string(&store.table, &place, record.value, record.expiry_ms)
+    entry.last_access_ms = steady_ms
+    if is_lfu and record.frequency != UNKNOWN:
+        entry.frequency = record.frequency
+    elif not is_lfu and record.idle_seconds != UNKNOWN:
+        entry.last_access_ms -= 1000 * record.idle_seconds

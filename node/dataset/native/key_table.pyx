@@ -1,0 +1,302 @@
+"""Adds, changes and removes the entries of one database.
+
+Each change first preserves the entry for snapshots, then allocates all that it needs, and only then modifies
+the table. So a MemoryError leaves the keys as they were.
+
+Slots are allocated with their first key, and so are the groups of 32 slots that lead to them. The next key to
+expire is found through two heaps: the table orders its slots, and each slot orders its keys.
+"""
+
+from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
+from cpython.ref cimport Py_XDECREF, Py_XINCREF, PyObject
+from libc.stdint cimport UINT32_MAX
+from libc.string cimport memcmp, memcpy, memmove, memset
+
+from shoal.node.dataset.native cimport hash_index, timer_heap
+from shoal.node.dataset.native.key_cursor cimport preserve
+from shoal.node.dataset.native.key_entry cimport (
+    NEW_FREQUENCY,
+    NO_EXPIRY,
+    SHORT_BYTES,
+    allocated_bytes,
+    entry_bytes,
+    entry_of,
+    free_entry,
+    object_of,
+    payload_of,
+    timer_of,
+)
+from shoal.node.dataset.native.slot_keys cimport disown, scheduled_slot
+from shoal.node.dataset.native.timer_heap cimport Timer
+from shoal.node.resp.native.buffer cimport slice_of, to_bytes
+
+from shoal.node.dataset.structures.invariants import ensure
+
+
+cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
+    """Add or overwrite a key, and return its entry. The caller records the access."""
+    if text.size < SHORT_BYTES:
+        return _write(table, place, text, False, expiry_ms)
+    return write_value(table, place, to_bytes(text), expiry_ms)
+
+
+cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expiry_ms) except NULL:
+    """Like `write_string`, for a value of any type."""
+    cdef PyObject* reference = <PyObject*>value
+    if type(value) is bytes and len(<bytes>value) < SHORT_BYTES:
+        return _write(table, place, slice_of(<bytes>value), False, expiry_ms)
+    return _write(table, place, Slice(<char*>&reference, sizeof(reference)), True, expiry_ms)
+
+
+cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) except -1:
+    """Change the expiry of an existing key."""
+    _write(table, place, payload_of(place.entry), place.entry.has_object, expiry_ms)
+
+
+cdef int remove(KeyTable* table, const Place* place) except -1:
+    """Delete an existing key."""
+    if place.slot.visits is not NULL:
+        preserve(place.slot, place.entry, place.key_hash)
+    _stop_timer(table, place.slot, place.entry)
+    hash_index.remove(&place.slot.entries, place.key_hash, place.cell)
+    _count_keys(table, place.slot, -1)
+    _close_if_empty(table, place.slot)
+    free_entry(place.entry)
+
+
+cdef Entry* _write(
+    KeyTable* table, const Place* place, Slice payload, bint has_object, int64_t expiry_ms
+) except NULL:
+    cdef Entry* entry = place.entry
+    cdef PyObject* old_object = NULL if entry is NULL else object_of(entry)
+    cdef bint has_expiry = expiry_ms != NO_EXPIRY
+    cdef size_t size = entry_bytes(place.key.size, payload.size, has_expiry)
+    if entry is not NULL and place.slot.visits is not NULL:
+        preserve(place.slot, entry, place.key_hash)
+    if entry is NULL or entry.has_expiry != has_expiry or allocated_bytes(entry) != size:
+        entry = _new_entry(table, place, size, expiry_ms)
+    elif has_expiry and timer_of(entry).at_ms != expiry_ms:
+        timer_of(entry).at_ms = expiry_ms
+        timer_heap.update(&place.slot.expiries, timer_of(entry), _key_precedes)
+        _reschedule(table, place.slot)
+    entry.payload_size, entry.has_object = payload.size, has_object
+    memmove(<char*>payload_of(entry).data, payload.data, payload.size)
+    if entry != place.entry:
+        PyMem_Free(place.entry)  # only now, because it may hold the payload
+    Py_XINCREF(object_of(entry))
+    Py_XDECREF(old_object)
+    return entry
+
+
+cdef Entry* _new_entry(KeyTable* table, const Place* place, size_t size, int64_t expiry_ms) except NULL:
+    """Put an entry without a payload into the table. It replaces the key's old entry, if there is one."""
+    cdef Slot* slot = _open_slot(table, place.slot_number) if place.slot is NULL else place.slot
+    cdef Entry* entry = <Entry*>PyMem_Malloc(size) if place.key.size <= UINT32_MAX else NULL
+    try:
+        if entry is NULL:
+            raise MemoryError
+        if expiry_ms != NO_EXPIRY:
+            timer_heap.reserve(&slot.expiries)
+            timer_heap.reserve(&table.schedule)
+        if place.entry is NULL:
+            hash_index.insert(&slot.entries, key_of, place.key_hash, entry)
+    except MemoryError:
+        PyMem_Free(entry)
+        _close_if_empty(table, slot)
+        raise
+    if place.entry is NULL:
+        memset(entry, 0, sizeof(Entry))
+        entry.key_size, entry.frequency, entry.version = place.key.size, NEW_FREQUENCY, slot.version
+        _count_keys(table, slot, 1)
+    else:
+        entry[0] = place.entry[0]
+        hash_index.replace(place.cell, entry)
+    entry.has_expiry = expiry_ms != NO_EXPIRY
+    memcpy(<char*>key_of(entry).data, place.key.data, place.key.size)
+    _start_timer(table, slot, entry, expiry_ms)
+    if place.entry is not NULL:
+        _stop_timer(table, slot, place.entry)
+    return entry
+
+
+# --- expiry ------------------------------------------------------------------------------------------
+
+
+cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1:
+    """Replace `table.paused`."""
+    cdef int group
+    cdef Slot* slot
+    for group in range(GROUP_COUNT):
+        if table.paused[group] == paused[group]:
+            continue
+        table.paused[group] = paused[group]
+        if table.groups[group] is not NULL:
+            for slot in table.groups[group][:GROUP_SLOTS]:
+                if slot is not NULL:
+                    timer_heap.reserve(&table.schedule)
+                    _reschedule(table, slot)
+
+
+cdef inline bint _belongs_in_schedule(const KeyTable* table, const Slot* slot) noexcept:
+    cdef bint is_paused = table.paused[slot.number // GROUP_SLOTS] >> (slot.number % GROUP_SLOTS) & 1
+    return slot.expiries.size > 0 and not is_paused
+
+
+cdef void _start_timer(KeyTable* table, Slot* slot, Entry* entry, int64_t expiry_ms) noexcept:
+    if entry.has_expiry:
+        timer_of(entry).at_ms = expiry_ms
+        timer_heap.push(&slot.expiries, timer_of(entry), _key_precedes)
+        table.expiry_count += 1
+        _reschedule(table, slot)
+
+
+cdef void _stop_timer(KeyTable* table, Slot* slot, Entry* entry) noexcept:
+    if entry.has_expiry:
+        timer_heap.remove(&slot.expiries, timer_of(entry), _key_precedes)
+        table.expiry_count -= 1
+        _reschedule(table, slot)
+
+
+cdef void _reschedule(KeyTable* table, Slot* slot) noexcept:
+    """Order a slot by its earliest expiry. The schedule must have room for it."""
+    if not _belongs_in_schedule(table, slot):
+        if slot.is_scheduled:
+            timer_heap.remove(&table.schedule, &slot.earliest, _slot_precedes)
+            slot.is_scheduled = False
+    elif not slot.is_scheduled:
+        if table.schedule.size < table.schedule.capacity:  # always, unless `pause_expiry` ran out of memory
+            slot.earliest.at_ms, slot.is_scheduled = slot.expiries.first_page.at_ms, True
+            timer_heap.push(&table.schedule, &slot.earliest, _slot_precedes)
+    elif slot.earliest.at_ms != slot.expiries.first_page.at_ms:
+        slot.earliest.at_ms = slot.expiries.first_page.at_ms
+        timer_heap.update(&table.schedule, &slot.earliest, _slot_precedes)
+
+
+cdef bint _key_precedes(const Timer* first, const Timer* second) noexcept:
+    cdef Slice one = key_of(entry_of(first)), other = key_of(entry_of(second))
+    cdef int order = memcmp(one.data, other.data, min(one.size, other.size))
+    return order < 0 if order else one.size < other.size
+
+
+cdef bint _slot_precedes(const Timer* first, const Timer* second) noexcept:
+    return scheduled_slot(first).number < scheduled_slot(second).number
+
+
+# --- slots -------------------------------------------------------------------------------------------
+
+
+cdef Slot* next_slot(const KeyTable* table, int number) noexcept:
+    """Return the first slot with keys from this number on, or NULL."""
+    while table.size and number < SLOT_COUNT:
+        if table.groups[number // GROUP_SLOTS] is NULL:
+            number += GROUP_SLOTS - number % GROUP_SLOTS
+        elif slot_at(table, number) is NULL:
+            number += 1
+        else:
+            return slot_at(table, number)
+    return NULL
+
+
+cdef void release(KeyTable* table) noexcept:
+    """Empty the table without reading its slots. The caller becomes their owner."""
+    cdef Slot** group
+    for group in table.groups:
+        PyMem_Free(group)
+    timer_heap.release(&table.schedule)
+    memset(table, 0, sizeof(KeyTable))
+
+
+cdef Slot* _open_slot(KeyTable* table, int number) except NULL:
+    cdef int group = number // GROUP_SLOTS
+    cdef Slot* slot = <Slot*>PyMem_Calloc(1, sizeof(Slot))
+    if slot is not NULL and table.groups[group] is NULL:
+        table.groups[group] = <Slot**>PyMem_Calloc(GROUP_SLOTS, sizeof(Slot*))
+        table.groups_opened += 1
+    if slot is NULL or table.groups[group] is NULL:
+        PyMem_Free(slot)
+        raise MemoryError
+    slot.number, slot.has_owner = number, True
+    table.groups[group][number % GROUP_SLOTS] = slot
+    return slot
+
+
+cdef void _close_if_empty(KeyTable* table, Slot* slot) noexcept:
+    cdef int group = slot.number // GROUP_SLOTS
+    if not slot.entries.size:
+        table.groups[group][slot.number % GROUP_SLOTS] = NULL
+        disown(slot)
+    if not table.group_sizes[group]:
+        PyMem_Free(table.groups[group])
+        table.groups[group] = NULL
+
+
+cdef inline void _count_keys(KeyTable* table, const Slot* slot, Py_ssize_t added) noexcept:
+    table.size += added
+    table.group_sizes[slot.number // GROUP_SLOTS] += added
+
+
+# --- reading -----------------------------------------------------------------------------------------
+
+
+cdef Entry* random_entry(KeyTable* table, uint64_t* random_state) noexcept:
+    """Return a uniformly random entry. The table must not be empty."""
+    cdef Py_ssize_t group = 0, rank = hash_index.next_random(random_state) % <uint64_t>table.size
+    while rank >= table.group_sizes[group]:
+        rank -= table.group_sizes[group]
+        group += 1
+    cdef Slot* slot = next_slot(table, group * GROUP_SLOTS)
+    while rank >= slot.entries.size:
+        rank -= slot.entries.size
+        slot = next_slot(table, slot.number + 1)
+    return <Entry*>hash_index.random_entry(&slot.entries, random_state)
+
+
+cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, int count) noexcept:
+    """Load what the lookups of some keys will read. Each pass follows one pointer for all of the keys."""
+    cdef (Slot*)[MAX_PREFETCHED] found
+    cdef uint64_t[MAX_PREFETCHED] hashes
+    cdef int index, size = 0
+    for index in range(min(count, MAX_PREFETCHED)):
+        found[size] = slot_at(table, slots[index])
+        if found[size] is not NULL:
+            hash_index.prefetch_memory(&found[size].entries)
+            hash_index.prefetch_memory(&found[size].visits)
+            hashes[size] = hash_of(keys[index])
+            size += 1
+    for index in range(size):
+        hash_index.prefetch_cell(&found[index].entries, hashes[index])
+    for index in range(size):
+        hash_index.prefetch_entry(&found[index].entries, hashes[index])
+
+
+cdef int check(KeyTable* table) except -1:
+    """Raise InvariantError if an invariant is broken."""
+    cdef Py_ssize_t[GROUP_COUNT] sizes
+    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0
+    cdef Slot* slot = next_slot(table, 0)
+    memset(sizes, 0, sizeof(sizes))
+    while slot is not NULL:
+        _check_slot(table, slot)
+        sizes[slot.number // GROUP_SLOTS] += slot.entries.size
+        size += slot.entries.size
+        expiry_count += slot.expiries.size
+        scheduled += slot.is_scheduled
+        slot = next_slot(table, slot.number + 1)
+    ensure(size == table.size and not memcmp(sizes, table.group_sizes, sizeof(sizes)), "the keys are counted")
+    ensure(expiry_count == table.expiry_count, "the keys with an expiry are counted")
+    ensure(scheduled == table.schedule.size, "the schedule holds the scheduled slots")
+    timer_heap.check(&table.schedule, _slot_precedes)
+
+
+cdef int _check_slot(KeyTable* table, Slot* slot) except -1:
+    cdef hash_index.Walk walk = hash_index.Walk(0, 0)
+    cdef Py_ssize_t expiry_count = 0
+    ensure(slot.entries.size > 0, "an empty slot is freed")
+    hash_index.check(&slot.entries, key_of)
+    timer_heap.check(&slot.expiries, _key_precedes)
+    for _ in range(slot.entries.size):
+        expiry_count += (<Entry*>hash_index.next_entry(&slot.entries, &walk)).has_expiry
+    ensure(expiry_count == slot.expiries.size, "each expiry is in the heap of its slot")
+    ensure(slot.is_scheduled == _belongs_in_schedule(table, slot), "the slots with expiries are scheduled")
+    if slot.is_scheduled:
+        ensure(slot.earliest.at_ms == slot.expiries.first_page.at_ms, "a slot knows its earliest expiry")

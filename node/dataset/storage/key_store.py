@@ -1,0 +1,276 @@
+"""The keys of a database with their value, expiry and last access, in pure Python.
+
+Each hash slot has its own table, also without cluster mode. So the cost of listing, deleting or migrating a
+slot depends only on its own size. Expiries and last accesses are kept per group of slots (`key_expiry.py`).
+
+The hot methods compute the slot of an untagged key inline: calling `key_slot` would make a GET 10% slower.
+"""
+
+from __future__ import annotations
+
+from binascii import crc_hqx
+from bisect import bisect
+from collections.abc import Iterable, Set
+from itertools import accumulate, chain, islice
+from math import inf
+from random import Random
+
+from shoal.cluster.slots import BRACE, SLOT_COUNT, key_slot
+from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, ExpiryIndex, slots_of_group
+from shoal.node.dataset.keyspace_state import KeyspaceState
+from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
+from shoal.node.dataset.storage.key_cursor import KeyCursor
+from shoal.node.dataset.storage.records import StringBatch
+from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.dataset.structures.lfu import NEW, LfuSettings
+from shoal.node.dataset.structures.table import Table
+from shoal.node.dataset.types.sizes import key_bytes
+from shoal.node.dataset.types.values import Value
+
+# All empty slots and groups share these. They must stay empty.
+_NO_KEYS: Table[Value] = Table()
+_NO_NUMBERS: dict[bytes, int] = {}
+
+
+class KeyStore:
+    """Stores keys and tells no one about changes. Only `peek` and `touch` look at the expiry.
+
+    The methods and `keyspace`, which supplies the clocks and the LFU settings, are the interface of both
+    implementations. While a cursor is open, call `preserve` before each change to a single key.
+    """
+
+    def __init__(self, keyspace: KeyspaceState) -> None:
+        self.keyspace = keyspace
+        self.tables = [_NO_KEYS] * SLOT_COUNT
+        self.expiries = ExpiryIndex()
+        self.cursors: list[KeyCursor] = []
+        self._size = 0
+        self._access_times = [_NO_NUMBERS] * GROUP_COUNT
+        self._frequencies = [_NO_NUMBERS] * GROUP_COUNT
+        """The LFU counters at the last access. A key without an entry has the initial count."""
+
+    def __len__(self) -> int:
+        return self._size
+
+    # --- single keys -------------------------------------------------------------------------------
+
+    def get(self, key: bytes, /) -> Value | None:
+        return self.tables[key_slot(key)].get(key)
+
+    def peek(self, key: bytes, /) -> Value | None:
+        """Return the value, or None if the key is missing or expired."""
+        slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
+        if self.expiries.count and self.expiries.is_due(slot, key, self.keyspace.now_ms):
+            return None
+        return self.tables[slot].get(key)
+
+    def touch(self, key: bytes, /) -> Value | None:
+        """`peek`, and record an access if there is a value."""
+        slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
+        value, keyspace = self.tables[slot].get(key), self.keyspace
+        if value is None or (self.expiries.count and self.expiries.is_due(slot, key, keyspace.now_ms)):
+            return None
+        if keyspace.lfu_settings is not None:
+            self._count_access(slot >> GROUP_SHIFT, key, keyspace.lfu_settings)
+        self._access_times[slot >> GROUP_SHIFT][key] = keyspace.steady_ms
+        return value
+
+    def put(self, key: bytes, value: Value, expiry_ms: int | None, /) -> bool:
+        """Add or overwrite a key, and record an access. Returns whether the key is new."""
+        slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
+        table, keyspace = self.tables[slot], self.keyspace
+        is_new = key not in table
+        if is_new:
+            (self._open_slot(slot) if table is _NO_KEYS else table).put(key, value)
+            self._size += 1
+        else:
+            table[key] = value
+            if keyspace.lfu_settings is not None:
+                self._count_access(slot >> GROUP_SHIFT, key, keyspace.lfu_settings)
+        self._access_times[slot >> GROUP_SHIFT][key] = keyspace.steady_ms
+        if expiry_ms is not None:
+            self.expiries.set(slot, key, expiry_ms)
+        elif self.expiries.count:
+            self.expiries.discard(slot, key)
+        return is_new
+
+    def replace(self, key: bytes, value: Value, /) -> None:
+        """Change only the value. Raises KeyError if the key is missing."""
+        table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
+        if key not in table:
+            raise KeyError(key)
+        table[key] = value
+
+    def remove(self, key: bytes, /) -> None:
+        """Delete a key. Raises KeyError if it is missing."""
+        slot = key_slot(key)
+        table, group = self.tables[slot], slot >> GROUP_SHIFT
+        del self._access_times[group][key]
+        self._frequencies[group].pop(key, None)
+        self.expiries.discard(slot, key)
+        table.discard(key)
+        self._size -= 1
+        if not table:
+            self.tables[slot] = _NO_KEYS
+            if not self._access_times[group]:
+                self._access_times[group] = self._frequencies[group] = _NO_NUMBERS
+
+    def last_access(self, key: bytes, /) -> tuple[int, int] | None:
+        """Return the `steady_ms` of the last access and the LFU counter at that time."""
+        group = key_slot(key) >> GROUP_SHIFT
+        steady_ms = self._access_times[group].get(key)
+        return None if steady_ms is None else (steady_ms, self._frequencies[group].get(key, NEW))
+
+    def set_last_access(self, key: bytes, steady_ms: int, frequency: int, /) -> None:
+        """Does nothing if the key is missing."""
+        group = key_slot(key) >> GROUP_SHIFT
+        if key in self._access_times[group]:
+            self._access_times[group][key] = steady_ms
+            if frequency != self._frequencies[group].get(key, NEW):
+                self._frequencies[group][key] = frequency
+
+    def memory_bytes(self, key: bytes, samples: int, /) -> int:
+        """Estimate the size of an existing key and its value, from `samples` elements (0 for all)."""
+        value = self.tables[key_slot(key)][key]
+        return key_bytes(key, value, expires=self.expiry(key) is not None, samples=samples)
+
+    def _count_access(self, group: int, key: bytes, settings: LfuSettings) -> None:
+        frequencies, idle_ms = (
+            self._frequencies[group],
+            self.keyspace.steady_ms - self._access_times[group][key],
+        )
+        frequencies[key] = settings.increased(settings.decayed(frequencies.get(key, NEW), idle_ms))
+
+    def _open_slot(self, slot: int) -> Table[Value]:
+        group = slot >> GROUP_SHIFT
+        if self._access_times[group] is _NO_NUMBERS:
+            self._access_times[group], self._frequencies[group] = {}, {}
+            self.keyspace.groups_opened += 1
+        self.tables[slot] = Table()
+        return self.tables[slot]
+
+    # --- expiry ------------------------------------------------------------------------------------
+
+    @property
+    def expiry_count(self) -> int:
+        return self.expiries.count
+
+    def expiry(self, key: bytes, /) -> int | None:
+        return self.expiries.group_table(key_slot(key)).get(key) if self.expiries.count else None
+
+    def set_expiry(self, key: bytes, expiry_ms: int | None, /) -> None:
+        """Does nothing if the key is missing."""
+        slot = key_slot(key)
+        if expiry_ms is None:
+            self.expiries.discard(slot, key)
+        elif key in self.tables[slot]:
+            self.expiries.set(slot, key, expiry_ms)
+
+    def next_expiry(self, until_ms: float = inf, /) -> tuple[int, bytes] | None:
+        """Return the earliest expiry and its key, or None if there is none up to `until_ms`."""
+        return self.expiries.next(until_ms)
+
+    def pause_expiry(self, slots: Set[int], /) -> None:
+        """Set the slots that `next_expiry` and `sample_expiring` skip. They may skip the whole groups."""
+        self.expiries.pause(slots)
+
+    # --- sampling ----------------------------------------------------------------------------------
+
+    def random_key(self, rng: Random, /) -> bytes | None:
+        """Return a uniformly random key, or None if there is none."""
+        if not self._size:
+            return None
+        tables = self._tables_of(
+            bisect(list(accumulate(map(len, self._access_times))), rng.randrange(self._size))
+        )
+        return rng.choices(tables, list(map(len, tables)))[0].random_key(rng)
+
+    def sample(self, rng: Random, count: int, /) -> list[bytes]:
+        """Return up to `count` keys, possibly with repeats. Fast, but not always uniform."""
+        if not self._size:
+            return []
+        keys: list[bytes] = []
+        slot = self.next_slot(rng.randrange(SLOT_COUNT))
+        slot = self.next_slot(0) if slot is None else slot
+        while slot is not None and len(keys) < count:
+            keys += self.tables[slot].random_keys(rng, count - len(keys))
+            slot = self.next_slot(slot + 1)
+        return keys
+
+    def sample_expiring(self, rng: Random, count: int, /) -> list[bytes]:
+        """`sample` the keys that have an expiry."""
+        return self.expiries.random_keys(rng, count)
+
+    def some_expiries(self, count: int, /) -> list[int]:
+        """Return up to `count` expiries, to estimate their mean."""
+        return list(islice(self.expiries.values(), count))
+
+    # --- slots -------------------------------------------------------------------------------------
+
+    def next_slot(self, slot: int, /) -> int | None:
+        """Return the first slot with keys from this one on."""
+        for group in range(slot >> GROUP_SHIFT, GROUP_COUNT if self._size else 0):
+            if self._access_times[group]:
+                for candidate in range(max(slot, group << GROUP_SHIFT), group + 1 << GROUP_SHIFT):
+                    if self.tables[candidate]:
+                        return candidate
+        return None
+
+    def count_in_slot(self, slot: int, /) -> int:
+        return len(self.tables[slot])
+
+    def scan_slot(self, slot: int, cursor: int, count: int, /) -> tuple[int, list[bytes]]:
+        """See `Table.scan`."""
+        table = self.tables[slot]
+        return (0, list(table)) if cursor == 0 and count >= len(table) else table.scan(cursor, count)
+
+    def _tables_of(self, group: int) -> list[Table[Value]]:
+        slots = slots_of_group(group)
+        return self.tables[slots.start : slots.stop]
+
+    # --- all keys ----------------------------------------------------------------------------------
+
+    def discard(self) -> DiscardedKeys:
+        """Hand over all keys to be freed. Open cursors continue, but the store must not be used again."""
+        parts: list[tuple[int, object]] = []
+        for group, times in enumerate(self._access_times if self._size else ()):
+            if times:
+                owners = times, self._frequencies[group], self.expiries.heaps[group], self._tables_of(group)
+                parts.append((len(times), owners))
+        return DiscardedKeys(parts)
+
+    def open_cursor(self, slots: Iterable[int] | None, /) -> KeyCursor:
+        """Start to read these slots, or all, as they are now."""
+        return KeyCursor(self, range(SLOT_COUNT) if slots is None else slots)
+
+    def preserve(self, key: bytes, /) -> bool:
+        """Deliver a key to the cursors that still need it. Returns whether one must be emptied now."""
+        slot, must_write = key_slot(key), False
+        for cursor in self.cursors:
+            must_write |= cursor.preserve(slot, key)
+        return must_write
+
+    def load(self, strings: StringBatch, *, keep_expired: bool) -> list[bytes]:
+        """Add new keys, and return those left out as expired. Raises KeyError for a key that exists."""
+        for key, value in strings.pairs:
+            if key in self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]:
+                raise KeyError(key)
+            if self.cursors:
+                self.preserve(key)
+            self.put(key, value, None)
+        return []
+
+    def check(self) -> None:
+        """Raise InvariantError if an invariant is broken."""
+        ensure(not _NO_KEYS and not _NO_NUMBERS, "what all empty slots share is empty")
+        self.expiries.check()
+        ensure(all(self.get(key) is not None for key in self.expiries), "only keys that exist expire")
+        ensure(self._size == sum(map(len, self._access_times)), "each key has a last access")
+        for group, times in enumerate(self._access_times):
+            if times is not _NO_NUMBERS:
+                tables = [table for table in self._tables_of(group) if table is not _NO_KEYS]
+                ensure(bool(times) and all(tables), "empty slots and groups are freed")
+                ensure({*chain(*tables)} == times.keys(), "the keys of a group are those of its slots")
+                ensure(times.keys() >= self._frequencies[group].keys(), "only keys that exist have a counter")
+                for table in tables:
+                    table.check()

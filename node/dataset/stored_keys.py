@@ -1,0 +1,144 @@
+"""Lists, counts and samples the keys of a database. Expired keys are included until they are deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from random import Random
+
+from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
+from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
+from shoal.node.dataset.keyspace_state import KeyspaceState
+from shoal.node.dataset.structures.long_calls import BATCH_SIZE
+from shoal.node.dataset.types.values import Value
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED:
+    from shoal.node.dataset.native.key_store import KeyStore
+else:
+    from shoal.node.dataset.storage.key_store import KeyStore
+
+
+class StoredKeys:
+    """The part of `Database` that owns its store."""
+
+    def __init__(self, keyspace: KeyspaceState) -> None:
+        self.keyspace = keyspace
+        self.store = KeyStore(keyspace)
+        self.expiring_hashes = ExpiryIndex()
+        """The hashes with expiring fields, by their earliest expiry."""
+        self._hidden: frozenset[int] = frozenset()
+
+    def exchange_keys(self, other: StoredKeys) -> None:
+        """Swap all keys with another database. Snapshots follow the keys; hidden slots do not."""
+        self.store, other.store = other.store, self.store
+        self.expiring_hashes, other.expiring_hashes = other.expiring_hashes, self.expiring_hashes
+        for database in (self, other):
+            database.store.keyspace = database.keyspace
+            if self._hidden != other._hidden:
+                database._pause_expiry()
+
+    def __len__(self) -> int:
+        return len(self.store)
+
+    def stored(self, key: bytes) -> Value | None:
+        """Return the key's value even if it is expired."""
+        return self.store.get(key)
+
+    # --- by slot, hidden or not --------------------------------------------------------------------
+
+    def occupied_slots(self) -> Iterator[int]:
+        slot = self.store.next_slot(0)
+        while slot is not None:
+            yield slot
+            slot = self.store.next_slot(slot + 1)
+
+    def count_in_slot(self, slot: int) -> int:
+        return self.store.count_in_slot(slot)
+
+    def scan_slot(self, slot: int, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """Return the next cursor and at least `count` keys, or the rest. A scan starts and ends with 0."""
+        return self.store.scan_slot(slot, cursor, count)
+
+    def keys_in_slot(self, slot: int) -> Iterator[bytes]:
+        cursor = None
+        while cursor != 0:
+            cursor, keys = self.store.scan_slot(slot, cursor or 0, BATCH_SIZE)
+            yield from keys
+
+    def keys(self) -> Iterator[bytes]:
+        return self._keys_in(self.occupied_slots())
+
+    def items(self) -> Iterator[tuple[bytes, Value]]:
+        for key in self.keys():
+            if (value := self.store.get(key)) is not None:
+                yield key, value
+
+    def _keys_in(self, slots: Iterable[int]) -> Iterator[bytes]:
+        for slot in slots:
+            yield from self.keys_in_slot(slot)
+
+    # --- without hidden slots ----------------------------------------------------------------------
+
+    def hide_slots(self, bits: int) -> None:
+        """Set the hidden slots, one bit for each. A node hides the slots that it is importing.
+
+        Their keys are saved and can be reached by name. But clients cannot list or count them, and neither
+        active expiry nor eviction picks them.
+        """
+        self._hidden = frozenset(bitmap_to_slots(bits.to_bytes(SLOT_COUNT // 8, "little")))
+        self._pause_expiry()
+
+    def _pause_expiry(self) -> None:
+        self.store.pause_expiry(self._hidden)
+        self.expiring_hashes.pause(self._hidden)
+
+    def is_visible(self, key: bytes) -> bool:
+        return self.store.get(key) is not None and not (self._hidden and key_slot(key) in self._hidden)
+
+    def count_visible(self) -> int:
+        return len(self.store) - sum(map(self.store.count_in_slot, self._hidden))
+
+    def visible_keys(self) -> Iterator[bytes]:
+        return self._keys_in(slot for slot in self.occupied_slots() if slot not in self._hidden)
+
+    def may_have_expired_keys(self) -> bool:
+        return bool(self._hidden) or self.store.next_expiry(self.keyspace.now_ms) is not None
+
+    def next_slot(self, slot: int) -> int | None:
+        """Return the first visible slot with keys from this one on."""
+        found = self.store.next_slot(slot)
+        while found is not None and found in self._hidden:
+            found = self.store.next_slot(found + 1)
+        return found
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """Return the next cursor and about `count` keys. A cursor holds a slot and a position within it."""
+        inner, slot = divmod(cursor, SLOT_COUNT)
+        found: list[bytes] = []
+        while (occupied := self.next_slot(slot)) is not None:
+            if len(found) >= count:
+                return inner * SLOT_COUNT + slot, found
+            inner, keys = self.store.scan_slot(occupied, inner if occupied == slot else 0, count - len(found))
+            found += keys
+            slot = occupied if inner else occupied + 1
+        return 0, found
+
+    def random_key(self, rng: Random) -> bytes | None:
+        """Return a random key, or None if there is none. The choice is uniform unless slots are hidden."""
+        key = self.store.random_key(rng)
+        return self._any_visible_key(rng) if key is not None and key_slot(key) in self._hidden else key
+
+    def sample(self, rng: Random, count: int) -> list[bytes]:
+        """Return up to `count` keys for eviction, possibly with repeats."""
+        keys = self.store.sample(rng, count)
+        if self._hidden:
+            keys = [key for key in keys if key_slot(key) not in self._hidden]
+            if not keys and (key := self._any_visible_key(rng)) is not None:
+                keys = [key]
+        return keys
+
+    def _any_visible_key(self, rng: Random) -> bytes | None:
+        for start in (rng.randrange(SLOT_COUNT), 0):
+            if (slot := self.next_slot(start)) is not None:
+                return rng.choice(self.store.scan_slot(slot, 0, 16)[1])
+        return None

@@ -1,0 +1,70 @@
+"""Mappings that present a key store as tables, for the plug-in methods of `Database` that return one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import chain
+from typing import TypeVar
+
+from shoal.cluster.slots import key_slot
+from shoal.node.dataset.stored_keys import StoredKeys
+from shoal.node.dataset.structures.lfu import NEW
+from shoal.node.dataset.types.values import Value
+
+T = TypeVar("T")
+
+
+class _View(Mapping[bytes, T]):
+    """The keys of some slots. Assignment works only for keys that exist."""
+
+    def __init__(self, database: StoredKeys, slots: range) -> None:
+        self._database, self._slots = database, slots
+
+    def __len__(self) -> int:
+        return sum(map(self._database.count_in_slot, self._slots))
+
+    def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(map(self._database.keys_in_slot, self._slots))
+
+
+class ValueView(_View[Value]):
+    """Maps keys to their values."""
+
+    def __getitem__(self, key: bytes) -> Value:
+        value = self._database.stored(key)
+        if value is None or key_slot(key) not in self._slots:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: bytes, value: Value) -> None:
+        self._database.store.replace(key, value)
+
+    def put(self, key: bytes, value: Value) -> bool:
+        self[key] = value
+        return False
+
+
+class AccessView(_View[int]):
+    """Maps keys to the `steady_ms` of their last access, or to `steady_ms << 8 | counter` under LFU."""
+
+    def __getitem__(self, key: bytes) -> int:
+        last_access = self._database.store.last_access(key)
+        if last_access is None or key_slot(key) not in self._slots:
+            raise KeyError(key)
+        steady_ms, frequency = last_access
+        return steady_ms if self._database.keyspace.lfu_settings is None else steady_ms << 8 | frequency
+
+    def __setitem__(self, key: bytes, steady_ms: int) -> None:
+        """Record an access at this time."""
+        store, settings = self._database.store, self._database.keyspace.lfu_settings
+        before_ms, frequency = store.last_access(key) or (steady_ms, NEW)
+        if settings is not None:
+            frequency = settings.increased(settings.decayed(frequency, steady_ms - before_ms))
+        store.set_last_access(key, steady_ms, frequency)
+
+    def restore(self, key: bytes, entry: int) -> None:
+        """Write back an entry without counting an access."""
+        if self._database.keyspace.lfu_settings is None:
+            self[key] = entry
+        else:
+            self._database.store.set_last_access(key, *divmod(entry, 256))

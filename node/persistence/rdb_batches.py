@@ -1,0 +1,45 @@
+"""Encodes and decodes runs of short strings, which are most keys of most datasets.
+
+This is two to three times as fast as handling them one by one. `native/rdb_batches.pyx` is the compiled
+version.
+"""
+
+from __future__ import annotations
+
+from shoal.node.dataset.storage.records import StringBatch
+from shoal.node.persistence import rdb_format as rdb
+from shoal.node.persistence.rdb_primitives import MIN_COMPRESSED_BYTES, encode_compressed, encode_string
+
+_ONE_BYTE_LENGTHS = 64
+_MAX_ENTRY_BYTES = 1 + 2 * _ONE_BYTE_LENGTHS
+_STRING = bytes((rdb.STRING,))
+_LENGTHS = [bytes((length,)) for length in range(_ONE_BYTE_LENGTHS)]
+_HEADS = [_STRING + length for length in _LENGTHS]
+
+
+def encode_batch(strings: StringBatch, *, compress: bool) -> bytes:
+    """Return the RDB entries of a batch."""
+    encode, limit = (
+        (encode_compressed, MIN_COMPRESSED_BYTES) if compress else (encode_string, _ONE_BYTE_LENGTHS)
+    )
+    entries = [
+        _HEADS[len(key)] + key + _LENGTHS[len(value)] + value
+        if len(value) < limit and len(key) < _ONE_BYTE_LENGTHS
+        else _STRING + encode_string(key) + encode(value)
+        for key, value in strings.pairs
+    ]
+    return b"".join(entries)
+
+
+def decode_batch(data: bytes, position: int) -> tuple[StringBatch, int]:
+    """Read some of the short strings that start at a position, possibly none. Also returns where they end."""
+    strings, start = StringBatch(), position
+    while position < len(data) - _MAX_ENTRY_BYTES and data[position] == rdb.STRING:
+        key_start = position + 2
+        key_end = key_start + data[position + 1]
+        if key_end - key_start >= _ONE_BYTE_LENGTHS or data[key_end] >= _ONE_BYTE_LENGTHS:
+            break
+        position = key_end + 1 + data[key_end]
+        strings.pairs.append((data[key_start:key_end], data[key_end + 1 : position]))
+    strings.size = position - start
+    return strings, position

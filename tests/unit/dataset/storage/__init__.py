@@ -1,0 +1,1 @@
+"""Tests of `node/dataset/storage` and its compiled counterpart."""

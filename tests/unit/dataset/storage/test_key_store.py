@@ -1,0 +1,195 @@
+"""The key store, at sizes where its indexes split and join and its heaps have several pages."""
+
+import sys
+import tracemalloc
+from collections import Counter
+from random import Random
+
+import pytest
+
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.snapshot import SnapshotIterator
+from shoal.node.dataset.storage.records import SHORT_BYTES
+from shoal.node.dataset.structures.lfu import NEW, LfuSettings
+from shoal.node.implementation import IS_COMPILED
+from tests.unit.dataset.test_snapshot import RecordingSink
+from tests.unit.samples import plain_keyspace
+
+compiled_only = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
+TAGGED = [b"{tag}%d" % number for number in range(10_000)]
+
+
+def database_with(keys):
+    database = Keyspace(1).databases[0]
+    for key in keys:
+        database.set(key, b"old")
+    return database
+
+
+def change_a_key(database, model, key, rng, deletions):
+    expiry_ms = rng.choice([None, rng.randrange(1, 50), rng.randrange(1, 1 << 63)])
+    if rng.random() < deletions:
+        assert database.delete(key) == (model.pop((0, key), None) is not None)
+    elif (0, key) in model and rng.random() < 0.3:
+        database.set_expiry(key, expiry_ms)
+        model[0, key] = (model[0, key][0], expiry_ms)
+    else:
+        value = rng.randbytes(rng.choice([0, 5, 6, 40, SHORT_BYTES - 1, SHORT_BYTES]))
+        database.set(key, value) if expiry_ms is None else database.set_until(key, value, expiry_ms)
+        model[0, key] = (value, expiry_ms)
+
+
+@pytest.mark.parametrize("tags", [1, 20, 3000])
+def test_overlapping_snapshots_see_their_start_while_the_store_grows_and_shrinks(tags):
+    rng, database, model, snapshots = Random(tags), database_with([]), {}, []
+    keys = [b"{%d}%d" % (number % tags, number) for number in range(3000)]
+    for deletions in (0, 0.3, 0.99, 0.99, 0, 0.5):
+        sink = RecordingSink()
+        snapshots.append((SnapshotIterator(database.keyspace, sink), sink, model.copy()))
+        for count, key in enumerate(rng.choices(keys, k=4000)):
+            change_a_key(database, model, key, rng, deletions)
+            if count % 20 == 0:
+                rng.choice(snapshots)[0].step(rng.randrange(20))
+        database.store.check()
+        assert plain_keyspace(database.keyspace) == model
+    database.flush(lazily=True)
+    for iterator, sink, expected in snapshots:
+        while not iterator.step(100):
+            database.keyspace.discarded[0].free(100)
+        assert sink.keys == expected
+        assert iterator.keys_written == iterator.total == len(expected)
+
+
+def test_a_step_does_not_pass_all_changed_keys_at_once():
+    keys = [b"%d" % number for number in range(5000)]
+    database = database_with(keys)
+    iterator = SnapshotIterator(database.keyspace, RecordingSink())
+    database.set_strings(keys, keys)
+    assert not any(iterator.step(100) for _ in range(5))
+
+
+def test_keys_expire_in_order():
+    rng, database, expired = Random(1), database_with([]), []
+    expiries = {key: rng.randrange(500) for key in TAGGED}
+    for key, at_ms in expiries.items():
+        database.set_until(key, b"v", at_ms)
+    database.keyspace.on_expired = lambda index, key: expired.append(key)
+    for database.keyspace.now_ms in range(0, 600, 100):
+        database.expire_due(len(TAGGED))
+        database.store.check()
+    assert expired == sorted(TAGGED, key=lambda key: (expiries[key], key))
+
+
+@pytest.mark.parametrize("grows", [False, True])
+def test_a_scan_returns_each_lasting_key_once_while_its_slot_is_resized(grows):
+    lasting, others = TAGGED[:600], TAGGED[600:]
+    database, found, cursor = database_with(lasting if grows else TAGGED), Counter(), None
+    while cursor != 0:
+        cursor, keys = database.scan(cursor or 0, 10)
+        assert len(keys) < 40 and cursor < 1 << 62
+        found.update(keys)
+        for key in others[:100]:
+            database.set(key, b"v") if grows else database.delete(key)
+        del others[:100]
+    assert {found[key] for key in lasting} == {1}
+
+
+def test_a_random_key_is_as_likely_in_a_full_slot_as_in_a_sparse_one():
+    database, rng = database_with(TAGGED[:1500] + [b"%d" % number for number in range(500)]), Random(1)
+    drawn = [database.random_key(rng) for _ in range(4000)]
+    assert 2800 < sum(key.startswith(b"{") for key in drawn) < 3200
+    assert len(set(drawn)) > 1640  # 1,729 are expected
+
+
+def test_hidden_slots_are_not_listed_sampled_or_expired_even_after_a_flush():
+    database, rng = database_with([b"flushed"]), Random(1)
+    database.hide_slots(1 << key_slot(b"tag"))
+    database.flush()
+    for key in (*TAGGED[:500], b"visible"):
+        database.set_until(key, b"v", 1)
+    database.store.check()
+    assert (len(database), database.count_visible(), database.peek(TAGGED[0])) == (501, 1, b"v")
+    assert database.scan(0, 10) == (0, list(database.visible_keys())) == (0, [b"visible"])
+    for picked in (
+        [database.random_key(rng)],
+        database.sample(rng, 5),
+        database.store.sample_expiring(rng, 5),
+    ):
+        assert set(picked) == {b"visible"}
+    database.keyspace.now_ms = 1
+    assert (database.expire_due(1000), database.random_key(rng)) == (1, None)
+    assert len(database.drop_from_slot(key_slot(b"tag"), 100)) == 100
+    database.hide_slots(0)
+    assert database.expire_due(1000) == 400
+
+
+def test_plug_ins_can_use_the_keys_as_tables():
+    database = database_with([b"k"])
+    database.table_for_change(b"k")[b"k"] += b"er"
+    assert (database.peek(b"k"), database.table_for_change(b"missing")) == (b"older", None)
+    database.times_of_use(b"k")[b"k"] = -7
+    [(group, times)] = [(group, times) for group, times in enumerate(database.accessed) if times]
+    assert times == {b"k": -7}
+    database.replace_times_of_use(group, database.keyspace.new_access_table() | {b"k": 9})
+    database.keyspace.count_uses(LfuSettings(Random(1)))
+    assert database.times_of_use(b"k")[b"k"] == 9 << 8 | NEW
+
+
+@pytest.mark.parametrize("lazily", [False, True])
+def test_every_reference_to_a_value_is_released(lazily):
+    database, value = database_with([]), bytearray(b"v")
+    before = sys.getrefcount(value)
+    for key in TAGGED[:10]:
+        database.set(key, value)
+        database.set_expiry(key, 5)
+        database.replace(key, value)
+    database.delete(TAGGED[0])
+    database.set(TAGGED[1], b"short")
+    iterator = SnapshotIterator(database.keyspace, RecordingSink())
+    database.flush(lazily=lazily)
+    database.keyspace.discarded.clear()
+    assert sys.getrefcount(value) == before + 8
+    iterator.stop()
+    assert sys.getrefcount(value) == before
+
+
+@compiled_only
+def test_a_small_key_takes_little_memory_and_leaves_none_behind():
+    database, keys = database_with([]), [b"{t}%011d" % number for number in range(5000)]
+    tracemalloc.start()
+    try:
+        database.set_strings(keys, [bytes(16)] * len(keys))
+        per_key = tracemalloc.get_traced_memory()[0] / len(keys)
+        assert abs(per_key - database.store.memory_bytes(keys[0], 0)) < 4 and per_key < 64
+        for key in keys:
+            database.set_expiry(key, 0)
+        database.expire_due(len(keys))
+        assert tracemalloc.get_traced_memory()[0] < 2000
+    finally:
+        tracemalloc.stop()
+
+
+@compiled_only
+@pytest.mark.parametrize(
+    ("method", "args"),
+    [
+        ("get", [None]),
+        ("touch", ["text"]),
+        ("put", [b"k", None, None]),
+        ("put", [b"k", b"v", 1 << 63]),
+        ("remove", [b"missing"]),
+        ("replace", [b"missing", b"v"]),
+        ("count_in_slot", [-1]),
+        ("scan_slot", [SLOT_COUNT, 0, 1]),
+        ("open_cursor", [[key_slot(b"k"), SLOT_COUNT]]),
+        ("pause_expiry", [[SLOT_COUNT]]),
+    ],
+)
+def test_bad_arguments_raise_and_change_nothing(method, args):
+    database = database_with([b"k"])
+    with pytest.raises((TypeError, LookupError, OverflowError)):
+        getattr(database.store, method)(*args)
+    database.store.check()
+    assert dict(database.items()) == {b"k": b"old"}
+    assert database.delete(b"k")

@@ -1,0 +1,69 @@
+"""Runs of short strings are read and written exactly as single keys are."""
+
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
+from shoal.node.dataset.structures.lfu import LfuSettings
+from shoal.node.persistence import rdb_reader
+from shoal.node.persistence.errors import RdbError
+from shoal.node.persistence.rdb_loader import RdbLoader
+from shoal.node.persistence.rdb_reader import RdbReader, ShortStrings
+from shoal.node.persistence.rdb_writer import RdbWriter
+from tests.unit.samples import NOW_MS, plain_keyspace
+
+INTEGERS = b"\0\xc0\xff\xc1\x00\x80" + b"\0\xc2\1\2\3\x84\xc0\x07"
+COMPRESSED = b"\0\1z\xc3\x05\x1e\0a\xe0\x14\0"
+
+
+def sample(rng):
+    writer = RdbWriter(compress=True)
+    writer.header({})
+    for number in range(30):
+        value = (rng.randbytes(5) * 300)[: rng.choice([0, 3, 3, 20, 21, 63, 64, 1023, 1024])]
+        expiry_ms = rng.choice([None, None, None, -1, NOW_MS, NOW_MS + 1])
+        access = rng.choice(
+            [NO_ACCESS_INFO] * 3 + [AccessInfo(1 << rng.randrange(40)), AccessInfo(None, 200)]
+        )
+        writer.add(0, b"key:%d" % number * rng.choice([1, 1, 20]), value, expiry_ms, access)
+    return writer.take() + b"\0\1k\0" + INTEGERS + COMPRESSED
+
+
+def loaded(data, lfu_settings):
+    keyspace = Keyspace(1)
+    keyspace.now_ms, keyspace.lfu_settings = NOW_MS, lfu_settings
+    loader = RdbLoader(keyspace)
+    try:
+        loader.feed(data[: len(data) // 2])
+        loader.feed(data[len(data) // 2 :])
+    except RdbError as error:
+        return str(error), loader.reader.offset
+    accesses = {key: keyspace.databases[0].store.last_access(key) for _, key in plain_keyspace(keyspace)}
+    return plain_keyspace(keyspace), accesses, loader.loaded, loader.expired
+
+
+@pytest.mark.parametrize("damaged_bytes", [0, 1, 3])
+def test_batches_load_the_same_keys_or_give_the_same_error(damaged_bytes):
+    for seed in range(150):
+        rng = Random(seed)
+        data, lfu_settings = bytearray(sample(rng)), rng.choice([None, LfuSettings(rng)])
+        for _ in range(damaged_bytes):
+            data[rng.randrange(len(data))] = rng.randrange(256)
+        with patch.object(rdb_reader, "decode_batch", lambda data, position: ((), position)):
+            expected = loaded(bytes(data), lfu_settings)
+        assert loaded(bytes(data), lfu_settings) == expected, seed
+
+
+@pytest.mark.parametrize("compress", [False, True])
+def test_batches_are_encoded_to_the_same_bytes(compress):
+    together, one_by_one = RdbWriter(compress=compress), RdbWriter(compress=compress)
+    for seed in range(20):
+        for event in RdbReader().feed(sample(Random(seed))):
+            if isinstance(event, ShortStrings):
+                together.add_batch(seed, event.strings)
+                for record in event.strings.records():
+                    one_by_one.add(seed, *record)
+    assert together.take() == one_by_one.take() != b""
