@@ -3,6 +3,8 @@
 Start with main.py. It parses the options in arguments.py, and dispatch.py calls one module of `commands`.
 
 - `commands`: one module per command.
+- `embedded`, `pytest_plugin`: the public Python API, and the fixtures built on it.
+- `shell`: `shoal cli`.
 - `local`: the processes and files of `shoal up`.
 - `repair`, `migration`: repairing and moving slots.
 - `topology`: discovering, checking and forming a cluster.

@@ -11,17 +11,20 @@ import os
 
 from shoal import __version__
 from shoal.cli.console.argument_values import (
+    NodeAction,
     SeedAction,
-    address,
     natural,
+    one_server,
     percentage,
     port,
+    port_or_zero,
     positive,
     ranges,
     slot_amount,
     weight,
 )
 from shoal.cli.console.command_parser import SubcommandParser
+from shoal.cli.shell.options import add_shell_command
 
 
 def build_parser() -> SubcommandParser:
@@ -33,11 +36,18 @@ def build_parser() -> SubcommandParser:
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
     commands = parser.add_commands()
     _add_local_commands(commands)
+    _add_node_commands(commands)
+    _login_options(add_shell_command(commands))
     _add_inspecting_commands(commands)
     _add_moving_commands(commands)
     _add_membership_commands(commands)
     _add_data_commands(commands)
     _add_file_commands(commands)
+    commands.add_parser(
+        "completion",
+        help="print a completion script for a shell",
+        description='Print a completion script. In bash, load it with: eval "$(shoal completion bash)"',
+    ).add_argument("shell", choices=("bash", "fish", "zsh"))
     commands.add_parser("help", help="show this, or the help of a command").add_argument("topic", nargs="?")
     commands.add_parser("version", help="show the version")
     return parser
@@ -55,6 +65,11 @@ def _command(
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--json", action="store_true", help="print one JSON document instead of lines")
+    _login_options(parser)
+    return parser
+
+
+def _login_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "-a",
         "--password",
@@ -65,7 +80,6 @@ def _command(
     parser.add_argument("--user", help="user name that goes with the password")
     parser.add_argument("--askpass", action="store_true", help="ask for the password on the terminal")
     _tls_options(parser.add_argument_group("TLS"))
-    return parser
 
 
 def _tls_options(tls: argparse._ArgumentGroup) -> None:
@@ -114,18 +128,38 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
         help="milliseconds after which a silent node counts as failing (default: last value, or 5000)",
     )
     up.add_argument("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
-    down = _command(commands, "down", "stop a local cluster", "  shoal down\n  shoal down --port 7100")
+    down = _command(
+        commands, "down", "stop a local cluster", "  shoal down\n  shoal down --port 7100 --delete"
+    )
+    down.add_argument("--delete", action="store_true", help="also delete its data, configuration and logs")
     status = _command(
         commands,
         "status",
         "show each node of a local cluster; exit status 1 unless all serve",
         "  shoal status\n  shoal status --port 7100 --json",
     )
+    up.add_argument(
+        "--port", type=port_or_zero, default=7000, help="port of the first node (default 7000; 0: free ports)"
+    )
+    for parser in (down, status):
+        parser.add_argument("--port", type=port, help="port of the first node (default 7000)")
     for parser in (up, down, status):
-        parser.add_argument("--port", type=port, default=7000, help="port of the first node (default 7000)")
         parser.add_argument(
             "--dir", help="where the nodes keep their data (default: ~/.local/state/shoal/PORT)"
         )
+
+
+def _add_node_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    for name, summary in {
+        "stop": "shut down one node of a local cluster",
+        "kill": "crash one node of a local cluster, without saving",
+        "pause": "make one node of a local cluster hang",
+        "resume": "end the pause of a node",
+        "restart": "start one node of a local cluster again, after stopping it if it runs",
+    }.items():
+        parser = _command(commands, name, summary, f"  shoal {name} 7001")
+        parser.add_argument("node", action=NodeAction, metavar="NODE", help="port or address of the node")
+        parser.add_argument("--dir", help="the --dir of shoal up, if it had one")
 
 
 def _add_inspecting_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -258,7 +292,7 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
         "  shoal create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000 --yes\n"
         "  shoal create 7000 7001 7002 7003 7004 7005 --replicas 1       ports of this machine",
     )
-    create.add_argument("addresses", type=address, nargs="+", metavar="HOST:PORT")
+    create.add_argument("addresses", action=SeedAction, nargs="+", metavar="HOST:PORT")
     _option(create, "replicas", type=natural, default=0, help="replicas of each primary (default 0)")
     _option(create, "yes", action="store_true", help="do not ask")
     create.add_argument(
@@ -274,7 +308,7 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --replica\n"
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --primary-id 127.0.0.1:7001",
     )
-    add.add_argument("new", type=address, metavar="NEW", help="address of the node that joins")
+    add.add_argument("new", action=NodeAction, metavar="NEW", help="address of the node that joins")
     _seed(add, alone=False)
     _option(
         add, "replica", "slave", action="store_true", help="replicate the primary with the fewest replicas"
@@ -312,7 +346,7 @@ def _add_data_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
     )
     _seed(imported)
     _option(
-        imported, "from", type=address, required=True, metavar="HOST:PORT", help="the server with the keys"
+        imported, "from", type=one_server, required=True, metavar="HOST:PORT", help="the server with the keys"
     )
     _option(imported, "from-user", help="user name for the source server")
     _option(imported, "from-pass", metavar="PASSWORD", help="password for the source server")
@@ -324,11 +358,21 @@ def _add_data_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
         "backup",
         "save a snapshot of each primary, and the slot map, in a directory",
         "  shoal backup 127.0.0.1:7000 /var/backups/cluster\n"
-        "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. To restore, start a server on\n"
-        "each file, outside of a cluster, and shoal import from it.",
+        "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them.",
     )
     _seed(backup, alone=False)
     backup.add_argument("directory", help="output directory; created if missing")
+    restore = _command(
+        commands,
+        "restore",
+        "load a backup into a cluster",
+        "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
+        "The cluster may have any number of primaries. A key that it has with another value is reported and\n"
+        "kept, unless --replace is given.",
+    )
+    _seed(restore, alone=False)
+    restore.add_argument("directory", help="a directory of shoal backup or redis-cli --cluster backup")
+    _transfer_options(restore)
 
 
 def _add_file_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -352,10 +396,9 @@ def _add_file_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
 
 
 def _seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
-    """Add the seed argument. It is optional if it is the only positional argument (`alone`)."""
+    """Add the seed argument. It may be several words if it is the only positional argument (`alone`)."""
     help_text = "any node of the cluster, or several separated by commas; a port alone means this machine"
-    if alone:
-        help_text += "; default: the cluster that shoal up started"
+    help_text += "; default: the cluster that shoal up started"
     parser.add_argument(
         "seeds", nargs="*" if alone else None, action=SeedAction, metavar="HOST:PORT", help=help_text
     )

@@ -18,6 +18,7 @@ from shoal.cli.commands import (
     fix,
     import_keys,
     info,
+    local_node,
     rebalance,
     reshard,
     set_timeout,
@@ -29,9 +30,10 @@ from shoal.cli.console.terminal import ask_password
 from shoal.cli.errors import CliError
 from shoal.cli.local.nodes import ServerCommand
 from shoal.cli.local.settings import initial_settings, refuse_lone_password
-from shoal.cli.local.state import default_directory
+from shoal.cli.local.state import FIRST_PORT, default_directory, directory_of_node, implied_directory
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.client import Credentials
+from shoal.cli.network.tls import TlsOptions
 
 _CALL_FLAGS = {
     "--cluster-only-masters": "only_primaries",
@@ -48,9 +50,13 @@ def bind_command(options: Namespace, credentials: Credentials, printer: Printer)
     match options.command:
         case "up" | "down" | "status":
             return _bind_local(options, credentials, printer)
+        case "stop" | "kill" | "pause" | "resume" | "restart":
+            return partial(
+                local_node.run_on_node, options.command, options.dir, options.node, credentials, printer
+            )
         case "create" | "add-node" | "del-node":
             return _bind_membership(options, credentials, printer)
-        case "reshard" | "rebalance" | "fix" | "import":
+        case "reshard" | "rebalance" | "fix" | "import" | "restore":
             return _bind_migration(options, credentials, printer)
         case "check-rdb" | "check-aof":
             return _bind_file_check(options, printer)
@@ -67,10 +73,23 @@ def bind_command(options: Namespace, credentials: Credentials, printer: Printer)
     return _bind_call(options, credentials, printer)
 
 
+def choose_directory(options: Namespace) -> Path:
+    """Return the directory of the local cluster that a command is for. This also resolves `--port 0`."""
+    if options.command == "up" and options.port == 0:
+        options.port = up.choose_port(options.dir, options.host, options.primaries, options.replicas)
+    if options.dir:
+        return Path(options.dir).absolute()
+    if "node" in options:
+        return directory_of_node(options.node.port)
+    if options.port or getattr(options, "delete", False):  # never guess which cluster to delete
+        return default_directory(options.port or FIRST_PORT)
+    return implied_directory()
+
+
 def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-    directory = Path(options.dir).absolute() if options.dir else default_directory(options.port)
+    directory: Path = options.dir
     if options.command == "down":
-        return partial(down.run_down, directory, printer)
+        return partial(down.run_down, directory, printer, delete=options.delete)
     if options.command == "status":
         return partial(status.run_status, directory, credentials, printer)
     cluster = up.choose_cluster(
@@ -142,10 +161,21 @@ def _bind_migration(options: Namespace, credentials: Credentials, printer: Print
             dry_run=options.dry_run,
             yes=options.yes,
         )
-    source = getattr(options, "from")
+    if options.command == "restore":
+        from shoal.cli.commands import restore  # only this command needs an embedded server
+
+        return partial(restore.run_restore, *common, directory=Path(options.directory))
+    url = getattr(options, "from")
+    if url.database:
+        raise CliError(f"shoal import reads only database 0; leave /{url.database} out of --from")
+    (source,) = url.addresses
+    tls = credentials.tls or (TlsOptions() if url.tls else None)
     password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
     login = Credentials(
-        options.from_user, password, options="--from-pass (and --from-user)", tls=credentials.tls
+        options.from_user or url.user,
+        password or url.password,
+        options="--from-pass (and --from-user)",
+        tls=tls,
     )
     return partial(
         import_keys.run_import, *common, source=source, source_credentials=login, copy=options.copy

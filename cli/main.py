@@ -12,9 +12,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from shoal.cli.arguments import build_parser
+from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password, discard_output, prepare_streams, print_stderr
 from shoal.cli.errors import CliError, OutputError
+from shoal.cli.shell.options import cluster_command, split_arguments
 
 INTERRUPTED = 130
 
@@ -23,32 +25,56 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit status."""
     prepare_streams()
     parser = build_parser()
-    options = parser.parse(arguments)
+    options = _parse(parser, sys.argv[1:] if arguments is None else arguments)
     if options.command == "version":
         parser.parse(["--version"])
+    if options.command == "completion":
+        import shtab
+
+        print(shtab.complete(parser, options.shell))
+        return 0
     if options.command == "help":
         (parser.find(options.topic) if options.topic else parser).print_help()
         return 0
-    printer = Printer(as_json=options.json)
+    printer = Printer(as_json=getattr(options, "json", False))
     try:
         return _run(options, printer)
     except (KeyboardInterrupt, CliError, OSError, BaseExceptionGroup) as problem:
         return _report(printer, _find_cause(problem))
 
 
+def _parse(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Namespace:
+    if not arguments or arguments[0] != "cli":
+        return parser.parse(arguments)
+    flags, command = split_arguments(parser.find("cli"), arguments[1:])
+    if "--cluster" in flags:
+        return parser.parse(cluster_command([*flags, *command]))
+    options = parser.parse(["cli", *flags])
+    options.argv = command
+    return options
+
+
 def _run(options: argparse.Namespace, printer: Printer) -> int:
     # Imported late, so that --help and --version are fast.
+    if options.command == "cli":
+        from shoal.cli.shell.modes import run_shell
+
+        return run_shell(options)
     import trio
 
-    from shoal.cli.dispatch import bind_command
+    from shoal.cli.dispatch import bind_command, choose_directory
     from shoal.cli.network.client import Credentials
+    from shoal.cli.node_names import resolve_node_options
     from shoal.cli.seeds import choose_seed
     from shoal.cli.tls_choice import choose_tls
 
+    if "dir" in options:
+        options.dir = choose_directory(options)
     password = ask_password("") if options.askpass else options.password
     credentials = Credentials(options.user, password, tls=choose_tls(options))
     if "seeds" in options:
         options.seed = trio.run(choose_seed, options.seeds, credentials, strict_exception_groups=True)
+        trio.run(resolve_node_options, options, credentials, strict_exception_groups=True)
     return trio.run(bind_command(options, credentials, printer), strict_exception_groups=True)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.state import running_clusters
+from shoal.cli.local.state import only_running_cluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 
@@ -27,12 +27,8 @@ async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Add
 
 def _find_local() -> Sequence[Address]:
     """The nodes of the one cluster that `shoal up` has running."""
-    clusters = running_clusters()
-    if len(clusters) == 1:
-        return clusters[0].addresses
-    if clusters:
-        seeds = " or ".join(str(cluster.addresses[0]) for cluster in clusters)
-        raise CliError(f"several clusters are running on this machine; add {seeds} to the command")
+    if cluster := only_running_cluster():
+        return cluster.responsive_addresses
     raise CliError(
         "no cluster is running in the default folder of shoal up; add the address of any node, HOST:PORT"
     )

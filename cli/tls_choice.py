@@ -8,7 +8,7 @@ from pathlib import Path
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import client_options
-from shoal.cli.local.state import default_directory, load_state, running_clusters
+from shoal.cli.local.state import default_directory, load_state, only_running_cluster
 from shoal.cli.network.tls import TlsOptions
 
 
@@ -30,7 +30,7 @@ def choose_tls(options: Namespace) -> TlsOptions | None:
 def _local_directory(options: Namespace) -> Path | None:
     """The directory of the local cluster that the command is for, if it is for one."""
     if "dir" in options:
-        return Path(options.dir).absolute() if options.dir else default_directory(options.port)
-    if "seeds" in options and not options.seeds and len(clusters := running_clusters()) == 1:
-        return default_directory(clusters[0].ports[0])
+        return Path(options.dir)
+    if "seeds" in options and not options.seeds and (cluster := only_running_cluster()):
+        return default_directory(cluster.ports[0])
     return None

@@ -1,10 +1,10 @@
 """One module per `shoal` command, named after it (`import` is import_keys.py).
 
-- Local cluster: up, down, status.
+- Local cluster: up, down, status, and local_node for stop, kill, pause, resume and restart.
 - Membership: create, add_node, del_node.
 - Slots: reshard, rebalance, fix.
 - All nodes: check, info, call, set_timeout.
-- Data: import_keys, backup, check_rdb, check_aof.
+- Data: import_keys, backup, restore, check_rdb, check_aof.
 
 Each has a `run_*` function that returns the exit status. Start with check.py, a short and typical one.
 Commands may import the other packages of `shoal.cli`, but not each other.

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 from pathlib import Path
 
 import trio
 
+from shoal.cli.backup_files import NODES_FILE, snapshot_name
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
@@ -19,8 +19,6 @@ from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import Health, check
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.views import LiveNode, Topology
-
-_UNSAFE_IN_NAME = re.compile(r"[^0-9A-Za-z.:_-]")
 
 
 async def run_backup(seed: Address, credentials: Credentials, printer: Printer, *, directory: Path) -> int:
@@ -38,10 +36,12 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
 
         async def save(node: LiveNode) -> int:
             printer.step(f"Node {node.address} -> Saving RDB...")
-            return await save_snapshot(node.address, credentials, directory / snapshot_name(node))
+            return await save_snapshot(
+                node.address, credentials, directory / snapshot_name(node.address, node.id)
+            )
 
         sizes = await for_each(view.primaries, save)
-    nodes = directory / "nodes.json"
+    nodes = directory / NODES_FILE
     printer.line(f"Saving cluster configuration to: {nodes}")
     try:
         await trio.Path(nodes).write_text(describe_nodes(view, count_problems(view, health)))
@@ -56,7 +56,9 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
         printer.error(f"The keys of {lost.line.host}:{lost.line.port} are missing from this backup.")
     if not view.lost_primaries:
         printer.ok(f"Backup created into: {directory}")
-    files = {snapshot_name(node): size for node, size in zip(view.primaries, sizes, strict=True)}
+    files = {
+        snapshot_name(node.address, node.id): size for node, size in zip(view.primaries, sizes, strict=True)
+    }
     printer.document({"directory": str(directory), "files": files})
     return 1 if view.lost_primaries else 0
 
@@ -65,12 +67,6 @@ def count_problems(view: Topology, health: Health) -> int:
     """Count as redis-cli does: one for disagreement, one for uncovered slots, one per list of open slots."""
     lists = [marks for node in view.nodes for marks in (node.line.migrating, node.line.importing) if marks]
     return len(lists) + bool(health.disagreeing) + bool(health.uncovered)
-
-
-def snapshot_name(node: LiveNode) -> str:
-    """The file name that redis-cli uses. The host is untrusted and must not escape the directory."""
-    host = _UNSAFE_IN_NAME.sub("_", node.address.host)
-    return f"redis-node-{host}-{node.address.port}-{node.id}.rdb"
 
 
 def describe_nodes(view: Topology, problems: int) -> str:

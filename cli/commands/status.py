@@ -42,8 +42,11 @@ class NodeStatus:
 async def run_status(directory: Path, credentials: Credentials, printer: Printer) -> int:
     """Print one row per node. Returns 1 unless all nodes are serving."""
     cluster = require_state(directory)
+    paused = cluster.paused_addresses
 
     async def query(address: Address) -> NodeStatus | CliError:
+        if address in paused:
+            return CliError(f"{address} is paused; continue it with shoal resume {address.port}")
         try:
             async with connected(address, credentials) as link:
                 return NodeStatus(await read_node(link), await read_state(link))
@@ -57,7 +60,9 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
     described: list[Json] = []
     for address, pid, answer in zip(cluster.addresses, pids, answers, strict=True):
         if isinstance(answer, CliError):
-            rows.append([str(address), "-", "", "down", "-", "-", str(pid or "-")])
+            rows.append(
+                [str(address), "-", "", "paused" if address in paused else "down", "-", "-", str(pid or "-")]
+            )
             described.append({"address": str(address), "state": "down", "reason": str(answer)})
             printer.errors.append(str(answer))
             continue

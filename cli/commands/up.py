@@ -15,10 +15,10 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.certificates import client_files
-from shoal.cli.local.nodes import LocalNodes, ServerCommand, require_free_ports
+from shoal.cli.local.nodes import LocalNodes, ServerCommand, find_free_ports, require_free_ports
 from shoal.cli.local.processes import own_server
-from shoal.cli.local.state import LocalCluster, load_state, save_state
-from shoal.cli.network.addresses import BUS_PORT_OFFSET, Address
+from shoal.cli.local.state import LocalCluster, default_directory, load_state, save_state
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, LOCAL_HOST, Address
 from shoal.cli.network.client import Client, Credentials, Links, connect
 from shoal.cli.tasks import POLL_SECONDS, first_of, for_each
 from shoal.cli.topology.creation import form_cluster, require_empty
@@ -33,6 +33,17 @@ _EXIT_WAIT_SECONDS = 1.0
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 DEFAULT_PRIMARIES = 3
 DEFAULT_REPLICAS = 1
+
+
+def choose_port(directory: str | None, host: str | None, primaries: int | None, replicas: int | None) -> int:
+    """The first port for `--port 0`. A cluster that already exists keeps its ports."""
+    if directory and (recorded := load_state(Path(directory))):
+        return recorded.ports[0]
+    count = (primaries or DEFAULT_PRIMARIES) * ((DEFAULT_REPLICAS if replicas is None else replicas) + 1)
+    while True:
+        port = find_free_ports(host or LOCAL_HOST, min(count, BUS_PORT_OFFSET))
+        if directory or not default_directory(port).exists():
+            return port
 
 
 def choose_cluster(
@@ -50,7 +61,7 @@ def choose_cluster(
     if count > BUS_PORT_OFFSET:  # client ports would run into the bus ports
         raise CliError(f"there are no ports for {count} nodes; ask for fewer --primaries or --replicas")
     wanted = LocalCluster(
-        host=host or (recorded.host if recorded else "127.0.0.1"),
+        host=host or (recorded.host if recorded else LOCAL_HOST),
         ports=tuple(range(port, port + count)),
         primaries=primaries,
         replicas=replicas,
@@ -246,6 +257,7 @@ def _announce(
     printer.line(f"redis-cli  redis-cli -c -h {first.host} -p {first.port}{cli_options}")
     printer.line("redis-py   from redis.cluster import RedisCluster")
     printer.line(f'           client = RedisCluster(host="{first.host}", port={first.port}{py_options})')
+    printer.line(f"shoal cli  shoal cli -c -h {first.host} -p {first.port}{cli_options}")
     printer.line(f"stop       Ctrl-C, or shoal down --dir {shlex.quote(str(directory))}")
     printer.document(
         {

@@ -6,15 +6,22 @@ import argparse
 from collections.abc import Sequence
 from fractions import Fraction
 
-from shoal.cli.network.addresses import Address, parse_address, parse_seeds
+from shoal.cli.network.addresses import Address, Seeds, parse_seeds
 from shoal.cluster.slots import SLOT_COUNT
 
+OMITTED_SEED = "\0"
+"""Stands for the local cluster. No real argument can contain NUL."""
 
-def address(text: str) -> Address:
+
+def one_server(text: str) -> Seeds:
+    """One address or URL."""
     try:
-        return parse_address(text)
+        found = parse_seeds(text)
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from None
+    if len(found.addresses) > 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is a list; give one address")
+    return found
 
 
 def integer(text: str, minimum: int, maximum: int) -> int:
@@ -36,6 +43,16 @@ def positive(text: str) -> int:
 
 def port(text: str) -> int:
     return integer(text, 1, 65535)
+
+
+def port_or_zero(text: str) -> int:
+    return integer(text, 0, 65535)
+
+
+def seconds(text: str) -> float:
+    if not 0 <= (value := float(text)) <= 10**9:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds")
+    return value
 
 
 def slot_amount(text: str) -> int:
@@ -93,16 +110,30 @@ class SeedAction(argparse.Action):
         if len(args) == 2 and args[1].isdecimal() and _is_bare_host(args[0]):
             args = [":".join(args)]
         addresses: list[Address] = []
-        for arg in args:
+        for arg in args if values != OMITTED_SEED else ():
             try:
                 seeds = parse_seeds(arg)
             except ValueError as problem:
                 parser.error(str(problem))
             addresses += seeds.addresses
             namespace.tls |= seeds.tls
+            if seeds.database:
+                namespace.database = seeds.database
             if seeds.password is not None:
                 namespace.user, namespace.password = seeds.user, seeds.password
-        setattr(namespace, self.dest, tuple(addresses))
+        setattr(namespace, self.dest, self.value(addresses))
+
+    def value(self, addresses: Sequence[Address]) -> object:
+        return tuple(addresses)
+
+
+class NodeAction(SeedAction):
+    """Like `SeedAction`, for exactly one node."""
+
+    def value(self, addresses: Sequence[Address]) -> object:
+        if len(addresses) != 1:
+            raise argparse.ArgumentError(self, "give one address")
+        return addresses[0]
 
 
 def _is_bare_host(text: str) -> bool:

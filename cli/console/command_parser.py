@@ -9,6 +9,10 @@ from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 from typing import NoReturn
 
+from shoal.cli.console.argument_values import OMITTED_SEED
+
+_ADDRESS = re.compile(r"\w+://.*|([^/]*[:,])?\d{1,5}")
+
 
 class SubcommandParser(argparse.ArgumentParser):
     """A parser whose first argument is the name of a command."""
@@ -32,7 +36,7 @@ class SubcommandParser(argparse.ArgumentParser):
             self.print_help(sys.stderr)
             self.exit(2)
         if not args[0].startswith("-"):
-            self.find(args[0])
+            args[1:] = _mark_omitted_seed(self.find(args[0]), args[1:])
         options, unknown = self.parse_known_args(args)
         if unknown:
             self._refuse(self._known[options.command], unknown)
@@ -50,6 +54,35 @@ class SubcommandParser(argparse.ArgumentParser):
         options = re.findall(r"(?<!\S)--[a-z-]+", command.format_help())
         suggestion = _suggest(unknown[0].partition("=")[0], options)
         command.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion}")
+
+
+def _mark_omitted_seed(command: argparse.ArgumentParser, args: list[str]) -> list[str]:
+    """Insert a placeholder if the seed is one of two positional arguments and was left out.
+
+    An optional positional would not do: argparse skips it if an option stands between the two.
+    """
+    positionals = [action for action in command._actions if not action.option_strings]
+    if len(positionals) != 2 or not (found := _positional_indexes(command, args)):
+        return args
+    first, second = positionals
+    word = args[found[0]]
+    if second.nargs == argparse.REMAINDER:
+        is_omitted = word[:1].isalpha() and ":" not in word  # the name of a command
+    else:
+        is_omitted = len(found) == 1 and not (second.dest == "directory" and _ADDRESS.fullmatch(word))
+    at = found[0] + (first.dest != "seeds")
+    return [*args[:at], OMITTED_SEED, *args[at:]] if is_omitted else args
+
+
+def _positional_indexes(command: argparse.ArgumentParser, args: Sequence[str]) -> list[int]:
+    options = {name: action.nargs != 0 for action in command._actions for name in action.option_strings}
+
+    def takes_value(arg: str) -> bool:
+        abbreviated = (value for name, value in options.items() if len(arg) > 2 and name.startswith(arg))
+        return options.get(arg, any(abbreviated))
+
+    pairs = enumerate(zip(["", *args], args, strict=False))
+    return [index for index, (before, arg) in pairs if not arg.startswith("-") and not takes_value(before)]
 
 
 def _suggest(arg: str, known: Iterable[str]) -> str:

@@ -10,11 +10,10 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
-from shoal.cli.embedded.ports import HOST
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import run_plan
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, open_links
 from shoal.cli.topology.creation import form_cluster
 from shoal.cli.topology.discovery import open_cluster
@@ -23,7 +22,7 @@ from shoal.cli.topology.slot_plans import plan_cluster, plan_named_slots
 
 def form(processes: Sequence[NodeProcess], replicas: int) -> None:
     """Join empty nodes. The first ones become the primaries."""
-    addresses = [Address(HOST, process.port) for process in processes]
+    addresses = [Address(LOCAL_HOST, process.port) for process in processes]
 
     async def work() -> None:
         async with open_links(addresses, Credentials(password=processes[0].password)) as links:
@@ -34,7 +33,9 @@ def form(processes: Sequence[NodeProcess], replicas: int) -> None:
 
 def move_slots(target: NodeProcess, slots: Sequence[int]) -> None:
     async def work() -> None:
-        async with open_cluster(Address(HOST, target.port), Credentials(password=target.password)) as cluster:
+        async with open_cluster(
+            Address(LOCAL_HOST, target.port), Credentials(password=target.password)
+        ) as cluster:
             owned = {node.id: node.slots for node in cluster.view.primaries}
             moves = plan_named_slots(owned, cluster.view.find_primary(target.id).id, slots)
             printer = Printer(as_json=True, out=StringIO())

@@ -14,9 +14,9 @@ from shoal.cli.embedded.errors import Error, require_redis_py
 from shoal.cli.embedded.group import NodeGroup
 from shoal.cli.embedded.health import find_problem, own_entry, read_view
 from shoal.cli.embedded.node import Node
-from shoal.cli.embedded.ports import HOST, reserve_port
+from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.topology.views import NodeEntry
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 
@@ -218,7 +218,7 @@ class Cluster(NodeGroup):
         for _ in range(self._primary_count * (self._replica_count + 1)):
             port, bus_port = reserve_port(cleanup), reserve_port(cleanup)
             defaults = {**_DEFAULTS, "cluster-port": bus_port}
-            processes.append(self._new_process(root / str(port), Address(HOST, port), defaults))
+            processes.append(self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults))
         return processes
 
     def _launch(self) -> None:

@@ -15,15 +15,14 @@ from typing import Self
 from shoal.cli.embedded.directives import Config, check_names, render
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.node import Node
-from shoal.cli.embedded.ports import HOST
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.report import describe_nodes
 from shoal.cli.embedded.threads import run_to_completion
 from shoal.cli.local.state import LOG_FILE
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import LOCAL_HOST, Address
 
 _MAX_AHEAD_SECONDS = 1000 * 365 * 86400
-_DEFAULTS: Config = {"bind": HOST, "repl-diskless-sync-delay": 0}
+_DEFAULTS: Config = {"bind": LOCAL_HOST, "repl-diskless-sync-delay": 0}
 
 
 class NodeGroup(ABC):

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from shoal.cli.embedded.errors import require_redis_py
-from shoal.cli.embedded.ports import HOST
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.local.state import read_log
+from shoal.cli.network.addresses import LOCAL_HOST
 
 if TYPE_CHECKING:
     import redis
@@ -27,7 +27,7 @@ class Node:
     @property
     def host(self) -> str:
         """The loopback address."""
-        return HOST
+        return LOCAL_HOST
 
     @property
     def port(self) -> int:
@@ -72,6 +72,8 @@ class Node:
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
         address = self._process.address
         place = (
-            {"unix_socket_path": address} if isinstance(address, str) else {"host": HOST, "port": self.port}
+            {"unix_socket_path": address}
+            if isinstance(address, str)
+            else {"host": LOCAL_HOST, "port": self.port}
         )
         return {**place, "password": self._process.password, **options}

@@ -6,7 +6,7 @@ import socket
 import sys
 from contextlib import ExitStack
 
-HOST = "127.0.0.1"
+from shoal.cli.network.addresses import LOCAL_HOST
 
 
 def reserve_port(cleanup: ExitStack) -> int:
@@ -16,7 +16,7 @@ def reserve_port(cleanup: ExitStack) -> int:
     Other systems would refuse the node, so there the port is not held.
     """
     holder = cleanup.enter_context(socket.socket())
-    holder.bind((HOST, 0))
+    holder.bind((LOCAL_HOST, 0))
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     port: int = holder.getsockname()[1]
     if sys.platform != "linux":

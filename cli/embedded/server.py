@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.group import NodeGroup
-from shoal.cli.embedded.ports import HOST, reserve_port
+from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.network.addresses import MAX_PORT, Address
+from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
 
 if TYPE_CHECKING:
     import redis
@@ -95,7 +95,7 @@ class Server(NodeGroup):
             cleanup.callback(_remove_socket, path)
             address = str(path)
         else:
-            address = Address(HOST, self._port or reserve_port(cleanup))
+            address = Address(LOCAL_HOST, self._port or reserve_port(cleanup))
         if self._directory is None:
             return [self._new_process(root / "node", address, {"save": ""})]
         self._directory.mkdir(parents=True, exist_ok=True)

@@ -16,6 +16,7 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 
+FIRST_PORT = 7000
 STATE_FILE = "cluster.json"
 LOG_FILE = "node.log"
 OUTPUT_FILE = "output.log"
@@ -75,6 +76,17 @@ class LocalCluster:
     def alive(self) -> list[ProcessIdentity]:
         return [process for process in self.processes if process.is_alive()]
 
+    @property
+    def responsive_addresses(self) -> list[Address]:
+        """The addresses of the nodes that are not paused, or all if there is no such node."""
+        paused = self.paused_addresses
+        return [address for address in self.addresses if address not in paused] or paused
+
+    @property
+    def paused_addresses(self) -> list[Address]:
+        pairs = zip(self.addresses, self.processes, strict=False)
+        return [address for address, process in pairs if process.is_paused()]
+
     def same_shape(self, other: LocalCluster) -> bool:
         return (self.host, self.ports, self.primaries, self.replicas) == (
             other.host, other.ports, other.primaries, other.replicas
@@ -96,10 +108,39 @@ def _default_root() -> Path:
         raise CliError("this user has no home folder; name a folder for the data with --dir") from None
 
 
-def running_clusters() -> list[LocalCluster]:
-    """Return the clusters in default directories that have a running node."""
-    found = [load_state(record.parent) for record in sorted(_default_root().glob(f"*/{STATE_FILE}"))]
-    return [cluster for cluster in found if cluster is not None and cluster.alive]
+def _default_clusters() -> dict[Path, LocalCluster]:
+    """Return the clusters in default directories."""
+    try:
+        records = sorted(_default_root().glob(f"*/{STATE_FILE}"))
+    except (CliError, OSError):  # the user has no home directory, as in many containers
+        return {}
+    return {record.parent: cluster for record in records if (cluster := load_state(record.parent))}
+
+
+def only_running_cluster() -> LocalCluster | None:
+    """Return the cluster that commands use when they get no address. Raises CliError if several run."""
+    clusters = [cluster for cluster in _default_clusters().values() if cluster.alive]
+    if len(clusters) > 1:
+        seeds = " or ".join(str(cluster.addresses[0]) for cluster in clusters)
+        raise CliError(f"several clusters are running on this machine; add {seeds} to the command")
+    return clusters[0] if clusters else None
+
+
+def implied_directory() -> Path:
+    """The directory of the default port or, if that holds no cluster, of the only running one."""
+    usual = default_directory(FIRST_PORT)
+    if load_state(usual):
+        return usual
+    running = [directory for directory, cluster in _default_clusters().items() if cluster.alive]
+    return running[0] if len(running) == 1 else usual
+
+
+def directory_of_node(port: int) -> Path:
+    """The default directory of the cluster with this port, preferably one that is running."""
+    found = {path: cluster for path, cluster in _default_clusters().items() if port in cluster.ports}
+    if not found:
+        raise CliError(f"no local cluster has a node on port {port}; see shoal status, or add --dir")
+    return max(found, key=lambda path: bool(found[path].alive))
 
 
 def load_state(directory: Path) -> LocalCluster | None:

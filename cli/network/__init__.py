@@ -1,6 +1,7 @@
 """Communication with a single server.
 
 - client.py: connections, authentication and pipelining. Start here.
+- blocking.py: a client without trio, for `shoal cli` and embedded servers.
 - tls.py: the TLS options.
 - replies.py: a RESP2 parser with limits.
 - addresses.py: `HOST:PORT` and URLs.

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv6Address
 from urllib.parse import unquote, urlsplit
 
 MAX_PORT = 65535
 BUS_PORT_OFFSET = 10000
-_LOCAL_HOST = "127.0.0.1"
-_DEFAULT_PORT = 6379
+LOCAL_HOST = "127.0.0.1"
+DEFAULT_PORT = 6379
 _PLAIN_SCHEMES = ("redis", "valkey")
 _TLS_SCHEMES = ("rediss", "valkeys")
+_SEED = re.compile(r"\s*\w+://[^/]*@[^,]*|[^,]+")
+"""An item of a list. The password in a URL may contain commas."""
 _NAME = re.compile(r"[^\s:/,@\\]+")
 
 
@@ -35,13 +37,14 @@ class Seeds:
     user: str | None = None
     password: str | None = None
     tls: bool = False
+    database: int = 0
 
 
 def parse_address(text: str) -> Address:
     """Parse `HOST:PORT`, or a bare port on this machine. Raises ValueError with a usage hint."""
     host, colon, port = text.partition("@")[0].rpartition(":")
     if not colon and _is_port(port):
-        return Address(_LOCAL_HOST, int(port))
+        return Address(LOCAL_HOST, int(port))
     host = host.removeprefix("[").removesuffix("]")
     if not _is_host(host) or not _is_port(port):
         raise ValueError(f"{text!r} is not an address: write HOST:PORT, such as 127.0.0.1:7000")
@@ -49,23 +52,28 @@ def parse_address(text: str) -> Address:
 
 
 def parse_seeds(text: str) -> Seeds:
-    """Parse a URL or comma-separated addresses. Raises ValueError with a usage hint."""
-    if "://" in text:
-        return _parse_url(text)
-    return Seeds(tuple(parse_address(part.strip()) for part in text.split(",")))
+    """Parse comma-separated addresses and URLs. Raises ValueError with a usage hint."""
+    parts = [part.strip() for part in _SEED.findall(text) or [text]]
+    found = [_parse_url(part) if "://" in part else Seeds((parse_address(part),)) for part in parts]
+    login = next((each for each in found if each.password is not None), found[0])
+    addresses = tuple(each.addresses[0] for each in found)
+    return replace(login, addresses=addresses, tls=any(each.tls for each in found))
 
 
 def _parse_url(text: str) -> Seeds:
-    """`redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`; a cluster has only one database."""
+    """`redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`."""
     try:
         parts = urlsplit(text)
-        port = parts.port or _DEFAULT_PORT
+        port = parts.port or DEFAULT_PORT
     except ValueError:
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT") from None
     if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not _is_host(parts.hostname or ""):
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT")
     user, password = (unquote(part) if part else None for part in (parts.username, parts.password))
-    return Seeds((Address(parts.hostname or "", port),), user, password, parts.scheme in _TLS_SCHEMES)
+    database = int(found[1]) if (found := re.fullmatch(r"/(\d{1,9})/?", parts.path)) else 0
+    return Seeds(
+        (Address(parts.hostname or "", port),), user, password, parts.scheme in _TLS_SCHEMES, database
+    )
 
 
 def _is_port(text: str) -> bool:

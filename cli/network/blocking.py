@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
+from shoal.cli.network.tls import TlsOptions, describe_failure
 
 _MAX_LINE = 1 << 20
 _MAX_DEPTH = 128
@@ -38,10 +39,6 @@ class Frame:
     def is_error(self) -> bool:
         return self.kind in "-!"
 
-    @property
-    def is_aggregate(self) -> bool:
-        return self.kind in "*~%>"
-
     def checked(self) -> Frame:
         """Return this reply, or raise ReplyError if it is an error."""
         if self.is_error:
@@ -52,16 +49,25 @@ class Frame:
 class BlockingClient:
     """A connection to an address or to the path of a Unix socket. Any failure closes it."""
 
-    def __init__(self, address: Address | str, *, timeout: float | None = None) -> None:
+    def __init__(
+        self,
+        address: Address | str,
+        *,
+        timeout: float | None = None,
+        connect_timeout: float | None = None,
+        tls: TlsOptions | None = None,
+    ) -> None:
         self.address = address
         try:
-            self._socket = _open(address, timeout or _CONNECT_TIMEOUT)
+            self._socket = _open(address, connect_timeout or _CONNECT_TIMEOUT)
         except (OSError, UnicodeError) as problem:
             reason = getattr(problem, "strerror", None) or problem
             raise ConnectionLostError(
                 f"cannot connect to {address} ({reason}); is the server running?"
             ) from problem
-        self._socket.settimeout(timeout)
+        if tls is not None and isinstance(address, Address):
+            self._start_tls(tls, tls.sni or address.host)
+        self.set_timeout(timeout)
         self._input = self._socket.makefile("rb")
 
     @property
@@ -72,6 +78,18 @@ class BlockingClient:
         """Run one command. Raises ReplyError or ConnectionLostError."""
         self.send(command)
         return self.receive().checked()
+
+    def scan(self, *options: str | int) -> Iterator[list[bytes]]:
+        """Run one full SCAN, and yield the keys of each step."""
+        cursor = b"0"
+        while True:
+            match self.call("SCAN", cursor, *options).items:
+                case (Frame(data=cursor), Frame(items=keys)):
+                    yield [key.data for key in keys]
+                case _:
+                    raise ReplyError(f"{self.address} sent an invalid reply to SCAN")
+            if cursor == b"0":
+                return
 
     def send(self, *commands: Command) -> None:
         self.send_bytes(b"".join(map(encode_command, commands)))
@@ -88,6 +106,18 @@ class BlockingClient:
     def close(self) -> None:
         self._input.close()
         self._socket.close()
+
+    def set_timeout(self, seconds: float | None) -> None:
+        self._socket.settimeout(seconds)
+
+    def _start_tls(self, tls: TlsOptions, name: str) -> None:
+        try:
+            with self._socket as plain:
+                self._socket = tls.context.wrap_socket(plain, server_hostname=name)
+        except (OSError, ValueError) as problem:
+            raise ConnectionLostError(
+                f"TLS with {self.address} failed {describe_failure(problem)}"
+            ) from problem
 
     @contextmanager
     def _closing_on_failure(self) -> Iterator[None]:

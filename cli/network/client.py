@@ -12,6 +12,7 @@ import trio
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
+from shoal.cli.network.blocking import encode_command
 from shoal.cli.network.replies import MalformedReplyError, Reply, ReplyParser
 from shoal.cli.network.tls import TlsOptions, describe_failure
 from shoal.cli.tasks import for_each
@@ -33,15 +34,6 @@ class Credentials:
     options: str = "-a (and --user)"
     """The command-line options that set these credentials, for error messages."""
     tls: TlsOptions | None = None
-
-
-def encode_command(command: Command) -> bytes:
-    """A command as a RESP array of bulk strings."""
-    parts = [b"*%d\r\n" % len(command)]
-    for argument in command:
-        data = argument if isinstance(argument, bytes) else str(argument).encode("utf-8", "surrogateescape")
-        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
-    return b"".join(parts)
 
 
 class Client:

@@ -6,9 +6,8 @@ from functools import partial
 
 import pytest
 
-from shoal.cli.commands.backup import snapshot_name
+from shoal.cli.backup_files import snapshot_name
 from shoal.cli.network.addresses import Address
-from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 from tests.cli.twins import FIRST_SLOT, Twin, nodes_text, own_line, tag
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
@@ -146,5 +145,4 @@ def test_fix_completes_an_interrupted_create(nodes: Nodes) -> None:
 
 
 def test_a_snapshot_name_cannot_escape_the_backup_directory() -> None:
-    line = parse_cluster_nodes(f"{'a' * 40} :1@1 myself,master - 0 0 1 connected")[0]
-    assert "/" not in snapshot_name(LiveNode(line, Address("../../etc", 1), 0, (line,)))
+    assert "/" not in snapshot_name(Address("../../etc", 1), "/../id")

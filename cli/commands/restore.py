@@ -1,0 +1,130 @@
+"""`shoal restore`: load a backup into a cluster, which may have any number of shards.
+
+A temporary server reads each snapshot, so this accepts every file that a node accepts. The keys then travel
+through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import trio
+
+from shoal.cli.backup_files import find_snapshots
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.embedded import Error, Server
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.value_comparison import find_differing
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.blocking import BlockingClient
+from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.health import check
+from shoal.cli.topology.reports import report
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+
+_BATCH_KEYS = 200
+_CONFLICTS_NAMED = 10
+
+
+async def run_restore(
+    seed: Address, credentials: Credentials, printer: Printer, options: MigrateOptions, *, directory: Path
+) -> int:
+    """Restore the keys and function libraries. Returns 1 if the cluster has another value for any of them."""
+    snapshots, slots = find_snapshots(directory)
+    if slots < SLOT_COUNT:
+        printer.warning(f"This backup lacks {SLOT_COUNT - slots} slots.")
+    async with open_cluster(seed, credentials) as cluster:
+        health = check(cluster.view)
+        report(cluster.view, health, printer, show_nodes=False)
+        if not health.sound:
+            raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
+        restorer = Restorer(cluster, options)
+        for snapshot in snapshots:
+            printer.step(f"Restoring {snapshot.name}")
+            await restorer.restore(snapshot)
+    keys, libraries = list(map(text_of, restorer.conflicts)), sorted(restorer.conflicting_libraries)
+    for kind, names in (("keys", keys), ("function libraries", libraries)):
+        if names:
+            printer.error(
+                f"{len(names)} {kind} differ from the backup and were kept, such as "
+                f"{', '.join(names[:_CONFLICTS_NAMED])}; run again with --replace to overwrite them"
+            )
+    printer.ok(f"Restored {restorer.restored} keys.")
+    printer.document({"restored_keys": restorer.restored, "conflicts": keys})
+    return 1 if printer.errors else 0
+
+
+class Restorer:
+    """Copies snapshots into the cluster, and records what it could not copy."""
+
+    def __init__(self, cluster: Cluster, options: MigrateOptions) -> None:
+        self._cluster = cluster
+        self._options = options
+        self._replace = ("REPLACE",) if options.replace else ()
+        self._owners = cluster.view.owners()
+        self.restored = 0
+        self.conflicts: list[bytes] = []
+        self.conflicting_libraries: set[str] = set()
+
+    async def restore(self, snapshot: Path) -> None:
+        password = secrets.token_hex()  # other users of this machine must not read the backup
+        with TemporaryDirectory(prefix="shoal-") as home:
+            await trio.Path(home, "dump.rdb").symlink_to(snapshot)
+            try:
+                with Server(directory=home, password=password, config={"save": ""}) as server:
+                    await self._copy(Address(server.host, server.port), password)
+            except Error as problem:
+                raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
+
+    async def _copy(self, address: Address, password: str) -> None:
+        """Payloads are read with the blocking client, because it does not limit their size."""
+        with closing(BlockingClient(address)) as source:
+            source.call("AUTH", password)
+            await self._copy_libraries(source)
+            async with connected(address, Credentials(password=password)) as link:
+                for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
+                    for owner, commands in self._dump(source, keys).items():
+                        await self._send(link, self._cluster.connection(owner), commands)
+
+    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[str, dict[bytes, Command]]:
+        """Return the RESTORE command of each key, by the id of its primary."""
+        commands: dict[str, dict[bytes, Command]] = defaultdict(dict)
+        source.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
+        for key in keys:
+            expiry_ms, payload = int(source.receive().checked().data), source.receive().checked().data
+            if payload:  # otherwise it has just expired
+                command: Command = ("RESTORE", key, max(expiry_ms, 0), payload, "ABSTTL", *self._replace)
+                commands[self._owners[key_slot(key)][0]][key] = command
+        return commands
+
+    async def _send(self, source: Client, target: Client, commands: dict[bytes, Command]) -> None:
+        replies = await target.call_many(list(commands.values()), timeout=self._options.timeout_ms / 1000)
+        existing = []
+        for key, reply in zip(commands, replies, strict=True):
+            if isinstance(reply, ReplyError) and reply.code == "BUSYKEY":
+                existing.append(key)
+            else:
+                expect_ok(reply, f"restoring {text_of(key)} on {target.address}")
+        differing = await find_differing(source, target, existing)
+        self.conflicts += differing
+        self.restored += len(commands) - len(differing)
+
+    async def _copy_libraries(self, source: BlockingClient) -> None:
+        for library in source.call("FUNCTION", "LIST", "WITHCODE").items:
+            name, code = library.items[1].text, library.items[-1].data
+            for node in self._cluster.view.primaries:
+                target = self._cluster.connection(node.id)
+                match await target.call("FUNCTION", "LIST", "LIBRARYNAME", name, "WITHCODE"):
+                    case [[*_, existing]] if existing == code:
+                        pass
+                    case [_] if not self._replace:
+                        self.conflicting_libraries.add(name)
+                    case _:
+                        await target.call("FUNCTION", "LOAD", *self._replace, code)

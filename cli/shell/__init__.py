@@ -1,0 +1,9 @@
+"""`shoal cli`: a client with the options and the output of redis-cli.
+
+- modes.py: one command, a prompt, a scan or a bulk load. Start here.
+- options.py: the command line.
+- session.py: the connection, which logs in, reconnects and follows redirects.
+- formatting.py: replies as text.
+
+Health checks run this every few seconds, so it must not import trio.
+"""

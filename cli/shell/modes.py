@@ -1,0 +1,155 @@
+"""What `shoal cli` does: run one command, read commands line by line, list keys, or load in bulk."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from shoal.cli.console.output import escape
+from shoal.cli.console.terminal import print_stderr
+from shoal.cli.errors import CliError, ConnectionLostError, OutputError
+from shoal.cli.network.blocking import Frame
+from shoal.cli.shell.formatting import format_lines, format_raw
+from shoal.cli.shell.session import Session
+from shoal.node.resp.inline import UnbalancedQuotes, split_words
+
+_STREAMING = {b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE", b"MONITOR"}
+_REPORTS = {
+    b"INFO", b"LOLWUT", b"CLIENT INFO", b"CLIENT LIST", b"CLUSTER INFO", b"CLUSTER NODES", b"LATENCY DOCTOR",
+    b"LATENCY GRAPH", b"MEMORY DOCTOR", b"MEMORY MALLOC-STATS",
+}  # fmt: skip
+"""Commands whose reply is text with line breaks. RESP2 has no type for that."""
+_PIPE_BYTES = 1 << 16
+_PIPE_TIMEOUT = 30.0
+"""Truncated input can swallow the final ECHO, whose reply then never comes."""
+
+
+def run_shell(options: Namespace) -> int:
+    """Return the exit status. As in redis-cli, an error reply counts as a failure only with -e."""
+    command = _build_command(options)
+    is_raw = not sys.stdout.isatty() if options.raw is None else options.raw
+    with closing(Session(options)) as session:
+        shell = Shell(session, is_raw=is_raw, stops_on_error=options.fail_on_error)
+        session.connection()
+        if options.pipe:
+            return shell.pipe()
+        if options.scan:
+            shell.scan(options.pattern, options.count)
+        elif command:
+            for number in itertools.count() if options.repeat < 0 else range(options.repeat):
+                time.sleep(options.interval if number else 0)
+                shell.execute(command)
+        elif sys.stdin.isatty():
+            shell.interact()
+        else:
+            for line in sys.stdin.buffer:
+                if not shell.execute_line(line):
+                    break
+    return 0
+
+
+def _build_command(options: Namespace) -> list[bytes]:
+    words = [os.fsencode(word) for word in options.argv]
+    if options.read_last:
+        words.append(sys.stdin.buffer.read())
+    if options.eval is None:
+        return words
+    keys = words.index(b",") if b"," in words else len(words)
+    return [b"EVAL", Path(options.eval).read_bytes(), b"%d" % keys, *words[:keys], *words[keys + 1 :]]
+
+
+class Shell:
+    """Runs commands and prints their replies."""
+
+    def __init__(self, session: Session, *, is_raw: bool, stops_on_error: bool) -> None:
+        self._session = session
+        self._is_raw = is_raw
+        self._stops_on_error = stops_on_error
+
+    def execute(self, command: Sequence[bytes]) -> None:
+        name = command[0].upper()
+        try:
+            reply = self._session.run(command)
+        except ConnectionLostError:
+            if name == b"SHUTDOWN":
+                return
+            raise
+        if reply.kind in "$=" and _REPORTS & {name, b" ".join(command[:2]).upper()}:
+            reply = Frame("=", reply.data.removesuffix(b"\n"))
+        self._print(reply.checked() if self._stops_on_error else reply)
+        if reply.is_error or reply.data == b"QUEUED":
+            return
+        if name.endswith(b"UNSUBSCRIBE"):  # it replies once per channel
+            for _ in command[2:]:
+                self._print(self._session.connection().receive())
+        elif name in _STREAMING:
+            with closing(self._session.connection()) as client:
+                while True:
+                    self._print(client.receive())
+
+    def execute_line(self, line: bytes) -> bool:
+        """Return False if the line asks to quit."""
+        if line.strip().lower() in (b"quit", b"exit"):
+            return False
+        try:
+            command = split_words(line)
+        except UnbalancedQuotes:
+            raise CliError("the line has unbalanced quotes") from None
+        if command:
+            self.execute(command)
+        return True
+
+    def interact(self) -> None:
+        """Prompt until the end of input. Ctrl-C cancels the line, a blocked command or a subscription."""
+        with suppress(ImportError):
+            import readline  # noqa: F401 - gives input() line editing and a history
+        while True:
+            try:
+                if not self.execute_line(os.fsencode(input(self._session.prompt))):
+                    return
+            except KeyboardInterrupt:
+                print_stderr("")
+            except EOFError:
+                print_stderr("")
+                return
+            except OutputError:
+                raise
+            except CliError as problem:
+                print_stderr(escape(str(problem)))
+
+    def scan(self, pattern: str, count: int) -> None:
+        for keys in self._session.connection().scan("MATCH", pattern, "COUNT", count):
+            for key in keys:
+                self._print(Frame("$", key))
+
+    def pipe(self) -> int:
+        """Send standard input, then count the replies up to the echo of a random mark."""
+        client, mark = self._session.connection(), os.urandom(20)
+        client.call("ECHO", mark)  # fail now if the user may not run it
+        while data := sys.stdin.buffer.read(_PIPE_BYTES):
+            client.send_bytes(data)
+        client.send_bytes(b"\r\n")
+        client.send(("ECHO", mark))
+        client.set_timeout(_PIPE_TIMEOUT)
+        replies = errors = 0
+        while (reply := client.receive()).data != mark:
+            replies += 1
+            if reply.is_error:
+                errors += 1
+                print_stderr(escape(reply.text))
+        self._print(Frame("+", b"errors: %d, replies: %d" % (errors, replies)))
+        return 1 if errors else 0
+
+    def _print(self, reply: Frame) -> None:
+        data = format_raw(reply) if self._is_raw else "\n".join(format_lines(reply)).encode()
+        try:
+            sys.stdout.buffer.write(data + b"\n")
+            sys.stdout.buffer.flush()
+        except OSError as problem:
+            raise OutputError(problem) from problem

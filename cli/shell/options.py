@@ -1,0 +1,84 @@
+"""The command line of `shoal cli`. The options are named as in redis-cli."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+
+from shoal import __version__
+from shoal.cli.console.argument_values import SeedAction, natural, port, positive, seconds
+
+_EXAMPLES = """examples:
+  shoal cli                              a prompt for the cluster of shoal up, or else for port 6379
+  shoal cli -p 6380 SET greeting hello
+  shoal cli -u redis://:PASSWORD@HOST:6379/1 --scan --pattern 'user:*'"""
+
+
+def add_shell_command(
+    commands: argparse._SubParsersAction[argparse.ArgumentParser],
+) -> argparse.ArgumentParser:
+    parser = commands.add_parser(
+        "cli",
+        help="send commands to a server, as redis-cli does",
+        description="Send commands to a server, as redis-cli does.",
+        epilog=_EXAMPLES,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        add_help=False,
+        allow_abbrev=False,
+    )
+    add = parser.add_argument
+    add("--help", action="help", help="show this help")
+    add("-v", "--version", action="version", version=f"shoal {__version__}")
+    add("-h", dest="host", help="host of the server (default 127.0.0.1)")
+    add("-p", dest="port", type=port, help="port of the server (default 6379)")
+    add("-s", dest="socket", help="path of a Unix socket")
+    add("-u", dest="seeds", action=SeedAction, metavar="URL", help="URLs or addresses, separated by commas")
+    add("--no-auth-warning", action="store_true", help=argparse.SUPPRESS)
+    add("-n", dest="database", type=natural, default=0, help="number of the database")
+    add("-t", dest="timeout", type=seconds, help="seconds to wait for a connection")
+    add("-2", dest="resp3", action="store_false", default=False, help="use RESP2 (the default)")
+    add("-3", dest="resp3", action="store_true", help="use RESP3")
+    add("-c", dest="follow", action="store_true", help="follow MOVED and ASK redirects")
+    add("-e", dest="fail_on_error", action="store_true", help="exit with status 1 after an error reply")
+    add("-x", dest="read_last", action="store_true", help="read the last argument from standard input")
+    add("-r", dest="repeat", type=int, default=1, help="how often to run the command; -1 means forever")
+    add("-i", dest="interval", type=seconds, default=0.0, help="seconds between repetitions")
+    add("--raw", action=argparse.BooleanOptionalAction, help="print bare values (the default in a pipe)")
+    add("--scan", action="store_true", help="list the keys of one node")
+    add("--pattern", default="*", help="which keys --scan lists")
+    add("--count", type=positive, default=1000, help="the COUNT of each SCAN")
+    add("--eval", metavar="FILE", help="run a Lua script; the command is then KEY... , ARG...")
+    add("--pipe", action="store_true", help="send standard input as it is, and count the replies")
+    add("--cluster", metavar="COMMAND", help="run another command of shoal, such as create or check")
+    add("argv", nargs="*", metavar="COMMAND", help="the command; without one, read commands line by line")
+    return parser
+
+
+def split_arguments(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Separate the options from the command, because argparse takes values such as -1 for options."""
+    with_value = {name for action in parser._actions if action.nargs != 0 for name in action.option_strings}
+    options: list[str] = []
+    rest = list(arguments)
+    while rest and rest[0].startswith("-"):
+        name = rest.pop(0)
+        if name not in with_value or not rest:
+            options.append(name)
+        elif (value := rest.pop(0)).startswith("-"):
+            options.append(f"{name}={value}")
+        else:
+            options += [name, value]
+    return options, rest
+
+
+def cluster_command(arguments: Sequence[str]) -> list[str]:
+    """Turn `--cluster COMMAND` into that command. redis-cli ignores the same options there."""
+    kept: list[str] = []
+    words = iter(arguments)
+    for word in words:
+        if word == "--cluster":
+            kept.insert(0, next(words, "help"))
+        elif word in ("-h", "-p"):
+            next(words, None)
+        elif word not in ("-c", "--no-auth-warning"):
+            kept.append(word)
+    return kept

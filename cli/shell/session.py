@@ -1,0 +1,126 @@
+"""The connection of `shoal cli`. It logs in, reconnects and follows redirects."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+from collections.abc import Sequence
+from contextlib import suppress
+
+from shoal.cli.console.output import escape
+from shoal.cli.console.terminal import ask_password, print_stderr
+from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.state import only_running_cluster
+from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
+from shoal.cli.network.blocking import BlockingClient, Command, Frame
+from shoal.cli.tls_choice import choose_tls
+
+_MAX_REDIRECTS = 16
+_DEFAULT_ADDRESS = Address(LOCAL_HOST, DEFAULT_PORT)
+
+
+class Session:
+    """Remembers the login, the protocol and the database, and restores them on each new connection."""
+
+    def __init__(self, options: Namespace) -> None:
+        options.seeds = _given_addresses(options)
+        local = None if options.seeds else only_running_cluster()
+        self._candidates = local.responsive_addresses if local else options.seeds or [_DEFAULT_ADDRESS]
+        self._follows = options.follow or local is not None
+        self._tls = choose_tls(options)
+        self._timeout: float | None = options.timeout
+        self._client: BlockingClient | None = None
+        self._database: int = options.database
+        self._is_in_transaction = False
+        self._greetings: dict[bytes, Command] = {}
+        if password := ask_password("") if options.askpass else options.password:
+            self._greetings[b"AUTH"] = (
+                ("AUTH", options.user, password) if options.user else ("AUTH", password)
+            )
+        if options.resp3:
+            self._greetings[b"HELLO"] = ("HELLO", 3)
+
+    @property
+    def prompt(self) -> str:
+        if self._client is None or self._client.is_closed:
+            return "not connected> "
+        database = f"[{self._database}]" if self._database else ""
+        return escape(f"{self._client.address}{database}{'(TX)' if self._is_in_transaction else ''}> ")
+
+    def connection(self) -> BlockingClient:
+        """Return the current connection, or a new one to the first server that accepts it."""
+        if self._client is not None and not self._client.is_closed:
+            return self._client
+        for address in self._candidates[:-1]:
+            with suppress(ConnectionLostError):
+                return self._connect(address)
+        return self._connect(self._candidates[-1])
+
+    def run(self, command: Sequence[bytes]) -> Frame:
+        """Send a command and return the first reply. It is never sent again after a lost connection."""
+        client = self.connection()
+        for _ in range(_MAX_REDIRECTS):
+            client.send(command)
+            reply = client.receive()
+            while reply.kind == ">" and not command[0].upper().endswith(b"SUBSCRIBE"):
+                reply = client.receive()  # skip the invalidations of CLIENT TRACKING
+            target = self._redirect_target(reply, client.address)
+            if target is None:
+                self._remember(command, reply)
+                return reply
+            client = self._connect(target)
+            if reply.data.startswith(b"ASK"):
+                client.call("ASKING")
+        raise CliError("the nodes keep redirecting to each other; see shoal check")
+
+    def close(self) -> None:
+        if self._client is not None:
+            self._client.close()
+
+    def _connect(self, address: Address | str) -> BlockingClient:
+        self.close()
+        self._is_in_transaction = False
+        client = self._client = BlockingClient(address, connect_timeout=self._timeout, tls=self._tls)
+        for name, greeting in sorted(self._greetings.items()):
+            client.send(greeting)
+            if (reply := client.receive()).is_error:  # as in redis-cli, the command still runs
+                print_stderr(f"{name.decode()} failed: {escape(reply.text)}")
+        if self._database:
+            client.send(("SELECT", self._database))
+            if (reply := client.receive()).is_error:
+                self.close()
+                raise CliError(f"cannot select database {self._database}: {reply.text}")
+        return client
+
+    def _redirect_target(self, reply: Frame, current: Address | str) -> Address | None:
+        """A transaction is not redirected, because the command would run outside of it."""
+        if not (self._follows and reply.is_error) or self._is_in_transaction:
+            return None
+        match reply.text.split():
+            case ["MOVED" | "ASK", _, endpoint]:
+                if endpoint.rfind(":") == 0:  # only a port, on the same host
+                    endpoint = (current.host if isinstance(current, Address) else LOCAL_HOST) + endpoint
+                with suppress(ValueError):
+                    return parse_address(endpoint)
+        return None
+
+    def _remember(self, command: Sequence[bytes], reply: Frame) -> None:
+        name = command[0].upper()
+        if name in (b"EXEC", b"DISCARD", b"RESET"):
+            self._is_in_transaction = False
+        if reply.is_error or self._is_in_transaction:
+            return
+        if name == b"MULTI":
+            self._is_in_transaction = True
+        elif name == b"SELECT" and command[-1].isdigit():
+            self._database = int(command[-1])
+        elif name in (b"AUTH", b"HELLO") and len(command) > 1:
+            self._greetings[name] = command
+        elif name == b"RESET":
+            self._database, self._greetings = 0, {}
+
+
+def _given_addresses(options: Namespace) -> Sequence[Address | str]:
+    if options.socket:
+        return [options.socket]
+    seeds = options.seeds or ([_DEFAULT_ADDRESS] if options.host or options.port else [])
+    return [Address(options.host or seed.host, options.port or seed.port) for seed in seeds]
