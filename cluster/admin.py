@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.cluster import election, epochs, gossip, links, manual_failover, ownership, setslot
+from shoal.cluster import election, epochs, gossip, handoffs, links, manual_failover, ownership, setslot
 from shoal.cluster.context import AdminError, Context, Election
 from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
@@ -115,6 +115,8 @@ def _replicate(context: Context, node_id: str) -> None:
         raise AdminError("I can only replicate a master, not a replica.")
     if me.is_primary and (me.slot_count or not context.dataset.is_empty()):
         raise AdminError("To set a master the node must be empty and without assigned slots.")
+    if me.is_primary:
+        handoffs.refuse_if_recorded(context, ALL_SLOTS)
     if node is not me.primary:
         ownership.become_replica(context, node)
 
@@ -134,6 +136,9 @@ def _reset(context: Context, *, hard: bool) -> None:
     me, view = context.myself, context.view
     if me.is_primary and not context.dataset.is_empty():
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
+    if me.is_primary:
+        handoffs.refuse_if_recorded(context, ALL_SLOTS)
+    handoffs.drop_all(context)
     if hard or any(node.is_in_shard_of(me) for node in view.others()):
         me.shard_id = context.random_id()  # if it rejoins, it lacks its old shard's data
     if me.is_replica:
@@ -167,6 +172,7 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
     for slot in slots:
         if context.view.slot_owner[slot] is not None:
             raise AdminError(f"Slot {slot} is already busy")
+    handoffs.refuse_if_recorded(context, bits)
     for slot in slots_of(bits & context.view.importing_bits):
         context.view.mark_importing(slot, None)
     context.view.assign(bits, context.myself)
@@ -189,6 +195,7 @@ def _flush_slots(context: Context) -> None:
 
 
 def _release_slots(context: Context, bits: int) -> None:
+    handoffs.refuse_if_recorded(context, bits)
     context.view.unassign(bits)
     for slot in slots_of(bits & context.view.migrating_bits):
         context.view.mark_migrating(slot, None)

@@ -28,6 +28,7 @@ from shoal.cluster.config_checks import (
     missing_nodes,
     resolve_duplicate_slots,
 )
+from shoal.cluster.handoff_records import Handoff, format_handoffs, parse_handoffs
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
@@ -92,7 +93,9 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
     mine = check_nodes(lines)
     resolve_duplicate_slots(lines, warn)
     nodes = (*(line.node for line in lines), *missing_nodes(lines, warn))
-    return SavedConfig(nodes, *epochs, migrating=mine.migrating, importing=mine.importing)
+    return SavedConfig(
+        nodes, *epochs, migrating=mine.migrating, importing=mine.importing, handoffs=_handoffs(text)
+    )
 
 
 def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
@@ -108,7 +111,9 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         if node.flags & NodeFlag.MYSELF:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
-    lines.append(f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}\n")
+    # Other servers skip this variable. It comes first, so that a truncated line cannot pass for a whole one.
+    handoffs = f" handoffs {format_handoffs(saved.handoffs)}" if saved.handoffs else ""
+    lines.append(f"vars{handoffs} currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}\n")
     return "\n".join(lines).encode("ascii")
 
 
@@ -222,6 +227,17 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     if may_be_truncated and 0 < 10 * last_vote <= current:
         last_vote = current  # digits may be missing, and no vote was later than this
     return current, last_vote
+
+
+def _handoffs(text: str) -> tuple[Handoff, ...]:
+    """The records of atomic slot migrations on the vars line."""
+    match = re.search(r"(?m)^[ \t]*vars\b.*?[ \t]handoffs[ \t]+(\S+)", text)
+    if match is None:
+        return ()
+    try:
+        return parse_handoffs(match[1])
+    except ValueError as problem:
+        raise NodesConfError(text.count("\n", 0, match.start()) + 1, str(problem)) from None
 
 
 def _assume_epochs(lines: list[NodeLine], warn: Warn) -> tuple[int, int]:

@@ -105,6 +105,10 @@ class Context:
         """The config epoch with which this node took over from its primary; 0 if it did not."""
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
+        self.last_headers: dict[str, Header] = {}
+        """During a handoff: the header of each node's latest ping."""
+        self.announced_slots = 0
+        """During a handoff: the slots of our shard when we last announced them."""
         self.primary_link_up = False
         self.primary_last_seen_ms: int | None = None
 

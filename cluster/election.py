@@ -34,7 +34,11 @@ def advance(context: Context) -> None:
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
     # first, and by then the primary may be accepting writes again.
     is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
-    if primary is None or not primary.slot_count or not (primary.fail or is_manual):
+    if (
+        primary is None
+        or not (primary.slot_count or context.view.handoffs)
+        or not (primary.fail or is_manual)
+    ):
         _abandon_attempt(context)
         return
     if not is_manual and (reason := _reason_ineligible(context)):

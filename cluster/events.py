@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import Enum
 
+from shoal.cluster.handoff_records import Handoff
 from shoal.cluster.messages import Message
 from shoal.lazy_dataclasses import dataclass
 
@@ -177,6 +178,37 @@ class OpenSlotsCopied:
 
 
 @dataclass(frozen=True, slots=True)
+class RecordHandoff:
+    """Add or replace the record of an atomic slot migration."""
+
+    handoff: Handoff
+
+
+@dataclass(frozen=True, slots=True)
+class DropHandoff:
+    """Remove a record."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class HandoffsCopied:
+    """On a replica: these are all records of its primary."""
+
+    handoffs: tuple[Handoff, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimSlots:
+    """Take the slots of a record with a new epoch."""
+
+    slots: int
+
+
+HandoffEvent = RecordHandoff | DropHandoff | HandoffsCopied | ClaimSlots
+
+
+@dataclass(frozen=True, slots=True)
 class Replicate:
     """CLUSTER REPLICATE."""
 
@@ -254,5 +286,6 @@ Event = (
     | SettingsChanged
     | SlotChangedByPrimary
     | OpenSlotsCopied
+    | HandoffEvent
     | AdminRequest
 )

@@ -29,6 +29,7 @@ from shoal.cluster import (
     empty_restart,
     failure_detection,
     gossip,
+    handoffs,
     hostnames,
     links,
     manual_failover,
@@ -40,14 +41,18 @@ from shoal.cluster import (
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Effect, TopologyChanged
 from shoal.cluster.events import (
+    ClaimSlots,
     DataLoaded,
+    DropHandoff,
     Event,
+    HandoffsCopied,
     HostnameResolved,
     LinkClosed,
     LinkConnected,
     MessageReceived,
     OpenSlotsCopied,
     PublishToCluster,
+    RecordHandoff,
     ReplicationProgress,
     SettingsChanged,
     SlotChangedByPrimary,
@@ -154,6 +159,8 @@ class ClusterMachine:
                 open_slots.receive_from_primary(context, request)
             case OpenSlotsCopied():
                 open_slots.receive_full_sync(context, event)
+            case RecordHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
+                handoffs.handle(context, event)
             case PublishToCluster():
                 _publish(context, event)
             case SettingsChanged():
@@ -177,6 +184,9 @@ class ClusterMachine:
             ownership.follow_grandparent(context)
             election.advance(context)
         empty_restart.end_silence_if_due(context)
+        if context.view.handoffs:
+            ownership.follow_successor(context)
+            handoffs.advance(context)
         cluster_state.update_state(context)
         gossip.announce_changes(context)
         open_slots.replicate(context)
@@ -198,6 +208,7 @@ class ClusterMachine:
             gossip.ping_random_node(context)
         gossip.ping_quiet_nodes(context)
         gossip.repeat_meet(context)
+        handoffs.ping_uninformed(context)
         manual_failover.announce(context)
         replica_migration.watch_orphans(context)
         replica_migration.migrate(context)

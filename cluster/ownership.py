@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.cluster import epochs, gossip, links, manual_failover, open_slots
+from shoal.cluster import epochs, gossip, handoffs, links, manual_failover, open_slots
 from shoal.cluster.context import Context, Election
 from shoal.cluster.effects import BecomePrimary, Level
+from shoal.cluster.handoff_records import Stage
 from shoal.cluster.messages import Header, Update
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.view import Link, Node
@@ -19,6 +20,11 @@ from shoal.cluster.view import Link, Node
 def receive_claim(context: Context, sender: Node, header: Header, link: Link) -> None:
     """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
     claimant = sender.shard_primary
+    if context.view.handoffs:
+        context.last_headers[sender.id] = header
+    if claimant is not sender and claimant.is_failing and header.config_epoch < claimant.config_epoch:
+        # The primary failed right after it took a new epoch. Its replica gets no votes until it knows that.
+        context.send(link, Update(context.header(), claimant.config_epoch, claimant.id, claimant.bitmap))
     if context.imported_bits:
         open_slots.confirm_imports(context, sender, bitmap_to_bits(header.slots))
     if header.slots == claimant.bitmap and not claimant.slot_bits & context.view.unclaimed_bits:
@@ -104,6 +110,7 @@ def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed:
         if owner.slot_bits & contested and owner.config_epoch < config_epoch:
             won |= owner.slot_bits & contested
     won = open_slots.adjust_for_migration(context, claimant, contested, won)
+    won = handoffs.adjust_claim(context, claimant, config_epoch, contested, won)
     if won:
         _reassign_slots(context, claimant, won)
 
@@ -130,8 +137,10 @@ def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
         return
     successor = None if shard_primary.slot_count else _successor(context, claimant)
     if successor is None:
-        open_slots.keep_lost_keys(context, claimant, lost)
-        if open_slots.holds_keys_of_others(context, lost):
+        not_copied = lost & ~handoffs.given_to(context.view, claimant)
+        open_slots.keep_lost_keys(context, claimant, not_copied)
+        is_importing = handoffs.recorded_slots(context.view, Stage.ARRIVING, Stage.ACCEPTED)
+        if is_importing or open_slots.holds_keys_of_others(context, not_copied):
             return
         may_change_shard = context.settings.allow_replica_migration or lost == claimant.slot_bits
         if shard_primary.slot_count or not may_change_shard:
@@ -265,6 +274,15 @@ def follow_grandparent(context: Context) -> None:
         become_replica(context, primary.primary)
 
 
+def follow_successor(context: Context) -> None:
+    """Step down if we were replaced during our first import. We have no slots whose loss would show it."""
+    me = context.myself
+    if me.is_primary and not me.slot_count and not open_slots.holds_keys_of_others(context, 0):
+        successor = handoffs.own_shard(context.view).primary
+        if successor is not None and successor.config_epoch > me.config_epoch:
+            become_replica(context, successor)
+
+
 def become_replica(context: Context, primary: Node) -> None:
     """Start replicating from `primary`, and end any manual failover.
 
@@ -277,6 +295,7 @@ def become_replica(context: Context, primary: Node) -> None:
         me.migrate_to = False
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
+        handoffs.drop_all(context)
         context.has_shard_data = False
         context.offset = 0
     view.make_replica(me, primary)
@@ -317,9 +336,10 @@ def reconcile_with_dataset(context: Context, slots: Iterable[int]) -> None:
     view, changed = context.view, False
     if context.myself.is_replica:
         return
+    hidden = handoffs.hidden_slots(view)
     for slot in slots:
         owner = view.slot_owner[slot]
-        if owner is context.myself or slot in view.importing:
+        if owner is context.myself or slot in view.importing or hidden >> slot & 1:
             continue
         changed = True
         if owner is None:

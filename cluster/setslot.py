@@ -6,7 +6,7 @@ then sends NODE to the target and to the source. Only NODE changes the owner.
 
 from __future__ import annotations
 
-from shoal.cluster import epochs, open_slots
+from shoal.cluster import epochs, handoffs, open_slots
 from shoal.cluster.context import AdminError, Context
 from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
 from shoal.cluster.view import Node
@@ -21,6 +21,9 @@ def set_slot(context: Context, request: SetSlot) -> None:
     """
     if context.myself.is_replica:
         raise AdminError("Please use SETSLOT only with masters.")
+    if _changes_nothing(context, request):
+        return
+    handoffs.refuse_if_recorded(context, 1 << request.slot)
     match request:
         case SetSlotMigrating(slot, node_id):
             _set_migrating(context, slot, node_id)
@@ -32,6 +35,14 @@ def set_slot(context: Context, request: SetSlot) -> None:
             _set_node(context, slot, node_id)
     context.changed()
     context.persist()
+
+
+def _changes_nothing(context: Context, request: SetSlot) -> bool:
+    """Whether a tool names another node as the owner of a slot, and its claim has already arrived."""
+    owner = context.view.slot_owner[request.slot]
+    if not isinstance(request, SetSlotNode) or owner is None or owner.is_myself:
+        return False
+    return owner.id == request.node and not context.view.unclaimed_bits
 
 
 def _set_migrating(context: Context, slot: int, node_id: str) -> None:

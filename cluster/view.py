@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import field
 
+from shoal.cluster.handoff_records import Handoff
 from shoal.cluster.messages import MessageType, NodeFlag, node_flags
 from shoal.cluster.slot_sets import FEW_SLOTS, NO_SLOTS, bits_to_bitmap, ranges_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
@@ -183,6 +184,7 @@ class SavedConfig:
     last_vote_epoch: int = 0
     migrating: tuple[tuple[int, str], ...] = ()
     importing: tuple[tuple[int, str], ...] = ()
+    handoffs: tuple[Handoff, ...] = ()
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -203,6 +205,8 @@ class ClusterView:
     migrating_bits: int = 0
     importing_bits: int = 0
     changed_marks: set[int] = field(default_factory=set)
+    handoffs: dict[str, Handoff] = field(default_factory=dict)
+    """This shard's atomic slot migrations, by name (see handoffs.py)."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
     state_ok: bool = False
@@ -359,6 +363,7 @@ class ClusterView:
             last_vote_epoch=self.last_vote_epoch,
             migrating=tuple((slot, node.id) for slot, node in sorted(self.migrating.items(), key=_slot_of)),
             importing=tuple((slot, node.id) for slot, node in sorted(self.importing.items(), key=_slot_of)),
+            handoffs=tuple(self.handoffs.values()),
         )
 
     def saved_node(self, node: Node) -> SavedNode:
@@ -412,6 +417,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
                 raise ValueError(f"slot {slot} is open towards {node_id}, which is not among the nodes")
             mark(slot, loaded[node_id])
     view.changed_marks.clear()
+    view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(view.current_epoch, *(node.config_epoch for node in loaded.values()))
     view.count_voters()

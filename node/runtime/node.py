@@ -27,6 +27,7 @@ from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
+from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.cluster_bus import Bus
@@ -58,6 +59,7 @@ from shoal.node.server.effects import (
     LoadAof,
     LoadSnapshot,
     MigrateKeys,
+    MigrationEffect,
     OpenPrimaryLink,
     ReadSnapshot,
     ReplaceSnapshot,
@@ -81,6 +83,7 @@ class NodeRuntime:
 
     reactor: Reactor
     migrations: MigrateConnections
+    migration_driver: MigrationDriver
     bus: Bus
     primary_connection: PrimaryConnection
     nursery: trio.Nursery
@@ -140,6 +143,9 @@ class NodeRuntime:
             await load_at_startup(self.server, self.log, self.append_only, saved)
             if self.nodes_file is not None:
                 self._join_cluster(saved, sockets.bus)
+                self.migration_driver = MigrationDriver(
+                    self.server, self.finish_turn, nursery, certificates, self.append_only.appender
+                )
             elif self.server.config.replicaof is not None:
                 self.server.follow_primary(*self.server.config.replicaof)
             self.server.end_loading()
@@ -221,6 +227,8 @@ class NodeRuntime:
                 self.bus.close(effect)
             case MigrateKeys():
                 self.migrations.begin(effect)
+            case MigrationEffect():
+                self.migration_driver.perform(effect)
             case AppendToAof(data):
                 self.append_only.appender.append(data)
             case FsyncAof():

@@ -221,6 +221,9 @@ class Dispatcher:
             self._timer.flush()
         if self._propagation.batch:
             self._propagation.flush()
+        if session.divert is not None:
+            session.divert(session, argv)
+            return
         entry: CommandEntry | None = None
         try:
             entry = self.table.find(argv)

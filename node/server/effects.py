@@ -197,6 +197,42 @@ class MigrateKeys:
         return [moving.key for moving in (*self.keys, *self.along)]
 
 
+class MigrationEffect:
+    """The base class of the effects of atomic slot migrations."""
+
+
+class AdvanceMigrations(MigrationEffect):
+    """Call `SlotMigrations.advance` soon, in a turn of its own."""
+
+
+class FsyncAofInBackground(MigrationEffect):
+    """Fsync the AOF whatever `appendfsync` says, and then advance the migrations."""
+
+
+@dataclass(frozen=True, slots=True)
+class OpenPeerLink(MigrationEffect):
+    """Connect to another node. Report each event to `PeerLinks.by_id[link]`, and advance the migrations."""
+
+    link: int
+    host: str
+    port: int
+
+
+@dataclass(frozen=True, slots=True)
+class SendToPeer(MigrationEffect):
+    """Queue bytes on this connection, even if it is not established yet."""
+
+    link: int
+    data: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ClosePeerLink(MigrationEffect):
+    """Close this connection, or stop trying to make it."""
+
+    link: int
+
+
 ServerEffect: TypeAlias = (
     Effect
     | AppendToAof
@@ -219,4 +255,5 @@ ServerEffect: TypeAlias = (
     | SendToPrimary
     | ClosePrimaryLink
     | MigrateKeys
+    | MigrationEffect
 )

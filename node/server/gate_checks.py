@@ -16,6 +16,7 @@ from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.clients.transaction import keys_of
+from shoal.node.server.cluster.migration.paused_slots import must_wait
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
 from shoal.node.server.eviction import Eviction
@@ -91,7 +92,7 @@ class GateChecks:
     def hold(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, is_queued: bool
     ) -> bool:
-        """Block the client if a pause or a MIGRATE delays its command. Returns whether it is blocked.
+        """Block the client if a pause or a migration delays its command. Returns whether it is blocked.
 
         A pause also holds a command that MULTI would only queue. Unlike in Redis, it never holds CLIENT
         UNPAUSE, so an operator can end a pause that is too long.
@@ -111,6 +112,9 @@ class GateChecks:
             and self._touches_migrating_key(session, entry, argv)
         ):
             self._blocked.block(session, Blocked(BlockReason.MIGRATE, None, argv))
+            return True
+        if self._gates.paused_slots and not is_queued and must_wait(self._gates, session, entry, argv):
+            self._blocked.block(session, Blocked(BlockReason.MIGRATE, self._gates.handoff_deadline_ms, argv))
             return True
         return False
 

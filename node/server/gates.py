@@ -42,6 +42,8 @@ class Gates:
     is_primary_link_down = FlagInput[bool]()
     is_script_suspended = FlagInput[bool]()
     has_monitors = FlagInput[bool]()
+    paused_slots = FlagInput[int]()
+    """The slot set that a migration is handing off, to or from this node."""
     measures_every_reply = FlagInput[bool]()
 
     # Conditions that affect writes
@@ -56,6 +58,8 @@ class Gates:
     # Conditions under which writes are propagated
     has_backlog = FlagInput[bool]()
     is_aof_recording = FlagInput[bool]()
+    exported_slots = FlagInput[int]()
+    """The slot set whose writes go to the target of a migration."""
 
     def __init__(self, config: Config, keyspace: Keyspace) -> None:
         self._config, self._keyspace = config, keyspace
@@ -66,6 +70,9 @@ class Gates:
         self._has_backlog = self._is_aof_recording = False
         self._aof_error: str | None = None
         self._migrating_keys: frozenset[bytes] = frozenset()
+        self._paused_slots = self._exported_slots = 0
+        self.handoff_deadline_ms = 0
+        """When commands stop waiting for `paused_slots`, and get an error instead."""
         self.pause = Pause(self._update_flags)
         self.async_loading = False
         """Whether a replica is loading a snapshot while it still serves its old dataset."""
@@ -89,6 +96,7 @@ class Gates:
             self._loading
             or self.is_stale_replica
             or self.pause.until_ms
+            or self._paused_slots
             or self._has_monitors
             or self._measures_every_reply
         )
@@ -104,7 +112,9 @@ class Gates:
         self.is_open_for_busy_script = writes
         self.open_for[:] = (False, False) if self._is_script_suspended else (reads, writes)
         self._keyspace.expiry_mode = self._expiry_mode()
-        self._keyspace.is_propagating = self._has_backlog or self._is_aof_recording
+        self._keyspace.is_propagating = (
+            self._has_backlog or self._is_aof_recording or bool(self._exported_slots)
+        )
 
     def _expiry_mode(self) -> ExpiryMode:
         """Only a primary deletes expired keys, and not during a pause, when its offset must not advance."""

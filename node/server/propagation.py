@@ -39,18 +39,20 @@ class Propagation:
         """Finished writes that wait for `flush`."""
         self._writers: list[Session] = []
         """The client of each write in the batch."""
+        self.on_writes: Callable[[Operations], None] | None = None
+        """Gets the writes of the slow path, expiry and eviction while slots are being exported."""
 
     @property
     def is_wanted(self) -> bool:
         """Whether changes have a destination."""
-        return self._aof.is_recording or self.stream.is_recording
+        return self._aof.is_recording or self.stream.is_recording or self.on_writes is not None
 
     # --- recording ---------------------------------------------------------------------------------
 
     def record(self, session: Session, argv: Arguments | tuple[bytes, ...]) -> None:
         """Record the command that just ran, or what it asked to propagate instead."""
         propagated, session.propagated = session.propagated, None
-        if not self._aof.is_recording and (session.is_primary_link or not self.stream.is_recording):
+        if not self._aof.is_recording and (session.is_primary_link or not self.is_wanted):
             return
         if propagated is None:
             self.operations.append((session.db.index, argv))
@@ -139,6 +141,8 @@ class Propagation:
         if not self.is_wanted:
             return
         self.flush()
+        if self.on_writes is not None:
+            self.on_writes(operations)
         for_aof = for_replicas = operations
         if self.only_for_replicas or self.only_for_aof:
             for_aof = _without(operations, self.only_for_replicas)

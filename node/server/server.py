@@ -5,9 +5,10 @@ The package docstring explains how a runtime drives a `Server`. A command's path
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
+from typing import TYPE_CHECKING
 
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
@@ -30,6 +31,7 @@ from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
@@ -51,6 +53,7 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
+from shoal.node.server.replication.auxiliary_fields import HANDOFFS
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.runner import CommandRunner
@@ -63,6 +66,9 @@ from shoal.node.server.session import Session
 if IS_COMPILED:
     from shoal.node.server.native.client_input import NativeInput
     from shoal.node.server.native.dispatch import NativeDispatcher
+
+if TYPE_CHECKING:
+    from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 
 
 class Server:
@@ -78,6 +84,7 @@ class Server:
         self.sessions, self.runnable = context.sessions, context.runnable
         self.effects, self.outgoing, self.closing = context.effects, context.outgoing, context.closing
         self.cluster: ClusterMode | None = None
+        self.slot_migrations: SlotMigrations | None = None
         self.link_buffer: Callable[[int], LinkBuffer] = lambda link: LinkBuffer()
         """Describes the send buffer of a bus link. The runtime sets it."""
         self.cron_is_paused = False
@@ -136,7 +143,7 @@ class Server:
             self.blocked,
             self.replay,
             on_demotion=self.keys_in_flight.give_up,
-            on_open_slots=self._open_slots_copied,
+            on_full_sync=self._copy_slot_states,
         )
         self.gates.count_good_replicas = self.replication.stream.count_good_replicas
 
@@ -162,9 +169,10 @@ class Server:
         first = self.native_input or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 
-    def _open_slots_copied(self, field: bytes) -> None:
-        if self.cluster is not None:
-            self.cluster.open_slots_copied(field)
+    def _copy_slot_states(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        if self.cluster is not None and self.slot_migrations is not None:
+            self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
+            self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS, b""))
 
     def _refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
         self.replication.psync_server.refuse_reply(session, entry, reply)
@@ -337,4 +345,17 @@ class Server:
         self.cluster = ClusterMode(
             self.context, machine, self.replication, self.propagation, self.blocked_on_keys, self.pubsub
         )
+        self._create_slot_migrations(self.cluster)
         return self.cluster
+
+    def _create_slot_migrations(self, cluster: ClusterMode) -> None:
+        # Imported late, so that a node outside a cluster starts faster.
+        from shoal.node.server.cluster.migration.journal import Journal
+        from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+
+        context, propagation = self.context, self.propagation
+        journal = Journal(context, cluster, propagation, self.aof, self.replication.loaded_handoffs)
+        self.slot_migrations = SlotMigrations(
+            context, cluster, journal, self.table, self.replay, propagation, self.blocked_on_keys, self.rdb
+        )
+        self.replication.on_acknowledged = self.slot_migrations.wake

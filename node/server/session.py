@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
+from collections.abc import Callable
 from operator import attrgetter
 from random import Random
 from typing import ClassVar
@@ -41,6 +42,7 @@ class Session(Call, ABC):
         "_asking",
         "_authenticated",
         "_default_user",
+        "_divert",
         "_is_primary_link",
         "_is_redirect_target",
         "_is_replica_link",
@@ -100,6 +102,8 @@ class Session(Call, ABC):
     is_primary_link = FlagInput[bool]()
     """Whether the commands come from the primary or the AOF, so that no gate applies."""
     is_replica_link = FlagInput[bool]()
+    divert = FlagInput[Callable[["Session", Arguments], None] | None]()
+    """Gets the commands instead of the dispatcher, if they come from the source of a slot migration."""
 
     def __init__(self, keyspace: Keyspace, rng: Random, limits: EncodingLimits, default_user: User) -> None:
         super().__init__(keyspace, rng, limits)
@@ -144,6 +148,7 @@ class Session(Call, ABC):
         self._transaction: Transaction | None = None
         self._subscriptions: Subscriptions | None = None
         self._tracker: Tracker | None = None
+        self._divert: Callable[[Session, Arguments], None] | None = None
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
         self._is_primary_link = self._is_replica_link = False
@@ -169,6 +174,7 @@ class Session(Call, ABC):
             and (self._authenticated or self._default_user.is_open)
             and self._subscriptions is None
             and self._tracker is None
+            and self._divert is None
             and self._reply_mode is ReplyMode.ON
             and not (self._readonly or self._asking or self._no_touch or self._is_redirect_target)
             and not (self._is_primary_link or self._is_replica_link)

@@ -217,9 +217,9 @@ class AofAppender:
         is_due = self._policy == "everysec" and increment.synced_size != increment.size
         if failed or (is_due and not self._skips_fsync()):
             self._synced_at = now
-            self.start_soon(lambda: self._sync_in_background(increment))
+            self.start_soon(lambda: self.sync_in_background(increment))
 
-    async def _sync_in_background(self, increment: IncrementalFile) -> None:
+    async def sync_in_background(self, increment: IncrementalFile) -> None:
         """Fsync in a thread.
 
         A failed fsync may have lost data even if the next one succeeds. So when the disk recovers, a rewrite

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from shoal.cluster.routing import Serve, route_blocked
+from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import KeyWait
 from shoal.node.dataset.database import Database
@@ -246,14 +247,17 @@ class BlockedOnKeys:
     # --- keys that MIGRATE has in flight -----------------------------------------------------------
 
     def _is_held(self, session: Session, wait: KeyWait) -> bool:
-        """Whether serving the client would change a key that MIGRATE has sent and may delete."""
+        """Whether serving the client would change a key that has been sent to another node."""
+        paused = self._context.gates.paused_slots
+        if paused and paused >> key_slot(wait.keys[0]) & 1:
+            return True
         moving = self._context.gates.migrating_keys
         if not moving or not (session.last_entry and session.last_entry.is_write):
             return False
         return any(key in moving for key in (*wait.keys, wait.destination))
 
     def release(self) -> None:
-        """Make the held keys ready again after a MIGRATE."""
+        """Make the held keys ready again after a MIGRATE or a handoff."""
         self.ready += self._held
         self._held = []
 

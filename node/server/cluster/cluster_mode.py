@@ -41,6 +41,7 @@ from shoal.cluster.events import (
     SettingsChanged,
     WritesPaused,
 )
+from shoal.cluster.handoffs import hidden_slots, paused_slots
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.view import ClusterView
@@ -108,8 +109,11 @@ class ClusterMode:
         """The ID of this node's primary."""
         self._served_bits = (0, 0)
         """The slots that are SERVED, and those SERVED_IF_ASKED."""
+        self.hidden_slots = 0
+        """The slot set whose keys are only the copy of a migration."""
+        self.on_topology_changed: Callable[[], None] = lambda: None
         context.cluster = self.machine
-        self._update_gates()
+        self.update_gates()
 
     def data_loaded(self) -> None:
         """Report the slots that have keys to the machine, after the dataset is loaded at startup.
@@ -122,7 +126,7 @@ class ClusterMode:
         slots = tuple(self._context.keyspace.databases[0].occupied_slots())
         if slots:
             self.step(DataLoaded(slots))
-        self._update_gates()
+        self.update_gates()
 
     @property
     def view(self) -> ClusterView:
@@ -204,9 +208,10 @@ class ClusterMode:
                 if not self._is_topology_stale:
                     return  # one update covers all steps of a turn, which may move thousands of slots
                 self._is_topology_stale = False
-                self._update_gates()
+                self.update_gates()
                 self._blocked_on_keys.redirect_clients()
                 self._pubsub.leave_slots(self._is_ours)
+                self.on_topology_changed()
             case DeliverPublish(channel, message, sharded):
                 if sharded:
                     self._pubsub.publish_sharded(channel, message)
@@ -215,17 +220,21 @@ class ClusterMode:
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
 
-    def _update_gates(self) -> None:
+    def update_gates(self) -> None:
         """Copy the cluster state and the served slots to the gates.
 
         Moving one slot changes the topology four times, so only the slots that differ are updated.
         """
-        view, served = self.view, self._context.gates.served
+        view, gates, served = self.view, self._context.gates, self._context.gates.served
         assert served is not None
-        self._context.gates.cluster_ok = view.state_ok
+        if gates.cluster_ok != view.state_ok:
+            gates.cluster_ok = view.state_ok
         is_primary = view.myself.is_primary
         arriving = view.importing_bits if is_primary else 0
         stable = view.myself.slot_bits & ~view.migrating_bits & ~arriving if is_primary else 0
+        if view.handoffs or self.hidden_slots or gates.paused_slots:
+            self._apply_handoffs()
+        stable &= ~(gates.exported_slots | gates.paused_slots)
         was_stable, was_arriving = self._served_bits
         self._served_bits = stable, arriving
         for slot in slots_of(was_stable & ~stable | was_arriving & ~arriving):
@@ -234,6 +243,16 @@ class ClusterMode:
             served[slot] = SERVED
         for slot in slots_of(arriving & ~was_arriving):
             served[slot] = SERVED_IF_ASKED
+
+    def _apply_handoffs(self) -> None:
+        gates, keyspace = self._context.gates, self._context.keyspace
+        paused, hidden = paused_slots(self.view), hidden_slots(self.view)
+        if paused & ~gates.paused_slots:
+            gates.handoff_deadline_ms = keyspace.steady_ms + self.settings.node_timeout_ms
+        gates.paused_slots = paused
+        if hidden != self.hidden_slots:
+            self.hidden_slots = hidden
+            keyspace.databases[0].hide_slots(hidden)
 
     def _is_ours(self, slot: int) -> bool:
         """Whether this shard owns or is importing a slot, so that its channels can be subscribed here."""

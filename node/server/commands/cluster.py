@@ -50,7 +50,10 @@ def cluster_of(session: ServerSession) -> ClusterMode:
 def cluster_info(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     text = reports.cluster_info(cluster.view, link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded)
-    return Verbatim(text)
+    assert session.server.slot_migrations is not None
+    return Verbatim(
+        text + b"cluster_slot_migration_active_tasks:%d\r\n" % len(session.server.slot_migrations.running)
+    )
 
 
 @command(
@@ -231,10 +234,12 @@ def cluster_keyslot(session: ServerSession, key: bytes) -> Reply:
     arguments=(Arg("slot", "integer"),),
 )
 def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
-    cluster_of(session)
+    cluster = cluster_of(session)
     number = require_integer(slot)
     if not 0 <= number < SLOT_COUNT:
         raise CommandError("ERR Invalid slot")
+    if cluster.hidden_slots >> number & 1:
+        return 0
     return session.keyspace.databases[0].count_in_slot(number)
 
 
@@ -254,6 +259,8 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     number, limit = require_integer(slot), require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
+    if cluster.hidden_slots >> number & 1:
+        return []
     _cursor, keys = session.keyspace.databases[0].scan_slot(number, 0, limit)
     del keys[limit:]
     if number in cluster.view.migrating:

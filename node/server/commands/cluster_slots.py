@@ -38,7 +38,7 @@ _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slo
     arguments=(Arg("slot", "integer", multiple=True),),
 )
 def cluster_addslots(session: ServerSession, *slots: bytes) -> Reply:
-    return cluster_of(session).request(AddSlots(tuple(_slot(slot) for slot in slots)))
+    return cluster_of(session).request(AddSlots(tuple(parse_slot(slot) for slot in slots)))
 
 
 @command(
@@ -67,7 +67,7 @@ def cluster_addslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
     arguments=(Arg("slot", "integer", multiple=True),),
 )
 def cluster_delslots(session: ServerSession, *slots: bytes) -> Reply:
-    return cluster_of(session).request(DelSlots(tuple(_slot(slot) for slot in slots)))
+    return cluster_of(session).request(DelSlots(tuple(parse_slot(slot) for slot in slots)))
 
 
 @command(
@@ -119,7 +119,7 @@ def cluster_flushslots(session: ServerSession) -> Reply:
 )
 def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
     cluster = cluster_of(session)
-    request = _request(_slot(slot), action.lower(), rest)
+    request = _request(parse_slot(slot), action.lower(), rest)
     if session.is_primary_link:
         cluster.step(SlotChangedByPrimary(request))
         return OK
@@ -144,7 +144,7 @@ def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
     raise CommandError("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
 
 
-def _slot(text: bytes) -> int:
+def parse_slot(text: bytes) -> int:
     number = parse_integer(text)
     if number is None or not 0 <= number < SLOT_COUNT:
         raise CommandError("ERR Invalid or out of range slot")
@@ -156,7 +156,7 @@ def _slots_in_ranges(subcommand: str, bounds: tuple[bytes, ...]) -> tuple[int, .
         raise CommandError(f"ERR wrong number of arguments for 'cluster|{subcommand}' command")
     slots: list[int] = []
     for first_text, last_text in zip(bounds[::2], bounds[1::2], strict=True):
-        first, last = _slot(first_text), _slot(last_text)
+        first, last = parse_slot(first_text), parse_slot(last_text)
         if first > last:
             raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
         slots += range(first, last + 1)

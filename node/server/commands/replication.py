@@ -229,6 +229,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
         name = option.lower()
         if name == b"getack":
             if session.is_primary_link and replication.primary_link is not None:
+                if session.server.slot_migrations is not None:
+                    session.server.slot_migrations.journal.receive_getack(value)
                 replication.primary_link.acknowledge()
             return NO_REPLY
         replica = replication.psync_server.replica_of(session)

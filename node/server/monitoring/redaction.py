@@ -15,6 +15,8 @@ def redacted(argv: Arguments) -> Arguments:
         hidden = list(range(1, len(argv)))
     elif name in (b"HELLO", b"MIGRATE"):
         hidden = _after_auth(argv)
+    elif name == b"CLUSTER" and len(argv) > 1 and argv[1].upper() == b"MIGRATESLOTS":
+        hidden = [at for at in range(2, len(argv)) if b"AUTH" in (argv[at - 1].upper(), argv[at - 2].upper())]
     elif name == b"ACL" and len(argv) > 2 and argv[1].upper() == b"SETUSER":
         hidden = list(range(2, len(argv)))
     elif name == b"CONFIG" and len(argv) > 3 and argv[1].upper() == b"SET":

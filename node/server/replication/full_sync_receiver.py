@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from shoal.cluster.effects import Level
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import (
     RestartAof,
@@ -35,11 +34,11 @@ class FullSyncReceiver:
         psync_server: PsyncServer,
         rdb: RdbState,
         aof: AofState,
-        on_open_slots: Callable[[bytes], None],
+        on_full_sync: Callable[[Mapping[bytes, bytes]], None],
     ) -> None:
         self._replid, self._offset = replid, offset
         self._context, self._stream, self._psync_server = context, stream, psync_server
-        self._rdb, self._aof, self._on_open_slots = rdb, aof, on_open_slots
+        self._rdb, self._aof, self._on_full_sync = rdb, aof, on_full_sync
         self._keyspace = context.keyspace.empty_copy()
         self.loader = RdbLoader(self._keyspace, keep_expired=True, verify_checksum=context.config.rdbchecksum)
         self.received = 0
@@ -86,7 +85,7 @@ class FullSyncReceiver:
             context.effects.append(RestartAof())
         self._stream.history.adopt(self._replid, self._offset)
         self._stream.keep_backlog()
-        self._on_open_slots(auxiliary.get(open_slot_encoding.FIELD, b""))
+        self._on_full_sync(auxiliary)
         database = auxiliary.get(b"repl-stream-db", b"")
         index = int(database) if database.isdigit() else 0
         return index if index < len(context.keyspace.databases) else 0

@@ -20,7 +20,7 @@ from shoal.node.server.effects import (
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
-from shoal.node.server.replication.auxiliary_fields import parse_position
+from shoal.node.server.replication.auxiliary_fields import HANDOFFS, parse_position
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
@@ -36,8 +36,8 @@ _UNBLOCKED = "UNBLOCKED force unblock from blocking operation, instance state ch
 class Replication:
     """Both directions: `psync_server` serves replicas, and `primary_link` follows a primary.
 
-    `on_demotion` is called when a primary becomes a replica. `on_open_slots` receives the primary's open
-    slots after a full sync.
+    `on_demotion` is called when a primary becomes a replica. `on_full_sync` receives the auxiliary fields
+    of the primary's snapshot once it is loaded.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class Replication:
         replay: Replay,
         *,
         on_demotion: Callable[[], None],
-        on_open_slots: Callable[[bytes], None],
+        on_full_sync: Callable[[Mapping[bytes, bytes]], None],
     ) -> None:
         self._context, self._aof, self._blocked, self._replay = context, aof, blocked, replay
         self._on_demotion = on_demotion
@@ -68,13 +68,16 @@ class Replication:
             psync_server=self.psync_server,
             rdb=rdb,
             aof=aof,
-            on_open_slots=on_open_slots,
+            on_full_sync=on_full_sync,
         )
         self._link_ids = count(1)
         self.loaded_open_slots: bytes | None = None
         """The open slots in the snapshot from which this node started as a replica."""
         self._loaded_database = 0
         """The selected database in that snapshot."""
+        self.loaded_handoffs = b""
+        """The records of slot migrations at the offset from which this node resumed."""
+        self.on_acknowledged: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
 
     def begin_turn(self, steady_ms: int) -> None:
@@ -104,6 +107,7 @@ class Replication:
         """Handle REPLCONF ACK, which may complete a FAILOVER, WAIT or WAITAOF."""
         self.psync_server.acknowledge(replica, offset)
         self.failover.tick()
+        self.on_acknowledged()
         blocked_on_replicas.end_waits(self._blocked)
 
     def progress(self) -> ReplicationProgress:
@@ -134,6 +138,7 @@ class Replication:
         if database >= len(keyspace.databases):
             return
         self.history.adopt(replid, offset)
+        self.loaded_handoffs = auxiliary.get(HANDOFFS, b"")
         if is_replica:
             self._loaded_database = database
             self.loaded_open_slots = auxiliary.get(open_slot_encoding.FIELD, b"")

@@ -11,6 +11,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.migration.paused_slots import check_script_call
 from shoal.node.server.command_entry import ANY_SLOT, SERVED, UNKNOWN, CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
@@ -168,6 +169,8 @@ class ScriptCalls:
         cluster = self._context.cluster
         assert cluster is not None
         keys = [argv[position] for position in entry.spec.key_positions(argv)]
+        if self._context.gates.paused_slots:
+            check_script_call(self._context.gates, entry, keys)
         if not keys:
             return
         request = Request(

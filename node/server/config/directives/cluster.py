@@ -22,7 +22,6 @@ MAX_HOSTNAME_LENGTH = 256
 MIN_SECRET_LENGTH = 16
 _ONE_ADDRESS = "none: clients and nodes are told the same address, cluster-announce-ip"
 _ONE_PORT = "none: clients and nodes are told the same port, cluster-announce-port"
-_KEY_BY_KEY = "none: slots move key by key, with MIGRATE"
 
 
 def _hostname(name: str) -> None:
@@ -103,8 +102,10 @@ class ClusterDirectives:
         ("sync", "best-effort"),
         caveat="none: a node that cannot save nodes.conf goes on, but does not vote",
     )
-    cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX, caveat=_KEY_BY_KEY)
-    slot_migration_max_failover_repl_bytes = SignedMemory(0, -1, LONG_MAX, caveat=_KEY_BY_KEY)
+    cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX)
+    slot_migration_max_failover_repl_bytes = SignedMemory(
+        0, -1, LONG_MAX, caveat="differs: values from 0 to 32 KiB count as 32 KiB"
+    )
     cluster_blacklist_ttl = Integer(
         60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s"
     )

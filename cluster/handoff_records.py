@@ -1,0 +1,85 @@
+"""The durable records of atomic slot migrations, and their text form.
+
+A record belongs to a shard. The primary writes it, and each replica keeps a copy in its own nodes.conf. The
+rules are in handoffs.py.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from enum import Enum
+
+from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.lazy_dataclasses import dataclass
+
+_match_record = re.compile(
+    r"([0-9a-z]{40}):([a-z]+):([0-9a-z]{40}):([0-9a-z]{40}|):([0-9]{1,19})((?::[0-9]{1,5}-[0-9]{1,5})+)"
+).fullmatch
+
+
+class Stage(Enum):
+    """How far a migration has come. The first three are stages of the source, the others of the target."""
+
+    LEAVING = "leaving"
+    """The slots are paused, and the target may have permission to take them."""
+    GIVEN = "given"
+    """The target has claimed the slots. The source still has its copy."""
+    TRIMMING = "trimming"
+    """The source deletes its copy."""
+    ARRIVING = "arriving"
+    """The target receives keys."""
+    ACCEPTED = "accepted"
+    """The target has all keys and the permission to take the slots."""
+    DISCARDING = "discarding"
+    """The migration has failed, and the target deletes its copy."""
+
+
+YIELDING = (Stage.LEAVING, Stage.GIVEN)
+"""The stages in which the source has its copy, but must not serve it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Handoff:
+    """One side's record of one migration.
+
+    `peer` is the id of the node at the other end. `peer_shard` finds its successor after a failover. The
+    target's claim has a greater epoch than `epoch`.
+    """
+
+    name: str
+    stage: Stage
+    slots: int
+    peer: str
+    peer_shard: str
+    epoch: int = 0
+
+    @property
+    def is_export(self) -> bool:
+        return self.stage in (*YIELDING, Stage.TRIMMING)
+
+
+def format_handoffs(handoffs: Iterable[Handoff]) -> str:
+    """Format records as one word: `name:stage:peer:shard:epoch:0-9:20-29,...`."""
+    return ",".join(
+        f"{each.name}:{each.stage.value}:{each.peer}:{each.peer_shard}:{each.epoch}"
+        + "".join(f":{first}-{last}" for first, last in ranges_of(each.slots))
+        for each in handoffs
+    )
+
+
+def parse_handoffs(text: str) -> tuple[Handoff, ...]:
+    """The reverse of `format_handoffs`. Raises ValueError."""
+    return tuple(map(_parse, text.split(","))) if text else ()
+
+
+def _parse(text: str) -> Handoff:
+    match = _match_record(text)
+    if match is None:
+        raise ValueError(f"{text[:200]!r} is not the record of a slot migration")
+    name, stage, peer, shard, epoch, slots = match.groups()
+    ranges = [(int(first), int(last)) for first, last in re.findall(r"(\d+)-(\d+)", slots)]
+    if not all(first <= last < SLOT_COUNT for first, last in ranges):
+        raise ValueError(f"the slot migration {name} has an invalid range of slots")
+    return Handoff(name, Stage(stage), ranges_to_bits(ranges), peer, shard, int(epoch))

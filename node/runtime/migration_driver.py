@@ -1,0 +1,160 @@
+"""Gives atomic slot migrations their turns, and moves the bytes of their connections."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING
+
+import trio
+
+from shoal.node.runtime.disk.aof_appender import AofAppender
+from shoal.node.runtime.network.dial import dial
+from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.server.effects import (
+    AdvanceMigrations,
+    ClosePeerLink,
+    FsyncAofInBackground,
+    MigrationEffect,
+    OpenPeerLink,
+    SendToPeer,
+)
+from shoal.node.server.server import Server
+
+if TYPE_CHECKING:
+    from shoal.node.runtime.network.tls.certificates import Certificates
+    from shoal.node.server.cluster.migration.peer_links import PeerLink
+
+READ_SIZE = 64 * 1024
+
+
+class _Connection:
+    """The socket of one `PeerLink`. It calls `on_event` after each report to the link."""
+
+    def __init__(self, link: PeerLink, on_event: Callable[[], None]) -> None:
+        self.link, self._on_event = link, on_event
+        self.scope = trio.CancelScope()
+        self._socket: socket.socket | None = None
+        self._unsent = bytearray()
+        self._is_backed_up = trio.Event()
+
+    def send(self, data: bytes) -> None:
+        """Send what the socket takes now, and leave the rest to the writing task."""
+        was_idle = not self._unsent
+        self._unsent += data
+        if was_idle and self._socket is not None:
+            self._flush(self._socket)
+        if self._unsent:
+            self._is_backed_up.set()
+
+    def _flush(self, sock: socket.socket) -> None:
+        try:
+            size = sock.send(self._unsent)
+        except BlockingIOError:
+            return
+        except OSError:
+            self._unsent.clear()
+            with suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)  # the reading task sees the end and reports it
+            return
+        del self._unsent[:size]
+        self.link.sent(size)
+
+    async def serve(self, sock: socket.socket) -> None:
+        """Move bytes until the connection ends."""
+        self._socket = sock
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._write, sock)
+            with suppress(OSError):
+                await self._read(sock)
+            nursery.cancel_scope.cancel()
+
+    async def _read(self, sock: socket.socket) -> None:
+        while True:
+            await trio.lowlevel.wait_readable(sock)
+            with suppress(BlockingIOError):
+                if not (data := sock.recv(READ_SIZE)):
+                    return
+                self.link.received(data)
+                self._on_event()
+
+    async def _write(self, sock: socket.socket) -> None:
+        while True:
+            await self._is_backed_up.wait()
+            while self._unsent:
+                await trio.lowlevel.wait_writable(sock)
+                self._flush(sock)
+                self._on_event()
+            self._is_backed_up = trio.Event()
+
+
+class MigrationDriver:
+    """Performs the effects of `SlotMigrations`."""
+
+    def __init__(
+        self,
+        server: Server,
+        finish_turn: Callable[[], None],
+        nursery: trio.Nursery,
+        certificates: Certificates,
+        appender: AofAppender,
+    ) -> None:
+        assert server.slot_migrations is not None
+        self._server, self._migrations = server, server.slot_migrations
+        self._finish_turn, self._nursery = finish_turn, nursery
+        self._certificates, self._appender = certificates, appender
+        self._connections: dict[int, _Connection] = {}
+        self._is_due = trio.Event()
+        nursery.start_soon(self._run)
+
+    def perform(self, effect: MigrationEffect) -> None:
+        match effect:
+            case AdvanceMigrations():
+                self._wake()
+            case FsyncAofInBackground():
+                self._nursery.start_soon(self._fsync_aof)
+            case OpenPeerLink(link) if link in self._migrations.links.by_id:
+                connection = self._connections[link] = _Connection(
+                    self._migrations.links.by_id[link], self._wake
+                )
+                self._nursery.start_soon(self._connect, connection, effect)
+            case SendToPeer(link, data) if link in self._connections:
+                self._connections[link].send(data)
+            case ClosePeerLink(link) if link in self._connections:
+                self._connections.pop(link).scope.cancel()
+
+    def _wake(self) -> None:
+        self._is_due.set()
+
+    async def _run(self) -> None:
+        while True:
+            self._finish_turn()  # a step relies on all earlier effects
+            self._is_due = trio.Event()
+            update_clocks(self._server.keyspace)
+            delay_ms = self._migrations.advance()
+            self._finish_turn()
+            with trio.move_on_after(inf if delay_ms is None else delay_ms / 1000):
+                await self._is_due.wait()
+
+    async def _fsync_aof(self) -> None:
+        if (increment := self._appender.increment) is not None:
+            await self._appender.sync_in_background(increment)
+            self._wake()
+
+    async def _connect(self, connection: _Connection, effect: OpenPeerLink) -> None:
+        source_ip = self._server.config.bind_source_addr
+        with connection.scope:
+            try:
+                sock = await dial(
+                    effect.host, effect.port, self._certificates.for_cluster, source_ip=source_ip
+                )
+            except (OSError, UnicodeError) as error:
+                connection.link.closed(f"unable to connect: {error}")
+            else:
+                with sock:
+                    await connection.serve(sock)
+                connection.link.closed("the connection was closed")
+        self._connections.pop(effect.link, None)
+        self._wake()

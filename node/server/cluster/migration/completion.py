@@ -1,0 +1,132 @@
+"""Finishes a migration from its record alone, so that a restarted or promoted primary can do it too."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import closing
+from dataclasses import replace
+
+import hiredis
+
+from shoal.cluster.effects import Level
+from shoal.cluster.handoff_records import Handoff, Stage
+from shoal.cluster.handoffs import hidden_slots, own_shard, peer_shard
+from shoal.cluster.slot_sets import slots_of
+from shoal.node.server.cluster.migration import protocol, valkey_outcome
+from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.peer_links import PeerLinks
+from shoal.node.server.context import ServerContext
+from shoal.node.server.propagation import Propagation
+
+ASK_EVERY_MS = 200
+KEYS_PER_DELETION = 512
+SLICE_NS = 2_000_000
+"""How long one turn deletes keys."""
+
+
+class Completion:
+    """Does the work of each stage until the record is gone."""
+
+    def __init__(
+        self, context: ServerContext, journal: Journal, links: PeerLinks, propagation: Propagation
+    ) -> None:
+        self._context, self._journal, self._view = context, journal, journal.view
+        self._links, self._propagation = links, propagation
+
+    def steps(self, job: Job) -> Steps:
+        """A packet on the cluster bus can change the record. That interrupts the work for its old stage."""
+        records = self._journal.records
+        while (record := records.get(job.name)) is not None:
+            with closing(self._work(job, record)) as work:
+                for delay_ms in work:
+                    yield delay_ms
+                    if records.get(job.name) is not record:
+                        break
+
+    def _work(self, job: Job, record: Handoff) -> Steps:
+        now_ms = self._context.keyspace.now_ms
+        match record.stage:
+            case Stage.LEAVING | Stage.GIVEN:
+                job.enter(State.GRANTED, now_ms)
+                yield from self._resume_if_refused(job, record)
+            case Stage.ACCEPTED:
+                job.enter(State.GRANTED, now_ms)
+                yield from self._claim(record)
+            case Stage.ARRIVING:
+                self._journal.write(replace(record, stage=Stage.DISCARDING))
+            case Stage.TRIMMING | Stage.DISCARDING:
+                if record.is_export:
+                    job.decide(State.SUCCESS)
+                else:
+                    job.decide(State.FAILED, "A restart or failover occurred during slot import")
+                job.enter(State.CLEANING_UP, now_ms)
+                yield from self._delete_copy(record)
+
+    def _claim(self, record: Handoff) -> Steps:
+        if record.slots & ~self._view.myself.slot_bits:
+            yield from self._journal.confirm_records()
+            if own_shard(self._view).primary is self._view.myself:
+                self._journal.claim(record.slots)
+        yield WAIT if self._journal.records.get(record.name) is record else AT_ONCE
+
+    def _delete_copy(self, record: Handoff) -> Steps:
+        """Delete the hidden keys. The record stays until no restart or failover can bring them back."""
+        context, database = self._context, self._context.keyspace.databases[0]
+        yield from self._journal.confirm_records()
+        until_ns = context.clock_ns() + SLICE_NS
+        hidden = hidden_slots(self._view)
+        for slot in slots_of(record.slots):
+            while hidden >> slot & 1 and (keys := database.drop_from_slot(slot, KEYS_PER_DELETION)):
+                context.keyspace.changes += len(keys)
+                if database.watchers or context.keyspace.on_change is not None:
+                    for key in keys:
+                        database.announce(key, None, by_command=False)
+                self._propagation.record_deletion(0, *keys)
+                self._propagation.propagate_each()
+                if context.clock_ns() > until_ns:
+                    yield AT_ONCE
+                    until_ns, hidden = context.clock_ns() + SLICE_NS, hidden_slots(self._view)
+        yield from self._journal.confirm_data()
+        self._journal.drop(record.name)
+
+    # --- a grant without an answer -----------------------------------------------------------------
+
+    def _resume_if_refused(self, job: Job, record: Handoff) -> Steps:
+        """Ask the target once. Usually its claim arrives first and makes the question unnecessary."""
+        keyspace = self._context.keyspace
+        due_ms = keyspace.steady_ms + ASK_EVERY_MS
+        while keyspace.steady_ms < due_ms:
+            yield WAIT
+        try:
+            is_refused = yield from self._ask(record)
+        except MigrationError as error:
+            message = f"Waiting for the target's decision. {error}"
+            if message != job.message:
+                job.message = message
+                self._context.log(Level.WARNING, f"{job}: {message}")
+            return
+        if is_refused:
+            self._resume(job, record)
+
+    def _resume(self, job: Job, record: Handoff) -> None:
+        """Serve the slots again, including any that a target claimed before it was lost."""
+        view = self._view
+        job.decide(State.FAILED, "Connection lost before the target took the slots")
+        if orphaned := record.slots & (peer_shard(view, record).slots | ~view.assigned_bits):
+            self._journal.claim(orphaned)
+        self._journal.drop(record.name)
+
+    def _ask(self, record: Handoff) -> Generator[int, None, bool]:
+        """Whether the target's shard will never take the slots."""
+        me, target = self._view.myself, peer_shard(self._view, record).primary
+        if target is None or target is me:
+            return True  # an operator has removed the target, or made it our replica
+        with self._links.open(target) as link:
+            yield from link.log_in()
+            reply = yield from link.call(protocol.request(protocol.OUTCOME, me.id, record.name, record.slots))
+            if not isinstance(reply, hiredis.ReplyError):
+                return reply == protocol.REFUSED
+            if not str(reply).startswith("ERR"):
+                raise MigrationError(str(reply))
+            return (yield from valkey_outcome.has_refused(link, record, me.id))

@@ -1,0 +1,197 @@
+"""The source's side of a transfer, from connecting to the grant."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from contextlib import closing
+
+from shoal.cluster.handoff_records import Handoff, Stage
+from shoal.cluster.handoffs import recorded_slots
+from shoal.cluster.view import Node
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
+from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.context import ServerContext
+
+SLICE_NS = 2_000_000
+"""How long one turn encodes keys."""
+
+PAUSE_BELOW_BYTES = 32 * 1024
+"""The slots are paused once the target is at most this far behind, which it applies in a few milliseconds."""
+MAX_ROUNDS = 10
+"""If the target does not gain on the clients in this many rounds, only the pause lets it catch up."""
+
+
+class Exporter(Transfer):
+    """Sends slots to the target. `steps` is the protocol."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        journal: Journal,
+        links: PeerLinks,
+        job: Job,
+        target: Node,
+        credentials: tuple[bytes, ...],
+    ) -> None:
+        super().__init__(context, journal, job, target)
+        self._links, self._credentials = links, credentials
+        self._link: PeerLink | None = None
+        """Set once the target has agreed."""
+        self._is_shoal = False
+        self._writes: deque[bytes] = deque()
+        self._requests: deque[bytes] = deque()
+
+    def steps(self) -> Steps:
+        while self.job.slots & recorded_slots(self._view, *Stage):
+            yield WAIT  # the slots have only just arrived
+        with self._links.open(self._peer) as link:
+            yield from self._establish(link)
+            yield from self._send_snapshot(link)
+            yield from self._catch_up(link)
+            yield from self._hand_off(link)
+
+    def _establish(self, link: PeerLink) -> Steps:
+        job = self.job
+        yield from link.log_in(self._credentials)
+        reply = yield from link.call(protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots))
+        if not isinstance(reply, bytes):
+            raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
+        self._link, self._is_shoal = link, reply == protocol.OK_FROM_SHOAL
+        self._send(protocol.ACK)
+
+    def _send_snapshot(self, link: PeerLink) -> Steps:
+        """Send the keys as they are now. Writes are collected from the same moment on."""
+        context, job = self._context, self.job
+        self._start(State.SNAPSHOTTING)
+        with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._is_shoal)) as snapshot:
+            job.total_keys = snapshot.total_keys
+            while not snapshot.done:
+                while not link.has_room:
+                    yield WAIT
+                yield from self._send_slice(link, snapshot)
+        self._send(protocol.SNAPSHOT_EOF)
+
+    def _send_slice(self, link: PeerLink, snapshot: SlotSnapshot) -> Steps:
+        context = self._context
+        until_ns, is_slowed = context.clock_ns() + SLICE_NS, context.config.rdb_key_save_delay > 0
+        while link.has_room and not snapshot.done:
+            self._send_data(link, snapshot.step(1) if is_slowed else snapshot.step())
+            if is_slowed or snapshot.rest_ms or context.clock_ns() > until_ns:
+                break
+        self.job.copied_keys = snapshot.keys_written
+        sent_ms = context.keyspace.steady_ms
+        yield AT_ONCE
+        while (left := sent_ms + self._rest_ms(snapshot) - context.keyspace.steady_ms) > 0:
+            yield min(left, WAIT)
+
+    def _rest_ms(self, snapshot: SlotSnapshot) -> int:
+        return max(snapshot.rest_ms, self._context.config.rdb_key_save_delay // 1000)
+
+    def _catch_up(self, link: PeerLink) -> Steps:
+        """Send the collected writes until the target and all replicas are close enough for a short pause."""
+        self._enter(State.STREAMING)
+        yield from self._expect(protocol.REQUEST_PAUSE)
+        for _ in range(MAX_ROUNDS):
+            yield from self._journal.wait_for_replicas()
+            allowed = self._context.config.slot_migration_max_failover_repl_bytes
+            if allowed < 0 or self.job.buffered_bytes <= max(allowed, PAUSE_BELOW_BYTES):
+                break
+            yield from self._send_writes(link)
+            if self._is_shoal:
+                self._send(protocol.CATCH_UP)
+                yield from self._expect(protocol.REQUEST_PAUSE)
+
+    def _hand_off(self, link: PeerLink) -> Steps:
+        job, view, target = self.job, self._view, self._peer
+        while self._context.gates.migrating_keys or not target.shard_id:
+            yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
+        # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
+        epoch = view.current_epoch if self._is_shoal else view.myself.config_epoch
+        self._enter(State.PAUSED)
+        self._journal.write(Handoff(job.name, Stage.LEAVING, job.slots, target.id, target.shard_id, epoch))
+        yield from self._send_writes(link)
+        self._send(protocol.PAUSED)
+        yield from self._journal.confirm_records()
+        yield from self._expect(protocol.REQUEST_FAILOVER)
+        self._enter(State.GRANTED)
+        self._send(protocol.FAILOVER_GRANTED, *([b"%d" % epoch] if self._is_shoal else []))
+        while job.slots & view.myself.slot_bits:
+            yield WAIT
+
+    def roll_back(self) -> None:
+        """Without a grant, the target cannot take the slots, so the pause may end."""
+        self.job.buffered_bytes = 0
+        if self.job.name in self._journal.records:
+            self._journal.drop(self.job.name)
+
+    # --- writes ------------------------------------------------------------------------------------
+
+    def collect(self, argv: Sequence[bytes]) -> None:
+        """Keep a write to one of the slots.
+
+        During the pause, only expiry and eviction write. The target will do both by itself.
+        """
+        if self.job.state in (State.SNAPSHOTTING, State.STREAMING):
+            self._writes.append(encode_command(argv))
+            self.job.buffered_bytes += len(self._writes[-1])
+
+    def _send_writes(self, link: PeerLink) -> Steps:
+        """Send the writes collected so far."""
+        left = len(self._writes)
+        while left:
+            while not link.has_room:
+                yield WAIT
+            part = bytearray()
+            while left and len(part) < PAUSE_BELOW_BYTES:
+                part += self._writes.popleft()
+                left -= 1
+            self.job.buffered_bytes -= len(part)
+            self._send_data(link, bytes(part))
+
+    # --- the connection ----------------------------------------------------------------------------
+
+    def _send(self, *args: bytes) -> None:
+        if self._link is not None:
+            self._link.send(protocol.message(*args))
+
+    def _send_data(self, link: PeerLink, data: bytes) -> None:
+        self.job.copied_bytes += len(data)
+        link.send(data)
+
+    def _expect(self, request: bytes) -> Steps:
+        while not self._requests:
+            yield WAIT
+        if self._requests.popleft() != request:
+            raise MigrationError("Unexpected state machine transition")
+
+    def _read_messages(self, link: PeerLink) -> None:
+        while link.input:
+            self._heard()
+            match link.input.popleft():
+                case [_, _, protocol.ACK | protocol.CAPA, *_]:
+                    pass
+                case [_, _, protocol.FAIL, bytes(reason)]:
+                    raise MigrationError(f"The target gave up: {reason[:200].decode('utf-8', 'replace')}")
+                case [_, _, bytes(request)]:
+                    self._requests.append(request)
+                case other:
+                    raise MigrationError(f"Unexpected message from the target: {str(other)[:200]}")
+        link.check()
+
+    def supervise(self) -> None:
+        if self._link is not None:
+            self._read_messages(self._link)
+        super().supervise()
+        job, context = self.job, self._context
+        if job.slots & ~self._view.myself.slot_bits:
+            raise MigrationError("Slots are no longer owned by myself")
+        if 0 < context.config.client_output_buffer_limit["replica"].hard_bytes < job.buffered_bytes:
+            raise MigrationError("The collected writes exceed client-output-buffer-limit for replicas")
+        if job.state in (State.PAUSED, State.GRANTED) and self._state_ms > reply_timeout_ms(context):
+            raise MigrationError("Timed out before streaming completed")

@@ -1,0 +1,156 @@
+"""The target's side of a transfer, from ESTABLISH to the grant."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import replace
+
+from shoal.cluster.handoff_records import Handoff, Stage
+from shoal.cluster.view import Node
+from shoal.node.dataset.algorithms.numbers import parse_integer
+from shoal.node.resp.parser import Arguments
+from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.migration.slot_loader import SlotLoader
+from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.config.directive_types import ULONG_MAX
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import AdvanceMigrations
+from shoal.node.server.session import Session
+
+MAX_EPOCH_LEAD = 1 << 32
+"""A grant whose epoch is further ahead of ours is corrupt, and could make the epochs overflow."""
+
+
+class Importer(Transfer):
+    """Receives slots. `receive` stores the data as it arrives, and `steps` answers the source's messages."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        journal: Journal,
+        links: PeerLinks,
+        job: Job,
+        source: Node,
+        loader: SlotLoader,
+    ) -> None:
+        super().__init__(context, journal, job, source)
+        self._links, self._loader = links, loader
+        self._session: Session | None = None
+        self._messages: deque[Arguments] = deque()
+        self._has_input = False
+        self._record = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
+
+    def attach(self, session: Session) -> None:
+        """Accept the source's connection. The record is saved before the reply lets any key arrive."""
+        self._session = session
+        session.no_evict = True
+        session.parser.limit(ULONG_MAX, ULONG_MAX)
+        self._start(State.RECEIVING)
+        self._journal.write(self._record)
+
+    def steps(self) -> Steps:
+        if self._session is None:
+            yield from self._ask_source()
+        yield from self._expect(protocol.SNAPSHOT_EOF)
+        self._loader.end_snapshot()
+        self._enter(State.CATCHING_UP)
+        while self._messages.popleft()[0] != protocol.PAUSED:
+            yield from self._journal.confirm_data()
+            self._send(protocol.REQUEST_PAUSE)
+            yield from self._expect(protocol.CATCH_UP, protocol.PAUSED)
+        self._enter(State.REQUESTED)
+        yield from self._journal.confirm_data()
+        self._send(protocol.REQUEST_FAILOVER)
+        yield from self._expect(protocol.FAILOVER_GRANTED)
+        self._accept(self._messages.popleft())
+
+    def _ask_source(self) -> Steps:
+        job = self.job
+        with self._links.open(self._peer) as link:
+            yield from link.log_in()
+            reply = yield from link.call(protocol.request(protocol.EXPORT, job.target, job.name, job.slots))
+        if reply != b"OK":
+            raise MigrationError(f"The source refused: {str(reply)[:200]}")
+        while self._session is None:
+            if self._state_ms > 2 * reply_timeout_ms(self._context):
+                raise MigrationError("The source did not connect. See CLUSTER MIGRATION STATUS there.")
+            yield WAIT
+
+    def _expect(self, *kinds: bytes) -> Steps:
+        while not self._messages:
+            yield WAIT
+        if self._messages[0][0] not in kinds:
+            raise MigrationError("Unexpected state machine transition")
+
+    def _accept(self, grant: Arguments) -> None:
+        ours = self._view.current_epoch
+        theirs = parse_integer(grant[1]) if len(grant) > 1 else 0
+        if theirs is None or theirs > ours + MAX_EPOCH_LEAD:
+            raise MigrationError("The grant has an invalid epoch")
+        self._enter(State.GRANTED)
+        self._journal.write(
+            replace(
+                self._record, stage=Stage.ACCEPTED, peer_shard=self._peer.shard_id, epoch=max(ours, theirs)
+            )
+        )
+
+    def roll_back(self) -> None:
+        """The record stays, so that `Completion` deletes the keys."""
+        if self._loader.is_from_shoal:
+            self._send(protocol.FAIL, self.job.message.encode() or b"cancelled")
+
+    def disconnect(self) -> None:
+        if self._session is not None:
+            self._session.divert = None
+            if not self._session.closing:
+                self._session.close_after_reply()
+
+    # --- the connection ----------------------------------------------------------------------------
+
+    def receive(self, argv: Arguments) -> None:
+        """Handle a command from the source. After a failure, the rest is ignored."""
+        if self.job.outcome is not None:
+            return
+        self._has_input = True
+        self._heard()
+        try:
+            self._check_can_store()
+            self._handle(argv)
+        except MigrationError as error:
+            self.job.decide(State.FAILED, str(error))
+            self._context.effects.append(AdvanceMigrations())
+
+    def _handle(self, argv: Arguments) -> None:
+        self.job.copied_bytes += sum(map(len, argv))
+        if len(argv) < 3 or argv[0].upper() != b"CLUSTER" or argv[1].upper() != b"SYNCSLOTS":
+            self._loader.apply(argv)
+        elif (kind := argv[2].upper()) == protocol.RDB and len(argv) == 4:
+            self.job.copied_keys += self._loader.load(argv[3])
+        elif kind not in (protocol.ACK, protocol.CAPA):
+            self._messages.append([kind, *argv[3:]])
+            self._context.effects.append(AdvanceMigrations())
+
+    def _send(self, *args: bytes) -> None:
+        # Until its first message, Valkey expects nothing but the reply to ESTABLISH.
+        if self._session is not None and self._has_input and not self._session.closing:
+            self._session.send_bytes(protocol.message(*args))
+
+    def _check_can_store(self) -> None:
+        gates = self._context.gates
+        if not gates.is_primary:
+            raise MigrationError("A failover occurred during slot import")
+        if gates.is_out_of_memory:
+            raise MigrationError("Ran out of memory (OOM) during slot import")
+        if gates.aof_error is not None or gates.cannot_save:
+            raise MigrationError("The target cannot write to its disk")
+
+    def supervise(self) -> None:
+        super().supervise()
+        self._check_can_store()
+        if self.job.slots & ~self._peer.slot_bits:
+            raise MigrationError("Slots are no longer owned by source node")
+        if self._session is not None and self._session.closing:
+            raise MigrationError(f"Connection lost to {self._peer.id}")

@@ -1,0 +1,118 @@
+"""One migration as operators see it, in the reply formats of Valkey and Redis."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from enum import Enum
+from typing import TypeAlias
+
+from shoal.cluster.slot_sets import ranges_of
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.resp.replies import Reply
+
+Steps: TypeAlias = Generator[int, None, None]
+"""Work that spans turns. Each step yields the longest delay in milliseconds before the next one."""
+
+AT_ONCE, WAIT = 0, 100
+"""The usual delays. A message or an acknowledgement ends a wait early."""
+
+
+class MigrationError(Exception):
+    """A transfer cannot continue. The message is shown to the operator."""
+
+
+class State(Enum):
+    """The values are Valkey's and Redis's names for a state."""
+
+    CONNECTING = b"connecting", b"connecting"
+    SNAPSHOTTING = b"snapshotting", b"send-bulk-and-stream"
+    STREAMING = b"replicating", b"send-stream"
+    PAUSED = b"failover-paused", b"handoff"
+    RECEIVING = b"receiving-snapshot", b"accumulate-buffer"
+    CATCHING_UP = b"waiting-for-paused", b"streaming-buffer"
+    REQUESTED = b"failover-requested", b"wait-stream-eof"
+    GRANTED = b"failover-granted", b"takeover"
+    CLEANING_UP = b"cleaning-up", b"cleaning-up"
+    SUCCESS = b"success", b"completed"
+    CANCELLED = b"cancelled", b"canceled"
+    FAILED = b"failed", b"failed"
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """The status of a migration on one node. Nodes are ids, and times are Unix milliseconds."""
+
+    name: str
+    slots: int
+    source: str
+    target: str
+    is_export: bool
+    created_ms: int
+    state: State = State.CONNECTING
+    outcome: State | None = None
+    """The final state, once it is known. It is shown only after the cleanup."""
+    message: str = ""
+    started_ms: int = -1
+    updated_ms: int = 0
+    acked_ms: int = 0
+    ended_ms: int = -1
+    pause_ms: int = 0
+    total_keys: int = 0
+    copied_keys: int = 0
+    copied_bytes: int = 0
+    buffered_bytes: int = 0
+    """The size of the writes that wait to be sent."""
+
+    def __str__(self) -> str:
+        direction = f"to {self.target}" if self.is_export else f"from {self.source}"
+        return f"Slot migration {self.name} ({self.slots.bit_count()} slots {direction})"
+
+    def enter(self, state: State, now_ms: int) -> None:
+        if state is not self.state:
+            self.state, self.updated_ms = state, now_ms
+
+    def decide(self, outcome: State, message: str = "") -> None:
+        """Set the outcome, unless it is already known."""
+        if self.outcome is None:
+            self.outcome, self.message = outcome, message
+
+    @property
+    def _ranges(self) -> bytes:
+        return b" ".join(b"%d-%d" % bounds for bounds in ranges_of(self.slots))
+
+    def valkey_status(self) -> Reply:
+        """An entry of CLUSTER GETSLOTMIGRATIONS. The last three fields are Shoal's."""
+        return {
+            b"name": self.name.encode(),
+            b"operation": b"EXPORT" if self.is_export else b"IMPORT",
+            b"slot_ranges": self._ranges,
+            b"target_node": self.target.encode(),
+            b"source_node": self.source.encode(),
+            b"create_time": self.created_ms // 1000,
+            b"last_update_time": (self.updated_ms or self.created_ms) // 1000,
+            b"last_ack_time": (self.acked_ms or self.created_ms) // 1000,
+            b"state": self.state.value[0],
+            b"message": self.message.encode(),
+            b"cow_size": 0,
+            b"remaining_repl_size": self.buffered_bytes,
+            b"total_keys": self.total_keys,
+            b"copied_keys": self.copied_keys,
+            b"copied_bytes": self.copied_bytes,
+        }
+
+    def redis_status(self) -> Reply:
+        """An entry of CLUSTER MIGRATION STATUS."""
+        return {
+            b"id": self.name.encode(),
+            b"slots": self._ranges,
+            b"source": self.source.encode(),
+            b"dest": self.target.encode(),
+            b"operation": b"migrate" if self.is_export else b"import",
+            b"state": self.state.value[1],
+            b"last_error": self.message.encode(),
+            b"retries": 0,
+            b"create_time": self.created_ms,
+            b"start_time": self.started_ms,
+            b"end_time": self.ended_ms,
+            b"write_pause_ms": self.pause_ms,
+        }

@@ -1,0 +1,147 @@
+"""Writes the records of migrations, sends them to the replicas and knows when they are confirmed."""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
+from shoal.cluster.handoff_records import Handoff, format_handoffs, parse_handoffs
+from shoal.cluster.handoffs import own_shard
+from shoal.node.replication.stream import GETACK
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.cluster_mode import ClusterMode
+from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Steps
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import FsyncAofInBackground
+from shoal.node.server.persistence.aof_state import AofMode, AofState
+from shoal.node.server.propagation import Propagation
+
+GETACK_PREFIX = b"handoffs="
+"""Replicas get all records as the argument of REPLCONF GETACK, which other servers ignore."""
+
+
+class Journal:
+    """The records of this shard. `published` is their text at the current replication offset."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        cluster: ClusterMode,
+        propagation: Propagation,
+        aof: AofState,
+        published: bytes,
+    ) -> None:
+        self._context, self._cluster = context, cluster
+        self._propagation, self._stream, self._aof = propagation, propagation.stream, aof
+        self.view = cluster.view
+        self.records = cluster.view.handoffs
+        self._published = published
+        self._position = ("", 0)
+        """The replication ID and offset after the last change."""
+
+    # --- writing -----------------------------------------------------------------------------------
+
+    def write(self, handoff: Handoff) -> None:
+        self._step(RecordHandoff(handoff))
+
+    def drop(self, name: str) -> None:
+        self._step(DropHandoff(name))
+
+    def claim(self, slots: int) -> None:
+        self._step(ClaimSlots(slots))
+
+    def _step(self, event: HandoffEvent) -> None:
+        self._cluster.step(event)
+        self._cluster.update_gates()
+        self.publish()
+
+    def publish(self) -> None:
+        """On a primary, send the records to the replicas if they have changed."""
+        text, stream = self._text, self._stream
+        if text == self._published or stream.is_frozen:
+            return
+        self._published = text
+        if stream.is_recording:
+            self._propagation.flush()
+            stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
+            self._position = self._request_acks()
+
+    def _request_acks(self) -> tuple[str, int]:
+        """Return the current position. An acknowledgement covers only what precedes its request."""
+        stream = self._stream
+        position = stream.history.replid, stream.history.offset
+        if stream.attached:
+            stream.forward(GETACK)
+        return position
+
+    def receive_getack(self, argument: bytes) -> None:
+        if argument.startswith(GETACK_PREFIX):
+            self.copy(argument.removeprefix(GETACK_PREFIX))
+
+    def copy(self, text: bytes) -> None:
+        """On a replica, adopt the primary's records."""
+        try:
+            records = parse_handoffs(text.decode("latin-1"))
+        except ValueError as problem:
+            self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
+            return
+        self._published = text
+        if not self.is_published and self.view.myself.is_replica:
+            self._cluster.step(HandoffsCopied(records))
+            self._cluster.update_gates()
+
+    @property
+    def is_published(self) -> bool:
+        return self._text == self._published
+
+    @property
+    def _text(self) -> bytes:
+        return format_handoffs(self.records.values()).encode()
+
+    # --- confirming --------------------------------------------------------------------------------
+
+    @property
+    def save_error(self) -> str:
+        return self._cluster.save_error
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the records of earlier turns are on disk and on all working replicas."""
+        return not self.save_error and self.is_published and self._is_replicated(*self._position)
+
+    def confirm_records(self) -> Steps:
+        """Wait until the records would survive a restart or a failover."""
+        yield AT_ONCE  # nodes.conf is saved at the end of the turn
+        while not self.is_confirmed:
+            yield WAIT
+
+    def confirm_data(self) -> Steps:
+        """Wait until all writes so far would survive a restart from the AOF or a failover."""
+        aof, position = self._aof, self._aof.position
+        replicated = self.wait_for_replicas()
+        next(replicated, None)  # the replicas work while the disk does
+        while aof.state is not AofMode.OFF and not (aof.is_whole and aof.synced >= position):
+            if aof.is_whole and not (aof.pending_fsyncs or aof.error):
+                self._context.effects.append(FsyncAofInBackground())
+            yield WAIT
+        yield from replicated
+
+    def wait_for_replicas(self) -> Steps:
+        """Wait until all working replicas have applied all writes so far."""
+        position = self._request_acks()
+        while not self._is_replicated(*position):
+            yield WAIT
+
+    def _is_replicated(self, replid: str, offset: int) -> bool:
+        """Whether every working replica has reached an offset.
+
+        A replica that does not give its node id cannot be recognized, so those are only counted. If the
+        history has restarted since, any replica that is online has synced with a later state.
+        """
+        offset = max(offset, 1) if replid == self._stream.history.replid else 1
+        reached = [
+            replica.node_id
+            for replica in self._stream.attached
+            if replica.is_online and replica.acked_offset >= offset
+        ]
+        missing = [node for node in own_shard(self.view).working_replicas if node.id not in reached]
+        return len(missing) <= reached.count("")

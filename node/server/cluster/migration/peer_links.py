@@ -1,0 +1,119 @@
+"""Connections to the client ports of other nodes. The runtime moves the bytes."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from itertools import count
+
+import hiredis
+
+from shoal.cluster.routing import port_of
+from shoal.cluster.view import Node
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import ClosePeerLink, OpenPeerLink, SendToPeer
+
+MAX_UNSENT_BYTES = 1024 * 1024
+MIN_REPLY_TIMEOUT_MS = 2000
+
+
+def reply_timeout_ms(context: ServerContext) -> int:
+    """How long another node may take to reply."""
+    return max(context.config.cluster_node_timeout, MIN_REPLY_TIMEOUT_MS)
+
+
+class PeerLink:
+    """One connection. Output may be queued before it is established."""
+
+    def __init__(self, context: ServerContext, link_id: int, peer: Node) -> None:
+        self._context = context
+        self.id = link_id
+        self.peer = peer
+        self._reader = hiredis.Reader()
+        self.input: deque[object] = deque()
+        """The replies or messages that have arrived."""
+        self.unsent_bytes = 0
+        self.error: str | None = None
+        """Why the connection has ended, if it has."""
+
+    # --- called by the runtime ---------------------------------------------------------------------
+
+    def received(self, data: bytes) -> None:
+        self._reader.feed(data)
+        try:
+            while (reply := self._reader.gets()) is not False:
+                self.input.append(reply)
+        except (hiredis.ProtocolError, TypeError) as error:  # TypeError: a map with an unhashable key
+            self.closed(str(error))
+
+    def sent(self, size: int) -> None:
+        self.unsent_bytes -= size
+
+    def closed(self, reason: str) -> None:
+        self.error = self.error or reason
+
+    # --- called by a migration ---------------------------------------------------------------------
+
+    @property
+    def has_room(self) -> bool:
+        return self.unsent_bytes < MAX_UNSENT_BYTES
+
+    def send(self, data: bytes) -> None:
+        if data:
+            self.unsent_bytes += len(data)
+            self._context.effects.append(SendToPeer(self.id, data))
+
+    def check(self) -> None:
+        """Raise MigrationError if the connection or the node has failed."""
+        if self.error is not None:
+            raise MigrationError(f"Connection lost to {self.peer.id}: {self.error}")
+        if self.peer.fail:
+            raise MigrationError(f"Connection lost to {self.peer.id}: the node has failed")
+
+    def call(self, command: bytes) -> Generator[int, None, object]:
+        """Send a command and return its reply, which may be an error. Raises MigrationError."""
+        keyspace = self._context.keyspace
+        deadline_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
+        self.send(command)
+        while not self.input:
+            if keyspace.steady_ms > deadline_ms:
+                self.closed("no reply in time")
+            self.check()
+            yield WAIT
+        return self.input.popleft()
+
+    def log_in(self, credentials: tuple[bytes, ...] = ()) -> Steps:
+        """Authenticate with `credentials`, or as a replica would, or with this node's own password."""
+        config = self._context.config
+        if not credentials:
+            texts = (config.masteruser, config.masterauth) if config.masterauth else (config.requirepass,)
+            credentials = tuple(text.encode("utf-8", "surrogateescape") for text in texts if text)
+        if credentials:
+            reply = yield from self.call(encode_command((b"AUTH", *credentials)))
+            if isinstance(reply, hiredis.ReplyError) and "without any password" not in str(reply):
+                raise MigrationError(f"Failed to AUTH to {self.peer.id}: {reply}")
+
+
+class PeerLinks:
+    """The open connections."""
+
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
+        self._ids = count(1)
+        self.by_id: dict[int, PeerLink] = {}
+
+    @contextmanager
+    def open(self, peer: Node) -> Iterator[PeerLink]:
+        """Connect for the duration of the block. Output that is unsent at its end is dropped."""
+        context = self._context
+        link = PeerLink(context, next(self._ids), peer)
+        self.by_id[link.id] = link
+        context.effects.append(OpenPeerLink(link.id, peer.ip, port_of(peer, tls=context.config.tls_cluster)))
+        try:
+            yield link
+        finally:
+            del self.by_id[link.id]
+            context.effects.append(ClosePeerLink(link.id))

@@ -1,0 +1,49 @@
+"""The messages between the two sides of a migration. Each is a subcommand of CLUSTER SYNCSLOTS.
+
+Source: the protocol of Valkey 9.0. Shoal's additions are used only between Shoal nodes.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.slot_sets import ranges_of
+from shoal.node.resp.writer import encode_command
+
+ESTABLISH = b"ESTABLISH"
+ACK = b"ACK"
+CAPA = b"CAPA"
+SNAPSHOT_EOF = b"SNAPSHOT-EOF"
+REQUEST_PAUSE = b"REQUEST-PAUSE"
+PAUSED = b"PAUSED"
+REQUEST_FAILOVER = b"REQUEST-FAILOVER"
+FAILOVER_GRANTED = b"FAILOVER-GRANTED"
+FINISH = b"FINISH"
+"""A Valkey primary reports the end of an import to its replicas."""
+
+# Shoal's additions
+
+OK_FROM_SHOAL = b"OK shoal"
+"""The reply to ESTABLISH that allows the following messages."""
+RDB = b"RDB"
+"""The next part of the snapshot."""
+CATCH_UP = b"CATCH-UP"
+"""Ends a round of writes. The target answers with another REQUEST-PAUSE."""
+FAIL = b"FAIL"
+"""The target's reason for giving up."""
+EXPORT = b"EXPORT"
+"""Asks the source to start a migration, for CLUSTER MIGRATION IMPORT."""
+OUTCOME = b"OUTCOME"
+"""Asks the target whether the source may resume. The reply is REFUSED if it may, and PENDING otherwise."""
+REFUSED, PENDING = b"REFUSED", b"PENDING"
+
+ACK_EVERY_MS = 1000
+
+
+def message(*args: bytes) -> bytes:
+    return encode_command((b"CLUSTER", b"SYNCSLOTS", *args))
+
+
+def request(kind: bytes, sender: str, name: str, slots: int) -> bytes:
+    """Encode ESTABLISH, EXPORT or OUTCOME."""
+    role = b"TARGET" if kind == EXPORT else b"SOURCE"
+    bounds = [b"%d" % slot for pair in ranges_of(slots) for slot in pair]
+    return message(kind, role, sender.encode(), b"NAME", name.encode(), b"SLOTSRANGE", *bounds)

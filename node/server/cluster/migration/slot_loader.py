@@ -1,0 +1,103 @@
+"""Stores what the source of a migration sends, and propagates it as ordinary commands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.persistence.aof_writer import commands_for
+from shoal.node.persistence.errors import RdbError
+from shoal.node.persistence.rdb_loader import RdbLoader
+from shoal.node.persistence.rdb_reader import RdbEntry, ShortStrings
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.resp.writer import encode_commands
+from shoal.node.server.cluster.migration.job import MigrationError
+from shoal.node.server.command_table import CommandTable
+from shoal.node.server.context import ServerContext
+from shoal.node.server.propagation import Propagation
+from shoal.node.server.replay import Replay
+
+_IGNORED = frozenset({"MULTI", "EXEC", "PING"})
+"""No client can see half of a transaction, because the keys are hidden."""
+
+
+class SlotLoader:
+    """Writes to the hidden slots of one import. Its methods raise MigrationError."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        table: CommandTable,
+        replay: Replay,
+        propagation: Propagation,
+        slots: int,
+    ) -> None:
+        self._keyspace, self._table, self._propagation = context.keyspace, table, propagation
+        self._slots = slots
+        self._session = replay.new_session(0, "", lambda reply: None)
+        self._session.is_primary_link = False  # these writes are not in the replication stream yet
+        self._session.in_exec = True  # they must not block
+        self._rdb = RdbLoader(context.keyspace, keep_expired=True, verify_checksum=False)
+
+    @property
+    def is_from_shoal(self) -> bool:
+        return bool(self._rdb.reader.version)
+
+    def load(self, part: bytes) -> int:
+        """Load the next part of the snapshot, and return its number of keys."""
+        before = self._rdb.loaded
+        try:
+            events = [
+                each for each in self._rdb.reader.feed(part) if isinstance(each, RdbEntry | ShortStrings)
+            ]
+            self._unobserved(lambda: self._rdb.apply(events))
+        except RdbError as error:
+            raise MigrationError(f"The snapshot cannot be loaded: {error}") from None
+        self._keyspace.changes += self._rdb.loaded - before
+        if events and self._propagation.is_wanted:
+            self._propagation.send_encoded(0, encode_commands(list(_commands(events))), [self._session])
+        return self._rdb.loaded - before
+
+    def end_snapshot(self) -> None:
+        if self.is_from_shoal and not self._rdb.reader.finished:
+            raise MigrationError("The snapshot ends too early")
+
+    def apply(self, argv: Arguments) -> None:
+        """Run a write command."""
+        session, changes = self._session, self._keyspace.changes
+        try:
+            entry, argv = self._table.find_replayed(argv)
+            if entry.spec.name in _IGNORED or (entry.spec.name == "SELECT" and argv[1] == b"0"):
+                return
+            if (
+                not entry.changes_data
+                or entry.spec.name == "MIGRATE"
+                or not self._slots >> entry.slot(argv) & 1
+            ):
+                raise CommandError("it is not a write to the migrating slots of database 0")
+            self._unobserved(lambda: entry.handler(session, *argv[entry.skip :]))
+        except Exception as error:  # as for a client, a bug in a handler is not fatal
+            name = argv[0][:64].decode("utf-8", "replace")
+            raise MigrationError(f"Failed to process {name!r} during slot migration: {error}") from None
+        if self._keyspace.changes != changes or session.propagated is not None:
+            self._propagation.record(session, argv)
+            self._propagation.propagate_each()
+
+    def _unobserved(self, write: Callable[[], object]) -> None:
+        """Write without keyspace events and without expiry: the keys existed when the source wrote them."""
+        keyspace = self._keyspace
+        mode, on_event, on_new_key = keyspace.expiry_mode, keyspace.on_event, keyspace.on_new_key
+        keyspace.expiry_mode, keyspace.on_new_key = ExpiryMode.IGNORE, None
+        keyspace.set_event_listener(None)
+        try:
+            write()
+        finally:
+            keyspace.expiry_mode, keyspace.on_new_key = mode, on_new_key
+            keyspace.set_event_listener(on_event)
+
+
+def _commands(events: Iterable[RdbEntry | ShortStrings]) -> Iterator[tuple[bytes, ...]]:
+    for event in events:
+        for entry in (event,) if isinstance(event, RdbEntry) else event.entries():
+            yield from commands_for(entry.key, entry.value, entry.expiry_ms)

@@ -1,0 +1,281 @@
+"""Starts, lists and advances the atomic slot migrations of a server.
+
+A migration is a generator. The runtime calls `advance` in turns of their own, so each step starts between
+commands and after the effects of the previous step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+
+from shoal.cluster.effects import Level
+from shoal.cluster.handoff_records import Stage
+from shoal.cluster.handoffs import paused_slots
+from shoal.cluster.shards import Shard
+from shoal.cluster.view import Node
+from shoal.node.replication.stream import Operations
+from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.clients.client_state import Blocked, BlockReason
+from shoal.node.server.cluster.cluster_mode import ClusterMode
+from shoal.node.server.cluster.migration.completion import Completion
+from shoal.node.server.cluster.migration.exporter import Exporter
+from shoal.node.server.cluster.migration.importer import Importer
+from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.peer_links import PeerLinks
+from shoal.node.server.cluster.migration.slot_loader import SlotLoader
+from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.command_table import CommandTable
+from shoal.node.server.context import ServerContext
+from shoal.node.server.effects import AdvanceMigrations
+from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.propagation import Propagation
+from shoal.node.server.replay import Replay
+from shoal.node.server.session import Session
+
+RETRY_MS = 10
+"""How long a command from a source waits before it is tried again."""
+
+
+class SlotMigrations:
+    """The migrations of one node, in progress and finished."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        cluster: ClusterMode,
+        journal: Journal,
+        table: CommandTable,
+        replay: Replay,
+        propagation: Propagation,
+        blocked_on_keys: BlockedOnKeys,
+        rdb: RdbState,
+    ) -> None:
+        self._context, self._cluster, self._view = context, cluster, cluster.view
+        self._table, self._propagation, self._rdb = table, propagation, rdb
+        self._blocked_on_keys, self._blocked = blocked_on_keys, blocked_on_keys.clients
+        self.journal = journal
+        self.links = PeerLinks(context)
+        self._completion = Completion(context, journal, self.links, propagation)
+        self._new_loader = partial(SlotLoader, context, table, replay, propagation)
+        self.jobs: dict[str, Job] = {}
+        """By name, oldest first."""
+        self.running: dict[Job, Steps] = {}
+        self._exporters: dict[Job, Exporter] = {}
+        self._importers: dict[Job, Importer] = {}
+        self._paused_since: dict[Job, int] = {}
+        cluster.on_topology_changed = self.wake
+        self._discard_unsaved_imports()
+        self.wake()
+
+    def _discard_unsaved_imports(self) -> None:
+        """At startup: only the AOF is sure to have the keys of slots that were accepted but not claimed."""
+        if not self._context.config.appendonly:
+            for record in list(self.journal.records.values()):
+                if record.stage is Stage.ACCEPTED and record.slots & paused_slots(self._view):
+                    self.journal.write(replace(record, stage=Stage.DISCARDING))
+
+    # --- starting and stopping ---------------------------------------------------------------------
+
+    def start_export(
+        self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = ()
+    ) -> None:
+        job = self._add_job(name, slots, target.id, is_export=True)
+        exporter = Exporter(self._context, self.journal, self.links, job, target, credentials)
+        self._exporters[job] = exporter
+        self._observe_writes()
+        self._run(job, self._migrate(exporter))
+
+    def start_import(self, slots: int, source: Node, name: str = "") -> Job:
+        """Create an import. Unless `establish` follows at once, it asks the source to connect."""
+        job = self._add_job(name, slots, source.id, is_export=False)
+        importer = Importer(self._context, self.journal, self.links, job, source, self._new_loader(slots))
+        self._importers[job] = importer
+        self._run(job, self._migrate(importer))
+        return job
+
+    def establish(self, session: Session, name: str, slots: int, source: Node) -> None:
+        """Turn a client into the connection of an import."""
+        job = self.jobs.get(name) or self.start_import(slots, source, name)
+        importer = self._importers.get(job)
+        is_expected = job.state is State.CONNECTING and (job.slots, job.source) == (slots, source.id)
+        if importer is None or job.outcome is not None or not is_expected:
+            raise CommandError("ERR A slot migration with this name exists or was cancelled")
+        importer.attach(session)
+        session.divert = partial(self._receive, importer)
+
+    def cancel(self, job: Job) -> bool:
+        """Roll a migration back. Returns False if it is too late for that."""
+        is_transferring = job in self._exporters or job in self._importers
+        if not is_transferring or job.state is State.GRANTED or job.outcome is not None:
+            return False
+        job.decide(State.CANCELLED)
+        self.wake()
+        return True
+
+    def refuse(self, name: str, slots: int, source: Node) -> bool:
+        """Answer a source that is in doubt. Returns True if this shard will never take the slots."""
+        job, record = self.jobs.get(name), self.journal.records.get(name)
+        if job is not None and job in self._importers:
+            job.decide(State.FAILED, "Connection lost to the source")
+            self.wake()
+        return (
+            self._is_primary
+            and not self._view.awaiting_failover
+            and (record is None or record.stage is not Stage.ACCEPTED)
+            and not slots & ~Shard.of(self._view, source).slots
+            and self.journal.is_confirmed
+        )
+
+    def _add_job(self, name: str, slots: int, peer: str, *, is_export: bool) -> Job:
+        context, me = self._context, self._view.myself.id
+        source, target = (me, peer) if is_export else (peer, me)
+        name = name or context.rng.randbytes(20).hex()
+        job = self.jobs[name] = Job(name, slots, source, target, is_export, context.keyspace.now_ms)
+        return job
+
+    def _run(self, job: Job, steps: Steps) -> None:
+        self._context.log(Level.NOTICE, f"{job} is in progress.")
+        self.running[job] = steps
+        self.wake()
+
+    # --- advancing ---------------------------------------------------------------------------------
+
+    def wake(self) -> None:
+        """Request a call of `advance`, because something has happened that a migration may wait for."""
+        if self.running or self._view.handoffs or not self.journal.is_published:
+            self._context.effects.append(AdvanceMigrations())
+
+    def advance(self) -> int | None:
+        """Run one step of each migration. Returns the delay before the next call, or None when idle."""
+        delays = []
+        self._track_pauses()
+        if not self._is_primary:
+            for job in list(self.running):
+                self._finish(
+                    job, "A failover occurred. The new primary completes the migration or undoes it."
+                )
+            if self._view.myself.is_primary:
+                delays.append(WAIT)  # the promotion waits for nodes.conf
+        elif self.is_suspended:
+            delays.append(WAIT)
+        else:
+            self.journal.publish()
+            self._adopt_records()
+            for job, steps in list(self.running.items()):
+                if (delay_ms := next(steps, None)) is None:
+                    self._finish(job, "The slots were assigned to another node")
+                else:
+                    delays.append(delay_ms)
+        self._track_pauses()
+        return min(delays, default=None)
+
+    @property
+    def _is_primary(self) -> bool:
+        return self._view.myself.is_primary and self._context.gates.is_primary
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether the dataset must not be read or changed now."""
+        gates = self._context.gates
+        return bool(
+            gates.pause.until_ms or gates.is_script_suspended or gates.loading or self._view.awaiting_failover
+        )
+
+    def _adopt_records(self) -> None:
+        """Continue the migrations from before a restart or a promotion."""
+        for record in self.journal.records.values():
+            if self.jobs.get(record.name) not in self.running:
+                job = self._add_job(record.name, record.slots, record.peer, is_export=record.is_export)
+                self._run(job, self._completion.steps(job))
+
+    def _migrate(self, transfer: Transfer) -> Steps:
+        job = transfer.job
+        try:
+            with closing(transfer.steps()) as steps:
+                transfer.supervise()
+                for delay_ms in steps:
+                    yield delay_ms
+                    transfer.supervise()
+        except MigrationError as error:
+            if job.state is not State.GRANTED:
+                job.decide(State.FAILED, str(error))
+                transfer.roll_back()
+        self._end_transfer(job)
+        yield from self._completion.steps(job)
+
+    def _end_transfer(self, job: Job) -> None:
+        if (importer := self._importers.pop(job, None)) is not None:
+            importer.disconnect()
+        if self._exporters.pop(job, None) is not None:
+            self._observe_writes()
+
+    def _finish(self, job: Job, reason_if_not_moved: str) -> None:
+        context, target = self._context, self._view.nodes.get(job.target)
+        self.running.pop(job).close()
+        self._end_transfer(job)
+        has_moved = target is not None and not job.slots & ~Shard.of(self._view, target).slots
+        if job.state is State.GRANTED and has_moved:
+            job.decide(State.SUCCESS)
+        job.decide(State.FAILED, reason_if_not_moved)
+        assert job.outcome is not None
+        job.ended_ms = context.keyspace.now_ms
+        job.enter(job.outcome, job.ended_ms)
+        level = Level.WARNING if job.state is State.FAILED else Level.NOTICE
+        context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
+        if job.state is State.SUCCESS and context.config.save and not context.config.appendonly:
+            self._rdb.save_scheduled = True  # the last snapshot has the wrong slots
+        finished = [each.name for each in self.jobs.values() if each not in self.running]
+        for name in finished[: max(len(finished) - context.config.cluster_slot_migration_log_max_len, 0)]:
+            del self.jobs[name]
+
+    def _track_pauses(self) -> None:
+        """Measure each pause, and let the held clients try again when one ends."""
+        paused, steady_ms = self._context.gates.paused_slots, self._context.keyspace.steady_ms
+        for job in self.running:
+            if job.slots & paused:
+                self._paused_since.setdefault(job, steady_ms)
+        for job in [job for job in self._paused_since if not job.slots & paused]:
+            job.pause_ms = steady_ms - self._paused_since.pop(job)
+            self._blocked_on_keys.release()
+            for session in self._blocked.waiting_for(BlockReason.MIGRATE):
+                self._blocked.unblock(session)
+
+    # --- data --------------------------------------------------------------------------------------
+
+    def _observe_writes(self) -> None:
+        slots = 0
+        for job in self._exporters:
+            slots |= job.slots
+        self._propagation.flush()
+        self._propagation.on_writes = self._collect if slots else None
+        self._context.gates.exported_slots = slots
+        self._cluster.update_gates()
+
+    def _collect(self, operations: Operations) -> None:
+        for _, argv in operations:
+            if (slot := self._slot_of(argv)) is not None:
+                for job, exporter in self._exporters.items():
+                    if job.slots >> slot & 1:
+                        exporter.collect(argv)
+
+    def _slot_of(self, argv: Sequence[bytes]) -> int | None:
+        entry = self._table.look_up(argv)
+        if entry is None or not entry.changes_data:
+            return None
+        return entry.slot(argv)
+
+    def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
+        if self.is_suspended:
+            self.retry_soon(session, argv)
+        else:
+            importer.receive(argv)
+
+    def retry_soon(self, session: Session, argv: Arguments) -> None:
+        """Hold a command from a source, and all that follow it."""
+        self._blocked.block(session, Blocked(BlockReason.PAUSE, session.steady_ms + RETRY_MS, argv))

@@ -1,0 +1,170 @@
+"""Encodes a snapshot of some slots as messages for the target.
+
+Small values go to a Shoal node in RDB format, which is fastest. A large value becomes a series of commands,
+so that neither the target nor its replicas have to handle it in one turn. Valkey accepts only commands.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+
+from shoal.cluster.slot_sets import slots_of
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.snapshot import SnapshotIterator
+from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
+from shoal.node.dataset.types.sizes import value_bytes
+from shoal.node.dataset.types.stream_ids import format_id
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.values import Value, copy_value, parts_of
+from shoal.node.persistence.aof_writer import ELEMENTS_PER_COMMAND, commands_for
+from shoal.node.persistence.dump_payload import dump
+from shoal.node.persistence.rdb_format import RDB_VERSION_OF_EXPIRING_FIELDS
+from shoal.node.persistence.rdb_writer import RdbWriter
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.migration import protocol
+
+STEP_BYTES = 60 * 1024
+"""The target reads this much in one turn."""
+LARGE_BYTES = 1024 * 1024
+REST_MS = 10
+"""The break after each step in a container beyond LARGE_BYTES. Its elements are costly for both nodes."""
+_SAMPLES = 3
+
+
+class SlotSnapshot:
+    """The keys of some slots as they were when this object was created. Call `close` in the end."""
+
+    def __init__(self, keyspace: Keyspace, slots: int, *, as_rdb: bool) -> None:
+        self._commands = _CommandSink()
+        self._rdb = _RdbSink(self._commands) if as_rdb else None
+        self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
+        self.total_keys = self._iterator.total
+
+    @property
+    def done(self) -> bool:
+        return self._iterator.done and not self._commands.postponed
+
+    @property
+    def keys_written(self) -> int:
+        return self._iterator.keys_written
+
+    @property
+    def rest_ms(self) -> int:
+        """How long to wait before the next step."""
+        return REST_MS if self._commands.container_bytes > LARGE_BYTES else 0
+
+    def step(self, budget: int = 0) -> bytes:
+        """Return about `budget` or STEP_BYTES more bytes, plus the keys that were written early."""
+        budget = budget or STEP_BYTES
+        if self._commands.postponed:
+            self._commands.write_postponed(budget)
+        elif self._iterator.step(budget) and self._rdb is not None:
+            self._rdb.end()
+        part = b"" if self._rdb is None else self._rdb.take()
+        return (protocol.message(protocol.RDB, part) if part else b"") + self._commands.take()
+
+    def close(self) -> None:
+        self._iterator.stop()
+
+
+class _CommandSink:
+    """Writes keys as the commands that create them."""
+
+    def __init__(self) -> None:
+        self._parts: list[bytes] = []
+        self.postponed: deque[Iterator[tuple[bytes, ...]]] = deque()
+        """The remaining commands of values that have few elements but many bytes."""
+        self.container_bytes = 0
+        """How much has been written of the container that is being written in pieces."""
+
+    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
+        if not _is_bulky(value):
+            return sum(map(self._write, commands_for(key, value, expiry_ms)))
+        self.postponed.append(_pieces(key, copy_value(value), expiry_ms))
+        return LARGE_BYTES
+
+    def add_in_pieces(
+        self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
+    ) -> Iterator[int]:
+        for size in map(self._write, _pieces(key, value, expiry_ms)):
+            self.container_bytes += size
+            yield size
+        self.container_bytes = 0
+
+    def write_postponed(self, budget: int) -> None:
+        for argv in self.postponed[0]:
+            budget -= self._write(argv)
+            if budget <= 0:
+                return
+        self.postponed.popleft()
+
+    def _write(self, argv: tuple[bytes, ...]) -> int:
+        self._parts.append(encode_command(argv))
+        return len(self._parts[-1])
+
+    def take(self) -> bytes:
+        parts, self._parts = self._parts, []
+        return b"".join(parts)
+
+
+class _RdbSink(RdbWriter):
+    """Writes small values in RDB format, and passes the others on."""
+
+    def __init__(self, commands: _CommandSink) -> None:
+        super().__init__(checksum=False)
+        self._commands = commands
+        self.header({}, RDB_VERSION_OF_EXPIRING_FIELDS)
+
+    def add(
+        self,
+        database: int,
+        key: bytes,
+        value: Value,
+        expiry_ms: int | None,
+        access: AccessInfo = NO_ACCESS_INFO,
+    ) -> int:
+        if _is_bulky(value):
+            return self._commands.add(database, key, value, expiry_ms, access)
+        return super().add(database, key, value, expiry_ms, access)
+
+    def add_in_pieces(
+        self,
+        database: int,
+        key: bytes,
+        value: Value,
+        expiry_ms: int | None,
+        access: AccessInfo = NO_ACCESS_INFO,
+    ) -> Iterator[int]:
+        return self._commands.add_in_pieces(database, key, value, expiry_ms, access)
+
+
+def _is_bulky(value: Value) -> bool:
+    if isinstance(value, (bytes, bytearray)):
+        return len(value) > LARGE_BYTES
+    return parts_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value, _SAMPLES) > LARGE_BYTES
+
+
+def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tuple[bytes, ...]]:
+    """Like `commands_for`, but also splits strings and streams."""
+    if isinstance(value, bytes | bytearray):
+        for start in range(0, len(value), STEP_BYTES):
+            yield b"APPEND", key, bytes(value[start : start + STEP_BYTES])
+    elif isinstance(value, Stream):
+        yield from _stream_pieces(key, value)
+    else:
+        yield from commands_for(key, value, None)
+    if expiry_ms is not None:
+        yield b"PEXPIREAT", key, b"%d" % expiry_ms
+
+
+def _stream_pieces(key: bytes, stream: Stream) -> Iterator[tuple[bytes, ...]]:
+    """The groups come first, in an empty stream. Only RESTORE can create a pending entry that was deleted."""
+    empty = Stream()
+    empty.groups.update(stream.groups)
+    empty.entries_added = stream.entries_added
+    yield b"RESTORE", key, b"0", dump(empty)
+    for entry_id, pairs in stream.entries():
+        yield b"XADD", key, format_id(entry_id), *pairs
+    added, deleted = b"%d" % stream.entries_added, format_id(stream.max_deleted_id)
+    yield b"XSETID", key, format_id(stream.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted

@@ -1,0 +1,71 @@
+"""What the two ends of a transfer have in common."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+
+from shoal.cluster.view import Node
+from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration.job import Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.context import ServerContext
+
+
+class Transfer(ABC):
+    """The part of a migration that needs the connection. It does not survive a restart or a failover."""
+
+    def __init__(self, context: ServerContext, journal: Journal, job: Job, peer: Node) -> None:
+        self._context, self._journal, self._view = context, journal, journal.view
+        self.job = job
+        self._peer = peer
+        self._flushes = context.keyspace.flushes
+        self._heard_ms = self._acked_ms = self._entered_ms = context.keyspace.steady_ms
+
+    @abstractmethod
+    def steps(self) -> Steps:
+        """Run the protocol. Raises MigrationError."""
+
+    @abstractmethod
+    def roll_back(self) -> None:
+        """Undo a transfer that ended before the grant."""
+
+    @abstractmethod
+    def _send(self, *args: bytes) -> None:
+        """Send a message, if the connection is established."""
+
+    def supervise(self) -> None:
+        """Keep the connection alive, and raise MigrationError if the next step must not run."""
+        context, view, steady_ms = self._context, self._view, self._context.keyspace.steady_ms
+        if self.job.outcome is not None:
+            raise MigrationError(self.job.message)
+        if context.keyspace.flushes != self._flushes:
+            raise MigrationError("Data was flushed")
+        if self.job.slots & (view.migrating_bits | view.importing_bits):
+            raise MigrationError("A slot was opened with CLUSTER SETSLOT")
+        if self._peer.fail or not self._peer.is_primary or self._peer.id not in view.nodes:
+            raise MigrationError(f"Connection lost to {self._peer.id}: it is no longer a working primary")
+        if self._journal.save_error:
+            raise MigrationError(f"nodes.conf cannot be saved: {self._journal.save_error}")
+        if steady_ms - self._heard_ms > context.config.repl_timeout * 1000 + protocol.ACK_EVERY_MS:
+            raise MigrationError("Timed out after too long with no interaction")
+        if steady_ms - self._acked_ms >= protocol.ACK_EVERY_MS:
+            self._acked_ms = steady_ms
+            self._send(protocol.ACK)
+
+    def _heard(self) -> None:
+        keyspace = self._context.keyspace
+        self._heard_ms, self.job.acked_ms = keyspace.steady_ms, keyspace.now_ms
+
+    def _start(self, state: State) -> None:
+        self.job.started_ms = self._context.keyspace.now_ms
+        self._acked_ms = self._context.keyspace.steady_ms
+        self._enter(state)
+
+    def _enter(self, state: State) -> None:
+        self._entered_ms = self._context.keyspace.steady_ms
+        self.job.enter(state, self._context.keyspace.now_ms)
+
+    @property
+    def _state_ms(self) -> int:
+        """How long the job has been in its state."""
+        return self._context.keyspace.steady_ms - self._entered_ms

@@ -1,0 +1,116 @@
+"""CLUSTER SYNCSLOTS: the requests that one side of a slot migration sends to the other.
+
+After ESTABLISH, the connection's commands bypass the dispatcher (`cluster/migration/importer.py`).
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from shoal.cluster.handoff_records import Handoff, Stage, format_handoffs
+from shoal.cluster.handoffs import recorded_slots
+from shoal.cluster.slot_sets import slots_of
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
+from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.commands.cluster import cluster_of
+from shoal.node.server.commands.cluster_migration import (
+    ADMIN,
+    check_can_export,
+    check_can_migrate,
+    find_target,
+    migrations_of,
+    take_ranges,
+)
+from shoal.node.server.server_session import ServerSession
+
+
+class _Request(NamedTuple):
+    sender: str
+    name: str
+    slots: int
+
+
+@command(
+    "CLUSTER|SYNCSLOTS",
+    arity=-3,
+    flags=ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI,
+    group="cluster",
+    since="9.0.0",
+    complexity="O(N) for N slots.",
+    summary="Carries the messages between the two nodes of a slot migration.",
+    arguments=(Arg("message"), Arg("argument", optional=True, multiple=True)),
+)
+def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
+    if session.is_primary_link:
+        return _follow_valkey(session, kind.upper(), args)
+    migrations, view = migrations_of(session), cluster_of(session).view
+    match kind.upper():
+        case protocol.ESTABLISH:
+            return _establish(session, args)
+        case protocol.EXPORT:
+            target, name, slots = _parse(args)
+            check_can_export(session, slots)
+            if name in migrations.jobs:
+                raise CommandError("ERR A slot migration with this name exists")
+            migrations.start_export(slots, find_target(view, target.encode()), name=name)
+            return OK
+        case protocol.OUTCOME:
+            sender, name, slots = _parse(args)
+            source = view.nodes.get(sender)
+            is_refused = source is not None and migrations.refuse(name, slots, source)
+            return Status(protocol.REFUSED if is_refused else protocol.PENDING)
+    raise CommandError("ERR CLUSTER SYNCSLOTS should only be used by slot migration clients")
+
+
+def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
+    migrations, view = migrations_of(session), cluster_of(session).view
+    sender, name, slots = _parse(args)
+    check_can_migrate(view, slots)
+    source = view.nodes.get(sender)
+    if source is None or source.is_myself:
+        raise CommandError("ERR Target node does not know the source node")
+    if migrations.is_suspended or slots & (recorded_slots(view, *Stage) | ~source.slot_bits):
+        # An earlier migration of these slots may be about to end.
+        if session.steady_ms - session.created_ms > session.server.config.cluster_node_timeout // 2:
+            raise CommandError("ERR Target node is busy, or does not agree about current slot ownership")
+        migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
+        return NO_REPLY
+    for slot in slots_of(slots):
+        if session.db.count_in_slot(slot):
+            raise CommandError(
+                f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners"
+            )
+    migrations.establish(session, name, slots, source)
+    return Status(protocol.OK_FROM_SHOAL)
+
+
+def _follow_valkey(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Reply:
+    """Hide the keys that a Valkey primary is importing. It propagates every message that it receives."""
+    migrations = session.server.slot_migrations
+    if migrations is not None and kind in (protocol.ESTABLISH, protocol.FINISH):
+        records = [
+            record for record in migrations.journal.records.values() if record.name.encode() not in args
+        ]
+        if kind == protocol.ESTABLISH:
+            source, name, slots = _parse(args)
+            records.append(Handoff(name, Stage.ARRIVING, slots, source, ""))
+        migrations.journal.copy(format_handoffs(records).encode())
+    return OK
+
+
+def _parse(args: tuple[bytes, ...]) -> _Request:
+    """Parse `SOURCE id` or `TARGET id`, `NAME name` and `SLOTSRANGE first last ...` in any order."""
+    ids, slots = {}, 0
+    while args:
+        if len(args) > 1 and re.fullmatch(rb"[0-9a-z]{40}", args[1]):
+            ids[args[0].upper()], args = args[1].decode(), args[2:]
+        else:
+            slots, args = take_ranges(args)
+    sender = ids.get(b"SOURCE") or ids.get(b"TARGET")
+    if not (sender and slots and b"NAME" in ids):
+        raise CommandError(SYNTAX_ERROR)
+    return _Request(sender, ids[b"NAME"], slots)

@@ -1,0 +1,56 @@
+"""`python -m tests.sim.migration`: repeats a migration with a fault at each of its steps, seed after seed."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Iterator, Sequence
+from itertools import count, islice
+from random import Random
+
+from tests.sim.checkers import Violation
+from tests.sim.migration.trial import FAULTS, KILLS, Trial, record_steps
+
+
+def trials(first_seed: int, faults: Sequence[str], stride: int) -> Iterator[tuple[int, str, int]]:
+    for seed in count(first_seed):
+        rng = Random(seed)
+        for step in range(rng.randrange(stride), len(record_steps(seed)), stride):
+            yield seed, rng.choice(faults), step
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.sim.migration", description=__doc__)
+    parser.add_argument("--runs", type=int, default=1000)
+    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument(
+        "--faults", nargs="+", choices=[*FAULTS, "all"], default=[*KILLS], help="default: the kills"
+    )
+    parser.add_argument("--stride", type=int, default=1, help="use only every nth step")
+    parser.add_argument("--step", type=int, help="replay one run and print the nodes' logs")
+    options = parser.parse_args()
+    faults = [*FAULTS] if "all" in options.faults else options.faults
+    is_replay = options.step is not None
+    chosen = (
+        [(options.seed, faults[0], options.step)]
+        if is_replay
+        else trials(options.seed, faults, options.stride)
+    )
+    runs = failures = 0
+    for seed, fault, step in islice(chosen, options.runs):
+        trial = Trial(seed, fault, step)
+        runs += 1
+        try:
+            trial.run()
+        except Violation as violation:
+            failures += 1
+            print(f"--seed {seed} --faults {fault} --step {step}: {violation}", flush=True)
+        finally:
+            if is_replay:
+                print("\n".join(trial.cluster.log))
+    print(f"{runs} migrations up to seed {seed}, {failures} violations")
+    return int(failures > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,229 @@
+"""One migration under load, with one fault before a given step.
+
+A step is an effect or an output of a node in one of the two shards. Runs with the same seed are identical up
+to the fault, so a run without a fault records the steps at which the others strike.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.node.server.effects import AdvanceMigrations
+from tests.sim.checkers import Violation
+from tests.sim.migration.workload import BUSY_MS, Workload, Write
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
+from tests.sim.nodes.node import BUS_PORT, Node
+
+SLOTS = (0, 1)
+OUTAGE_MS = 3 * NODE_TIMEOUT_MS
+"""Long enough for a failover, and for every timeout of a migration."""
+_INVISIBLE = (LogLine, TopologyChanged, ClusterStateChanged, AdvanceMigrations)
+"""Effects that leave no trace outside the process. A kill after one is the same as a kill before it."""
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The source is the first shard, and the target the second."""
+
+    replicas: tuple[int, ...]
+    slot_counts: tuple[int, ...] = ()
+
+
+LAYOUTS = (
+    Layout((1, 1, 0)),
+    Layout((0, 0, 0)),
+    Layout((1, 1, 0, 0), (SLOT_COUNT - 2, 0, 1, 1)),  # a new shard gets its first slots
+    Layout((1, 1, 0, 0), (2, SLOT_COUNT - 4, 1, 1)),  # the source loses its last slots
+    Layout((2, 2, 0)),
+    Layout((1, 1, 0, 0, 0)),  # a majority can vote without hearing from either side
+)
+
+
+class Trial:
+    """The seed selects the layout. `fault` is a name in FAULTS, and strikes the node that takes the step."""
+
+    def __init__(self, seed: int, fault: str = "", at_step: int = -1) -> None:
+        layout = LAYOUTS[seed % len(LAYOUTS)]
+        self.cluster = Cluster(
+            seed, layout.replicas, layout.slot_counts, appendonly=True, cluster_migration_barrier=9
+        )
+        self.source, self.target = self.cluster.shards[:2]
+        self._fault, self._at_step = fault, at_step
+        self.steps: list[tuple[Node, object]] = []
+        self._fault_ends_ms = 0
+        self._without_power: set[Node] = set()
+        self._replaced: set[Node] = set()
+
+    def run(self) -> None:
+        """Raises Violation."""
+        cluster = self.cluster
+        workload = Workload(cluster, SLOTS)
+        started_ms = cluster.scheduler.now
+        for node in (*self.source, *self.target):
+            node.fsync_aof()
+            node.before_step, node.after_turn = self._before_step, self._check_one_shard_serves
+        self._migrate()
+        if not self._fault and cluster.scheduler.now - started_ms > BUSY_MS:
+            raise Violation("the migration waited for a timer")
+        if cluster.owner_of(SLOTS[0]) in self.source:
+            if not self._fault:
+                raise Violation("the migration failed without a fault")
+            self._migrate()
+        workload.stop()
+        workload.check([write for write in workload.acknowledged if self._must_survive(write)])
+        if cluster.owner_of(SLOTS[0]) not in self.target:
+            raise Violation("stuck: the second attempt failed too")
+        if not self._fault and workload.errors - {"MOVED"}:
+            raise Violation(f"clients got {workload.errors} without a fault")
+
+    def _migrate(self) -> None:
+        cluster = self.cluster
+        target = max(self.target, key=lambda node: (node.server.is_primary, node.view.myself.config_epoch))
+        if cluster.rng.random() < 0.5:
+            cluster.ask_all(target, [("CLUSTER", "MIGRATION", "IMPORT", *SLOTS)])
+        else:
+            command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *SLOTS, "NODE", target.id)
+            cluster.ask_all(cluster.owner_of(SLOTS[0]), [command])
+        cluster.run_until(
+            lambda: cluster.scheduler.now > self._fault_ends_ms and cluster.is_settled(), "the migration ends"
+        )
+        for node in cluster.nodes:
+            node.before_step = lambda node, step: None
+
+    def _before_step(self, node: Node, step: object) -> None:
+        if not isinstance(step, _INVISIBLE):
+            self.steps.append((node, step))
+            if len(self.steps) - 1 == self._at_step:
+                self.cluster.log.append(
+                    f"{self.cluster.scheduler.now} {node} {self._fault} before {str(step)[:150]}"
+                )
+                FAULTS[self._fault](self, node)
+
+    # --- checks ------------------------------------------------------------------------------------
+
+    def _check_one_shard_serves(self, changed: Node) -> None:
+        shard = self._shard_of(changed)
+        if changed.server.is_primary and changed is not shard[0]:
+            self._replaced.add(shard[0])
+        if _serves(changed) and any(map(_serves, self._other_shard(changed))):
+            raise Violation("both shards serve the slots")
+
+    def _must_survive(self, write: Write) -> bool:
+        """As always, a write survives a failover only after WAIT, and may not survive a power cut."""
+        if write.node in self._without_power:
+            return False
+        is_planned = self._fault == "manual-failover"
+        return (
+            is_planned
+            or write.node not in self._replaced
+            or write.replicas >= len(self._shard_of(write.node)) - 1
+        )
+
+    # --- faults ------------------------------------------------------------------------------------
+
+    def _shard_of(self, node: Node) -> list[Node]:
+        return self.source if node in self.source else self.target
+
+    def _other_shard(self, node: Node) -> list[Node]:
+        return self.target if node in self.source else self.source
+
+    def _later(self, delay_ms: int, action: Callable[[], None]) -> None:
+        scheduler = self.cluster.scheduler
+        self._fault_ends_ms = max(self._fault_ends_ms, scheduler.now + delay_ms + 50)
+        scheduler.after(delay_ms, action)
+
+    def _cut(self, nodes: list[Node], others: list[Node], port: int | None = None) -> None:
+        network = self.cluster.network
+        network.cut([node.host for node in nodes], [node.host for node in others if node not in nodes], port)
+        self._later(OUTAGE_MS, network.heal)
+
+    def restart(self, node: Node) -> None:
+        node.kill()
+        self._later(20, node.start)
+
+    def crash(self, node: Node) -> None:
+        """The node stays down for long enough to be replaced."""
+        node.kill()
+        self._later(OUTAGE_MS, node.start)
+
+    def cut_power(self, node: Node) -> None:
+        self._without_power.add(node)
+        node.kill(loses_power=True)
+        self._later(20, node.start)
+
+    def restart_both(self, node: Node) -> None:
+        self.restart(self.source[0])
+        self.restart(self.target[0])
+
+    def isolate(self, node: Node) -> None:
+        self._cut([node], self.cluster.nodes)
+
+    def separate_shards(self, node: Node) -> None:
+        self._cut(self.source, self.target)
+
+    def reset_connections(self, node: Node) -> None:
+        for socket in self.cluster.network.sockets_of(node.host):
+            self._later(0, socket.reset)
+
+    def crash_ahead_of_replicas(self, node: Node) -> None:
+        """The replicas stop hearing from both primaries, and then their own primary dies."""
+        primary, *replicas = self._shard_of(node)
+        self._cut(
+            replicas, [primary, *self._other_shard(node)][:2] if len(self.cluster.shards) > 3 else [primary]
+        )
+        self._later(100, lambda: self.crash(primary))
+
+    def crash_source_before_claim(self, node: Node) -> None:
+        """The target's packets are delayed, so the source's replica is elected before it gets its claim."""
+        self._cut(self.target, self.cluster.nodes, BUS_PORT)
+        self._later(100, lambda: self.crash(self.source[0]))
+
+    def fail_over_manually(self, node: Node) -> None:
+        self.cluster.connect(self._shard_of(node)[-1]).send(("CLUSTER", "FAILOVER"))
+        self._later(200, lambda: None)
+
+    def cancel(self, node: Node) -> None:
+        self.cluster.connect(self._shard_of(node)[0]).send(("CLUSTER", "MIGRATION", "CANCEL", "ALL"))
+
+    def break_nodes_conf(self, node: Node) -> None:
+        """Saves fail for a while, and then the node restarts from the last one that succeeded."""
+
+        def repair() -> None:
+            node.nodes_conf.error = None
+            self.restart(node)
+
+        node.nodes_conf.error = OSError(5, "Input/output error")
+        self._later(300, repair)
+
+
+def _serves(node: Node) -> bool:
+    gates = node.server.gates
+    return (
+        node.is_alive
+        and gates.cluster_ok
+        and bool(node.view.myself.slot_bits & ~gates.paused_slots & 1 << SLOTS[0])
+    )
+
+
+KILLS = {"restart": Trial.restart, "crash": Trial.crash, "power-cut": Trial.cut_power}
+FAULTS = {
+    **KILLS,
+    "restart-both": Trial.restart_both,
+    "isolate": Trial.isolate,
+    "separate-shards": Trial.separate_shards,
+    "reset-connections": Trial.reset_connections,
+    "lagging-replicas": Trial.crash_ahead_of_replicas,
+    "late-claim": Trial.crash_source_before_claim,
+    "manual-failover": Trial.fail_over_manually,
+    "cancel": Trial.cancel,
+    "broken-nodes-conf": Trial.break_nodes_conf,
+}
+
+
+def record_steps(seed: int) -> list[tuple[Node, object]]:
+    trial = Trial(seed)
+    trial.run()
+    return trial.steps

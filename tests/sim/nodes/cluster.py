@@ -1,0 +1,143 @@
+"""A cluster of simulated nodes.
+
+cluster = Cluster(seed, replicas=(1, 1, 0), appendonly=True)
+cluster.ask(cluster.nodes[0], "SET", "key", "value")
+cluster.nodes[0].kill()
+cluster.run_until(cluster.is_settled, "a replica takes over")
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import cache
+from itertools import count
+from random import Random
+from typing import Any
+
+import hiredis
+
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+from tests.sim.checkers import Violation
+from tests.sim.nodes.client import Client, Command
+from tests.sim.nodes.network import Network
+from tests.sim.nodes.node import Node
+from tests.sim.scheduler import Scheduler
+
+NODE_TIMEOUT_MS = 1000
+PATIENCE_MS = 30_000
+
+
+@cache
+def tag_of(slot: int) -> str:
+    """A hash tag for keys in this slot."""
+    return next(f"{{{number}}}" for number in count() if key_slot(b"%d" % number) == slot)
+
+
+class Cluster:
+    """One shard for each entry of `replicas`. `shards` has their original members, the primary first.
+
+    `slot_counts` gives each shard a range of that size. By default, the ranges are equal.
+    """
+
+    def __init__(
+        self,
+        seed: int,
+        replicas: Sequence[int] = (0, 0, 0),
+        slot_counts: Sequence[int] = (),
+        **directives: Any,
+    ) -> None:
+        self.rng, self.scheduler = Random(seed), Scheduler()
+        self.scheduler.now = 1_000_000  # to a node, time 0 means never
+        self.network = Network(self.scheduler, self.rng)
+        self.log: list[str] = []
+        self.nodes: list[Node] = []
+        self._directives = {"cluster_node_timeout": NODE_TIMEOUT_MS, **directives}
+        self.shards = [
+            [self.add_node(f"10.0.{shard}.{member}") for member in range(1 + size)]
+            for shard, size in enumerate(replicas)
+        ]
+        self._form(slot_counts or [len(range(at, SLOT_COUNT, len(replicas))) for at in range(len(replicas))])
+
+    def add_node(self, host: str) -> Node:
+        self.nodes.append(Node(self.network, self.rng, host, self.log, **self._directives))
+        return self.nodes[-1]
+
+    def _form(self, slot_counts: Sequence[int]) -> None:
+        first = 0
+        for epoch, node in enumerate(self.nodes, 1):
+            self.ask(node, "CLUSTER", "SET-CONFIG-EPOCH", epoch)
+        for (primary, *_), size in zip(self.shards, slot_counts, strict=True):
+            if size:
+                self.ask(primary, "CLUSTER", "ADDSLOTSRANGE", first, first + size - 1)
+            first += size
+        for at, node in enumerate(self.nodes[1:], 1):
+            self.ask_all(node, [("CLUSTER", "MEET", *other.address) for other in self.nodes[:at]])
+        ids = {node.id for node in self.nodes}
+        self.run_until(lambda: all(node.view.nodes.keys() == ids for node in self.nodes), "the nodes meet")
+        for primary, *replicas in self.shards:
+            for replica in replicas:
+                self.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+        self.run_until(self.is_settled, "the cluster forms")
+
+    # --- running -----------------------------------------------------------------------------------
+
+    def run(self, duration_ms: int) -> None:
+        self.scheduler.run_until(self.scheduler.now + duration_ms)
+
+    def run_until(self, condition: Callable[[], object], what: str, *, every_ms: int = 20) -> None:
+        deadline = self.scheduler.now + PATIENCE_MS
+        while not condition():
+            if self.scheduler.now > deadline:
+                raise Violation(f"stuck: waited in vain until {what}")
+            self.run(every_ms)
+
+    def connect(self, node: Node) -> Client:
+        return Client(self.network, node.address)
+
+    def ask_all(self, node: Node, commands: Sequence[Command]) -> list[Any]:
+        """Run commands on a new connection and return their replies, including errors."""
+        client, results = self.connect(node), []
+        client.exchange(commands, results.append)
+        self.run_until(lambda: results, f"{node} replies to {commands[:1]}", every_ms=1)
+        client.socket.close()
+        return results[0]
+
+    def ask(self, node: Node, *command: str | int | bytes) -> Any:
+        """Run one command. Raises hiredis.ReplyError."""
+        (reply,) = self.ask_all(node, [command])
+        if isinstance(reply, hiredis.ReplyError):
+            raise reply
+        return reply
+
+    # --- looking inside ----------------------------------------------------------------------------
+
+    @property
+    def alive(self) -> list[Node]:
+        return [node for node in self.nodes if node.is_alive]
+
+    def owner_of(self, slot: int) -> Node:
+        (owner,) = [node for node in self.alive if node.view.slot_owner[slot] is node.view.myself]
+        return owner
+
+    def is_settled(self) -> bool:
+        """Whether the living nodes serve all slots, agree, are in sync and have no migration in progress."""
+        alive = {node.id: node for node in self.alive}
+        for node in alive.values():
+            view, link = node.view, node.server.replication.primary_link
+            if not view.state_ok or view.handoffs or node.server.slot_migrations.running:
+                return False
+            if link is not None and not link.is_connected:
+                return False
+            for known in view.nodes.values():
+                if known.id not in alive:
+                    if known.slot_bits:
+                        return False
+                    continue
+                real = alive[known.id].view.myself
+                if (
+                    known.is_failing
+                    or known.slot_bits != real.slot_bits
+                    or known.shard_primary.id != real.shard_primary.id
+                ):
+                    return False
+        return True
