@@ -8,7 +8,11 @@ from libc.stdint cimport int64_t, uint8_t, uint16_t, uint64_t, uintptr_t
 from shoal.node.resp.native.buffer cimport Slice, equals
 
 cdef extern from *:
-    void prefetch_memory "__builtin_prefetch"(const void* address) noexcept
+    """
+    /* GCC removes calls to a function that only prefetches. The empty assembly counts as an effect. */
+    #define prefetch_memory(address) do { __builtin_prefetch(address); __asm__ volatile(""); } while (0)
+    """
+    void prefetch_memory(const void* address) noexcept
 
 cdef enum:
     TAG_BITS = 16

@@ -219,11 +219,16 @@ cdef void _move_entries(Segment* source, Segment* target, int last_bit) noexcept
 
 
 cdef void _for_each_entry(Segment* segment, EntryAction action) noexcept:
-    cdef int position
-    for position in range(segment.capacity):
-        _prefetch_ahead(segment, position)
-        if segment.cells[position]:
-            action(entry_in(segment.cells + position))
+    cdef Cell[MAX_CAPACITY] used
+    cdef int count = 0
+    cdef Cell cell
+    for cell in segment.cells[:segment.capacity]:
+        used[count] = cell
+        count += cell != 0
+    for cell in used[:count]:
+        prefetch_memory(entry_in(&cell))
+    for cell in used[:count]:
+        action(entry_in(&cell))
 
 
 cdef inline void _prefetch_ahead(const Segment* segment, Py_ssize_t cell) noexcept:
