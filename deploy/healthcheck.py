@@ -1,7 +1,7 @@
 #!/usr/bin/env -S python3 -IS
 """Health check for containers. The exit status says whether a node replies or a cluster serves.
 
-    shoal-health [HOST:PORT]                 0 if the node replies (default 127.0.0.1:6379)
+    shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own)
     shoal-health --cluster HOST:PORT...      0 if one of these nodes reports cluster_state:ok
 
 It runs every few seconds in every container, so it uses only the standard library and skips `site`. The
@@ -22,7 +22,18 @@ LARGEST_REPLY = 1 << 20
 def main(arguments: list[str]) -> int:
     if arguments[:1] == ["--cluster"]:
         return 0 if any(map(sees_whole_cluster, arguments[1:])) else 1
-    return 0 if is_alive(*arguments or [DEFAULT_ADDRESS]) else 1
+    return 0 if is_alive(*arguments or [own_address()]) else 1
+
+
+def own_address(title_file: str = "/proc/1/cmdline") -> str:
+    """The loopback address with the port in the server's process title, such as `shoal-server *:6380`."""
+    try:
+        with open(title_file, errors="replace") as file:
+            program, address = file.read().partition("\0")[0].split()[:2]
+        port = int(address.rpartition(":")[2])
+    except (OSError, ValueError):
+        return DEFAULT_ADDRESS
+    return f"127.0.0.1:{port}" if program.endswith("shoal-server") else DEFAULT_ADDRESS
 
 
 def is_alive(address: str) -> bool:

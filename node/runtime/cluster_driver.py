@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 
 import trio
 
 from shoal.cluster.events import Event, MessageReceived, Tick
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
+from shoal.node.runtime.network.cluster_bus import Bus, BusLink, let_links_read
 from shoal.node.runtime.network.heartbeat import Heartbeat
 from shoal.node.runtime.process.clock import steady_ms, update_clocks
 from shoal.node.server.server import Server
@@ -26,23 +26,39 @@ class ClusterDriver:
         self._next_tick_ms = 0
         self._deadline_moved = trio.Event()
         self._heartbeat: Heartbeat | None = None
-        self.unreachable_ids: set[str] = set()
+        self._links: Mapping[int, BusLink] = {}
+        self._unreachable_ids: set[str] = set()
         """The nodes behind a simulated partition. Their packets are dropped."""
+        self._lossy_links: set[int] = set()
+        """The links on which that has happened."""
 
     # --- events from the bus -----------------------------------------------------------------------
 
     def cluster_event(self, event: Event) -> None:
         """Step the state machine and perform its effects."""
         assert self.server.cluster is not None
-        if self.unreachable_ids and self._sender_of(event) in self.unreachable_ids:
+        if (
+            self._unreachable_ids
+            and isinstance(event, MessageReceived)
+            and self._sender_of(event) in self._unreachable_ids
+        ):
+            self._lossy_links.add(event.link)
             return
         update_clocks(self.server.keyspace)
         self.server.cluster.step(event)
         self._finish_turn()
 
-    def _sender_of(self, event: Event) -> str | None:
-        if not isinstance(event, MessageReceived) or self.server.cluster is None:
-            return None
+    def simulate_partition(self, node_ids: Iterable[str]) -> None:
+        """Drop the packets of exactly these nodes from now on, and close the links that have lost any.
+
+        TCP delivers every packet or breaks. On a link that did neither, a lost ping would never be repeated.
+        """
+        for link_id in self._lossy_links & self._links.keys():
+            self._links[link_id].close()
+        self._unreachable_ids, self._lossy_links = set(node_ids), set()
+
+    def _sender_of(self, event: MessageReceived) -> str | None:
+        assert self.server.cluster is not None
         if event.message.header is not None:
             return event.message.header.sender
         link = self.server.cluster.view.links.get(event.link)
@@ -65,6 +81,7 @@ class ClusterDriver:
         """
         cluster = self.server.cluster
         assert cluster is not None
+        self._links = bus.links
         self._heartbeat = Heartbeat(cluster.settings, bus.send_heartbeat, lambda: self.server.host.is_asleep)
         self._heartbeat.start()
         while True:

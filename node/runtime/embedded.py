@@ -72,7 +72,7 @@ class ControlChannel:
                 channel.write(b"\n")
 
     def _partition(self, ports: Mapping[str, int]) -> None:
-        self._cluster.unreachable_ids = set(ports)
+        self._cluster.simulate_partition(ports)
         self._primary.unreachable_ports = set(ports.values())
         link = self._server.replication.primary_link
         if link is not None and link.port in ports.values():

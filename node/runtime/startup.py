@@ -25,6 +25,7 @@ from shoal.node.runtime.disk.config_files import RealFiles
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.runtime.host import RealHost
+from shoal.node.runtime.network.free_ports import choose_free_ports
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.node import NodeRuntime
@@ -49,7 +50,7 @@ from shoal.node.server.versions import REDIS_VERSION
 def run(arguments: list[str]) -> int:
     """Read the configuration and run a node. Return the exit status."""
     try:
-        config = load_config(parse_command_line(arguments), RealFiles())
+        config = load_config(parse_command_line(arguments), RealFiles(), os.environ.get("SHOAL_DEFAULTS", ""))
     except StartupStopped as stopped:
         print(stopped.text, file=sys.stderr if stopped.status else sys.stdout)
         return stopped.status
@@ -101,6 +102,8 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     _log_start(config, log)
     limit_clients(config, log)
     try:
+        if choose_free_ports(config):
+            log.warning(f"Listening on the free port {config.port}")
         check_cluster_ports(config)
         certificates = Certificates(config, log)
         certificates.load()

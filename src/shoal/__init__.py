@@ -18,9 +18,9 @@ else:
     def __getattr__(name: str) -> object:
         if name not in __all__:
             raise AttributeError(f"module 'shoal' has no attribute {name!r}")
-        from shoal.cli import embedded
+        from importlib import import_module
 
-        return getattr(embedded, name)
+        return getattr(import_module("shoal.cli.embedded"), name)
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})

@@ -115,15 +115,11 @@ def test_every_volume_is_declared(compose: dict[str, Any]) -> None:
 
 def test_the_image_runs_the_server_itself_and_not_as_root() -> None:
     stage = (DEPLOY / "Containerfile").read_text().split("FROM ${BASE}")[-1]
-    assert 'ENTRYPOINT ["shoal-server"]' in stage
+    assert 'ENTRYPOINT ["shoal-entrypoint"]' in stage
     assert "STOPSIGNAL SIGTERM" in stage
-    assert re.search(r"^USER [1-9]\d*:[1-9]\d*$", stage, re.MULTILINE)
+    assert re.search(r"^USER [1-9]\d*:[1-9]\d*$", stage.split("FROM ")[-1], re.MULTILINE)
     assert re.search(r"^HEALTHCHECK .* CMD \[\"shoal-health\"\]$", stage, re.MULTILINE)
-    command = re.search(r"^CMD \[(.*)\]$", stage, re.MULTILINE)
-    assert command is not None
-    arguments = [word.strip(' "') for word in command[1].split(",")]
-    config = config_from(parse_command_line(arguments).directives)
-    assert (config.protected_mode, config.bind) == (False, ("*",))
+    assert 'CMD ["redis-server"]' in stage
 
 
 def test_dockerignore_allows_every_copied_source() -> None:

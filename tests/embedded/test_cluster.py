@@ -115,3 +115,17 @@ def test_reset_rebuilds_a_broken_cluster_at_the_same_addresses(cluster: shoal.Cl
     assert [node.url for node in cluster.nodes] == urls
     assert cluster.primaries == cluster.nodes[:3]
     assert [ask(node, "DBSIZE") for node in cluster.nodes] == [0] * 6
+
+
+def test_a_link_that_lost_a_packet_is_replaced_when_the_partition_ends() -> None:
+    """Otherwise a node could wait forever for the reply to a lost ping."""
+    with shoal.Cluster(primaries=2, replicas=0, config={"cluster-node-timeout": 10**7}) as cluster:
+        node = cluster.nodes[0]
+
+        def awaits_pong() -> bool:
+            return any(peer["last_ping_sent"] != "0" for peer in ask(node, "CLUSTER NODES").values())
+
+        cluster.partition(node)
+        assert any(awaits_pong() for _ in attempts())
+        cluster.heal()
+        assert any(not awaits_pong() for _ in attempts())

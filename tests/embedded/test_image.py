@@ -1,0 +1,43 @@
+"""The image's scripts, outside a container. deploy/check-drop-in tests them inside one."""
+
+from __future__ import annotations
+
+import os
+import re
+import runpy
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.processes
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+
+
+@pytest.mark.parametrize(
+    ("command", "protected"), [("redis-server", "no"), ("--cluster-enabled yes", "no"), ("settings", "yes")]
+)
+def test_the_entry_point_becomes_a_server_on_a_free_port(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, protected: str
+) -> None:
+    for script in (DEPLOY / "image").iterdir():
+        copy = tmp_path / script.name
+        copy.write_text(script.read_text().replace("/opt/shoal/bin", str(Path(sys.executable).parent)))
+        copy.chmod(script.stat().st_mode)
+    (tmp_path / "settings").write_text("protected-mode yes\n")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    argv = ["shoal-entrypoint", *command.split(), "--port", "0", "--bind", "127.0.0.1"]
+    with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            port = next(found[1] for line in server.stdout if (found := re.search(r"free port (\d+)", line)))
+            assert any("Ready to accept" in line for line in server.stdout)
+            reply = subprocess.check_output(
+                ["redis-cli", "-p", port, "CONFIG", "GET", "protected-mode"], text=True
+            )
+            assert reply.split() == ["protected-mode", protected]
+            own_address = runpy.run_path(str(DEPLOY / "healthcheck.py"))["own_address"]
+            assert own_address(f"/proc/{server.pid}/cmdline") == f"127.0.0.1:{port}"
+        finally:
+            server.kill()
