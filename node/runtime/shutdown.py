@@ -189,12 +189,16 @@ class ShutdownSequence:
         server.pause.shutdown_until_ms = UNTIL_IT_ENDS
         self.snapshots.abort()
         save = self.snapshots.begin(None, is_last=True)
+        was_replica = not server.is_primary
 
         async def run() -> None:
             saved = save is not None and await self.snapshots.run(save, None)
             if self._saving is not request:
                 return  # aborted
-            if saved or request.force:
+            if saved and was_replica and server.is_primary:
+                # It will restart as the primary, and the snapshot lacks what it has replicated meanwhile.
+                self._save_final(request)
+            elif saved or request.force:
                 self.stop()
             else:
                 self._fail("Error trying to save the DB, can't exit.")

@@ -174,3 +174,18 @@ def test_a_replica_keeps_its_data_when_another_node_gets_the_address_of_its_prim
             lambda: "no longer at this address" in replica.log or not replica.ask("DBSIZE"), "it retries"
         )
         assert replica.ask("DBSIZE") == 1
+
+
+def test_a_replica_that_takes_over_during_its_final_snapshot_saves_again(tmp_path: Path) -> None:
+    with shard(tmp_path, SHOAL, SHOAL) as (primary, replica):
+        primary.ask("EVAL", "for n = 1, 5000 do redis.call('SET', '{b}' .. n, n) end", 1, "b")
+        wait_until(lambda: replica.ask("DBSIZE") > 5000, "the replica has the keys")
+        replica.ask("CONFIG", "SET", "shutdown-on-sigterm", "save", "rdb-key-save-delay", 20_000)
+        replica.process.terminate()
+        wait_until(lambda: "Saving the final" in replica.log, "the snapshot begins")
+        primary.ask("SET", "late", 1)
+        shut_down(primary, "FAILOVER")
+        replica.ask("CONFIG", "SET", "rdb-key-save-delay", 0)
+        assert replica.process.wait(DEADLINE_SECONDS) == 0
+        replica.start()
+        assert (role(replica), replica.ask("DBSIZE")) == ("master", 5002)
