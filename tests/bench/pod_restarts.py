@@ -106,10 +106,12 @@ def restart(pods: Pods, writers: list[Writer], addresses: dict[Pod, str], signal
     for pod in addresses:
         assert pod.remove() == (0 if signal is SIGTERM else -signal)
     start(pods, addresses)
+    startup = time.monotonic() - started
     wait_for_service(pods, writers)
     seconds = time.monotonic() - started
     check_writes(pods, writers)
-    return f"{seconds:.1f} s, none of {sum(len(w.confirmed) for w in writers)} confirmed writes lost"
+    confirmed = sum(len(writer.confirmed) for writer in writers)
+    return f"{seconds:.1f} s ({startup:.1f} s until the pods ran), none of {confirmed} confirmed writes lost"
 
 
 def run(pods: Pods, options: argparse.Namespace) -> Iterator[str]:

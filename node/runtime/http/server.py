@@ -11,12 +11,12 @@ import socket
 import traceback
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from http import HTTPStatus
 
 import h11
 import trio
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 
 MAX_REQUEST_BYTES = 16 * 1024
