@@ -6,9 +6,9 @@ follow it directly.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED

@@ -21,6 +21,8 @@ _ATTRIBUTES = {
     "frozen": ("__setattr__", "__delattr__", "__getstate__", "__setstate__"),
 }
 """What each option adds to a class with slots."""
+_models: list[type] = []
+"""A class is a reference cycle. Keeping these few means that no command leaves cyclic garbage behind."""
 
 
 @dataclass_transform(field_specifiers=(dataclasses.field,))
@@ -58,7 +60,9 @@ class _Deferred:
         for name in ("__module__", "__qualname__", "__doc__", "__annotations__", "__post_init__"):
             if hasattr(cls, name):
                 namespace[name] = getattr(cls, name)
-        model: type = dataclasses.dataclass(**self._options)(type(cls.__name__, (), namespace))
+        template = type(cls.__name__, (), namespace)
+        model: type = dataclasses.dataclass(**self._options)(template)
+        _models.extend((template, model))
         attribute = vars(model)[self._name]
         setattr(cls, self._name, attribute)
         return attribute.__get__(instance, owner) if callable(attribute) else attribute

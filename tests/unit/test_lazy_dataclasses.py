@@ -10,6 +10,7 @@ from typing import ClassVar
 import pytest
 
 from shoal import lazy_dataclasses
+from tests.unit.garbage import cyclic_garbage
 
 USES = {
     "repr": lambda cls: repr(cls(x=1)),
@@ -68,3 +69,8 @@ def test_only_the_methods_in_use_are_generated():
 def test_a_class_keeps_its_own_methods():
     decorate = lazy_dataclasses.dataclass(slots=True)
     assert repr(decorate(type("Named", (), {"__repr__": lambda self: "own"}))()) == "own"
+
+
+def test_the_first_use_leaves_no_cyclic_garbage():
+    cls = define(lazy_dataclasses, frozen=True)
+    assert cyclic_garbage(lambda: repr({cls(1), cls(1)})) == set()

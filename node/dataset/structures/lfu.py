@@ -9,8 +9,9 @@ Source: Redis's "Key eviction" page.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from random import Random
+
+from shoal.lazy_dataclasses import dataclass
 
 NEW = 5
 """High enough that a new key has a chance to be accessed before it is evicted."""
