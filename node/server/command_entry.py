@@ -51,6 +51,7 @@ class CommandEntry:
         "histogram_ns",
         "is_compiled",
         "is_light",
+        "is_quick",
         "is_write",
         "key_position",
         "key_slice",
@@ -75,6 +76,7 @@ class CommandEntry:
         self.skip = 2 if "|" in spec.name else 1
         self.min_args = spec.min_args
         self.max_args = spec.max_args
+        self.is_quick = Flag.FAST in spec.flags or spec.complexity == "O(1)"
         self.shares_clock = True
         """Whether consecutive calls are timed together. See `command_timing.py`."""
         self.is_light = False

@@ -59,8 +59,7 @@ class CommandTimer:
         )
         shared = self.slow_after_ns >= MIN_SHARED_TIMING_NS
         for entry in entries:
-            is_quick = bool(entry.spec.flags & Flag.FAST) or entry.spec.complexity == "O(1)"
-            entry.shares_clock = shared and is_quick
+            entry.shares_clock = shared and entry.is_quick
             entry.is_light = entry.shares_clock and entry.key_position != 0
         self.shared_by = None
 

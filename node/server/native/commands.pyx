@@ -20,7 +20,7 @@ cdef class Command:
         self.name, self.entry, self.run = name, entry, handler.run
         self.gate = WRITES_OPEN if entry.gate == WRITES else READS_OPEN
         self.min_args, self.max_args = entry.min_args, entry.max_args
-        self.has_keys = entry.key_position != 0
+        self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
         if entry.key_position not in (0, 1):
             keys = entry.key_slice
             if keys is None or (keys.start, keys.stop) != (1, None):

@@ -154,14 +154,17 @@ cdef class NativeDispatcher:
         """Empty the batch. Returns how many commands ran before one declined or the share was over."""
         cdef const Request* requests = self.batch.requests
         cdef int count = self.batch.count, done = 0, timed = 0
-        cdef bint times_each = self._slow_after_ns < MIN_SHARED_TIMING_NS
+        cdef void* command
+        cdef bint is_repeated, times_each = self._slow_after_ns < MIN_SHARED_TIMING_NS
         if count > 1:
             self._prefetch()
         self.batch.count = self.batch.arguments_used = 0
         while done < count and not self.is_share_over and self._run(&requests[done]):
             done += 1
             self.is_share_over = self._call.reply.size > self._room
-            if times_each or (done < count and requests[done].command != requests[timed].command):
+            command = requests[timed].command
+            is_repeated = done < count and requests[done].command == command
+            if times_each or not (is_repeated and (<Command>command).is_quick):
                 self._time(&requests[done - 1], done - timed)
                 timed = done
         if timed < done:

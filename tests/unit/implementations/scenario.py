@@ -20,10 +20,9 @@ CLIENTS = 3
 TURNS = 40
 
 
-def turns(rng: Random) -> Iterator[list[tuple[int, bytes]]]:
+def turns(rng: Random, disturbance: float) -> Iterator[list[tuple[int, bytes]]]:
     """The reads of each turn, by client. Some end in the middle of a command."""
     patterns = [pattern for kind in rng.sample(sorted(BY_TYPE), 2) for pattern in BY_TYPE[kind]]
-    disturbance = rng.choice([0, 0.02, 0.1])
     unsent = [b""] * CLIENTS
     for _ in range(TURNS):
         reads = []
@@ -54,9 +53,16 @@ def outcomes(seed: int) -> Iterator[dict[str, object]]:
     sessions, listener = [world.client().session for _ in range(CLIENTS)], world.client()
     listener("ACL", "SETUSER", "reader", "on", ">secret", "~{b}s*", "+@read", "+reset")
     listener("PSUBSCRIBE", "*")
-    for reads in turns(rng):
+    disturbance = rng.choice([0, 0.02, 0.1])
+    for reads in turns(rng, disturbance):
         offset = history.offset
-        server.receive_all([(sessions[client], data) for client, data in reads])
+        received = [(sessions[client], data) for client, data in reads]
+        # Python parses all reads before it runs any. That shows if one client affects how another is read.
+        if disturbance or any(session.blocked for session in sessions):
+            for session, data in received:
+                server.receive(session, data)
+        else:
+            server.receive_all(received)
         world.pass_time(rng.choice([0, 1, 3, 1000]))
         yield {
             "reads": reads,

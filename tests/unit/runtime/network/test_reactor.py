@@ -312,9 +312,9 @@ async def test_a_turn_that_creates_many_containers_ends_with_a_collection(
     reactor: Reactor, connect: Connect
 ) -> None:
     client = connect()
-    commands = b"".join(b"SADD s:%d a\r\n" % number for number in range(2 * END_OF_TURN_THRESHOLD))
+    commands = b"".join(b"XADD s:%d 1 f v\r\n" % number for number in range(2 * END_OF_TURN_THRESHOLD))
     await client.send_all(commands)
-    await receive_exactly(client, 4 * 2 * END_OF_TURN_THRESHOLD)
+    await receive_exactly(client, len(b"$3\r\n1-0\r\n") * 2 * END_OF_TURN_THRESHOLD)
     oldest = set(map(id, gc.get_objects(generation=2)))
     assert id(reactor.server.keyspace.databases[0].stored(b"s:1")) in oldest
 

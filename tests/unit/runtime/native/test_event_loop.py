@@ -1,0 +1,99 @@
+"""Quick turns keep the order and the statistics of full ones."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+
+import pytest
+
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.resp.writer import encode_command
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.without_epoll import HAS_EPOLL
+from shoal.node.server.persistence.aof_state import AofMode
+from tests.patience import DEADLINE_SECONDS
+from tests.unit.runtime.network.test_reactor import new_server
+
+pytestmark = pytest.mark.skipif(not (IS_COMPILED and HAS_EPOLL), reason="needs the compiled event loop")
+INCR = encode_command((b"INCR", b"n"))
+QUICK_TURNS = 200
+
+
+class Node:
+    """Sends the next INCR while the last one is being persisted, so that each has a turn of its own."""
+
+    def __init__(self) -> None:
+        self.server = new_server()
+        self.server.aof.record(AofMode.ON, recording=True)
+        self.reactor = Reactor(self.server, self, None)
+        self.client = self.connect()
+        self.replies = b""
+        self.persisted = self.quick_turns = 0
+        self.disk_fails = self.needs_fsync = False
+
+    def connect(self) -> socket.socket:
+        ours, theirs = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        self.reactor.accept(theirs)
+        return ours
+
+    def run(self) -> None:
+        self.client.send(INCR)
+        while self.reactor.epoll.poll(0):
+            self.reactor._event_loop.serve(DEADLINE_SECONDS, False)
+        self.read_replies()
+
+    def read_replies(self) -> None:
+        with suppress(BlockingIOError):
+            self.replies += self.client.recv(1 << 16)
+
+    def perform_effects(self) -> None:
+        if self.server.aof.pending:
+            self.read_replies()
+            assert self.replies.count(b"\r\n") == self.persisted, "a reply has overtaken its write"
+            self.persisted += self.server.aof.take().count(INCR)
+            assert self.persisted < 50 * QUICK_TURNS, "there are no quick turns"
+            if self.quick_turns < QUICK_TURNS:
+                self.client.send(INCR)
+
+    def append_to_aof(self) -> bool:
+        self.quick_turns += 1
+        if self.needs_fsync:
+            return False
+        self.perform_effects()
+        if self.disk_fails:
+            self.server.aof.write_error = "No space left on device"
+        return not self.disk_fails
+
+
+@pytest.fixture
+def node():
+    node = Node()
+    with node.client, node.reactor.epoll:
+        yield node
+        for session in list(node.server.sessions.values()):
+            node.reactor.close_session(session)
+
+
+@pytest.mark.parametrize("needs_fsync", [False, True])
+def test_every_write_is_persisted_before_its_reply(node, needs_fsync):
+    node.needs_fsync = needs_fsync
+    node.run()
+    assert node.quick_turns == QUICK_TURNS
+    assert node.replies == b"".join(b":%d\r\n" % (number + 1) for number in range(node.persisted))
+
+
+def test_quick_turns_are_counted(node):
+    node.run()
+    server, statistics, count = node.server, node.server.statistics, node.persisted
+    assert server.dispatcher.commands_processed == server.keyspace.changes == count
+    assert statistics.reads == statistics.writes == count <= statistics.turns
+    assert (statistics.input_bytes, statistics.output_bytes) == (count * len(INCR), len(node.replies))
+    assert 0 < statistics.longest_turn_ns < statistics.turns_ns
+
+
+def test_the_write_after_a_failed_append_is_refused(node):
+    node.disk_fails = True
+    node.run()
+    assert node.quick_turns == 1
+    assert node.replies.split(b"\r\n")[node.persisted].startswith(b"-MISCONF")
