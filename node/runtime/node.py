@@ -212,6 +212,10 @@ class NodeRuntime:
             cluster.has_stepped = False
             self.cluster_driver.reschedule(cluster.machine.next_deadline())
 
+    def append_to_aof(self) -> bool:
+        """Perform the only effect of a quick turn. Returns False if the turn needs `perform_effects`."""
+        return self.append_only.appender.append_pending()
+
     def _perform(self, effect: ServerEffect) -> None:
         match effect:
             case Send():

@@ -85,12 +85,12 @@ class CommandRunner:
 
     def _call_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Call a read command and restore the last access of its keys."""
-        db = session.db
-        before = [(key, db.access_table(key).get(key)) for key in keys_of(session.transaction, entry, argv)]
+        store = session.db.store
+        before = [(key, store.last_access(key)) for key in keys_of(session.transaction, entry, argv)]
         reply = self.call(session, entry, argv)
         for key, last_access in before:
             if last_access is not None:
-                db.restore_access(key, last_access)
+                store.set_last_access(key, *last_access)
         return reply
 
     def _retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:

@@ -1,6 +1,6 @@
 # Parses commands in the one spelling that `encode_command` produces, without copying them.
 #
-# Each function takes the unread bytes as [at, end) and returns where the next item starts. It returns NULL for
+# Each function takes the unread bytes as [at, end) and returns the start of the rest. It returns NULL for
 # incomplete input and for any other spelling, valid or not. `IncrementalParser` deals with those.
 
 from shoal.node.resp.native.buffer cimport Slice

@@ -3,7 +3,9 @@
 from libc.stdint cimport int64_t
 from libc.string cimport memcpy
 
-from shoal.node.resp.native.buffer cimport MAX_INTEGER_BYTES, Buffer, Slice, append, format_integer, literal, reserve
+from shoal.node.resp.native.buffer cimport (
+    MAX_INTEGER_BYTES, Buffer, Slice, append, format_integer, literal, reserve,
+)
 
 
 cdef int write_double(Buffer* out, double number, int resp) except -1

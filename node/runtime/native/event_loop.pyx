@@ -68,7 +68,8 @@ cdef class EventLoop:
 
     def serve(self, double seconds, bint lingers):
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
-        cdef int64_t began_ns, now_ns = _read_ns(CLOCK_MONOTONIC), until_ns = now_ns + <int64_t>(seconds * 1e9)
+        cdef int64_t began_ns, now_ns = _read_ns(CLOCK_MONOTONIC)
+        cdef int64_t until_ns = now_ns + <int64_t>(seconds * 1e9)
         cdef int count
         self._needs_full_turn, self._wants_turn = True, self._server.wants_turn
         while now_ns < until_ns:
@@ -96,7 +97,8 @@ cdef class EventLoop:
 
     cdef int _turn(self, int count) except -1:
         cdef int64_t now_ms = _read_ns(CLOCK_REALTIME) // 1_000_000
-        cdef bint is_full = self._needs_full_turn or now_ms != self._turn_ms or self._input.input_bytes > READ_SIZE
+        cdef bint has_read_much = self._input.input_bytes > READ_SIZE
+        cdef bint is_full = self._needs_full_turn or now_ms != self._turn_ms or has_read_much
         cdef int index
         if is_full:
             self._hand_over()
@@ -120,7 +122,7 @@ cdef class EventLoop:
 
     cdef int _finish_quick_turn(self) except -1:
         must_append = self._input.dispatcher.propagate() and self._server.aof.pending
-        if must_append and not self._reactor.node.append_only.appender.append_pending():
+        if must_append and not self._reactor.node.append_to_aof():
             self._needs_full_turn = True
         else:
             self._send_replies()

@@ -69,6 +69,8 @@ class EffectPerformer(Protocol):
 
     def perform_effects(self) -> None: ...
 
+    def append_to_aof(self) -> bool: ...
+
 
 class Reactor:
     """Owns the client sockets and drives the turns."""

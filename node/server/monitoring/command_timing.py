@@ -22,7 +22,8 @@ from shoal.node.server.session import Session
 CALLS_TIMED_TOGETHER = 16
 """A batch of this size ends before the next client, so that many quick calls do not look like a slow one."""
 
-NEVER_SLOW_US = 1 << 62
+NEVER_SLOW_US = 1 << 52
+"""More than a century. In nanoseconds, it still fits the 64 bits of the compiled dispatcher."""
 MIN_SHARED_TIMING_NS = 1_000_000
 """With a slow-command threshold below this, even FAST commands are timed individually."""
 
@@ -54,9 +55,8 @@ class CommandTimer:
         """Set the threshold for slow commands, and decide which commands are timed in batches."""
         config = self._context.config
         slow_us, spike_ms = config.slowlog_log_slower_than, config.latency_monitor_threshold
-        self.slow_after_ns = 1000 * min(
-            slow_us if slow_us >= 0 else NEVER_SLOW_US, spike_ms * 1000 if spike_ms else NEVER_SLOW_US
-        )
+        thresholds_us = (slow_us if slow_us >= 0 else NEVER_SLOW_US, spike_ms * 1000 or NEVER_SLOW_US)
+        self.slow_after_ns = 1000 * min(*thresholds_us, NEVER_SLOW_US)
         shared = self.slow_after_ns >= MIN_SHARED_TIMING_NS
         for entry in entries:
             entry.shares_clock = shared and entry.is_quick

@@ -1,6 +1,6 @@
 # Reads and writes attributes that a class lists in `__slots__`, without looking up their names.
 #
-# A request uses about twenty attributes of its session and connection. The lookups would cost more than a GET.
+# A request uses twenty attributes of its session and connection. The lookups would cost more than a GET.
 
 from cpython.object cimport Py_TYPE, PyObject, PyObject_TypeCheck, PyTypeObject
 from cpython.ref cimport Py_INCREF, Py_XDECREF

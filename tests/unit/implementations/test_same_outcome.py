@@ -42,8 +42,10 @@ def pure_outcomes():
 @settings(phases=[Phase.explicit, Phase.generate])
 @given(seed=st.integers(0, 1 << 32))
 @example(seed=46)
+@example(seed=50)
 @example(seed=253)
 @example(seed=456)
+@example(seed=6861)
 @example(seed=305485)
 def test_replies_data_propagation_and_statistics_are_the_same(pure_outcomes, seed):
     for compiled, pure in zip(scenario.outcomes(seed), pure_outcomes(seed), strict=True):

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from shoal.node.server.monitoring.latency import percentile_us
 from tests.unit.server.client import World
 
@@ -141,3 +143,10 @@ def test_slow_active_expiry_is_recorded_as_a_latency_spike() -> None:
     world.timer.step_us = 30_000
     world.pass_time(100)
     assert ["expire-cycle", 30, 30] in [[name, *took] for name, _, *took in client("LATENCY", "LATEST")]
+
+
+@pytest.mark.parametrize("threshold", [-1, 2**63 - 1])
+def test_commands_run_with_the_highest_thresholds(threshold: int) -> None:
+    client = World(slowlog_log_slower_than=threshold, latency_monitor_threshold=2**63 - 1).client()
+    assert client("SET", "k", "v") == "OK"
+    assert client("SLOWLOG", "LEN") == 0

@@ -199,3 +199,12 @@ def len_of_backlog(primary: Primary) -> int:
     backlog = primary.history.backlog
     assert backlog is not None
     return len(backlog)
+
+
+def test_a_replica_gets_a_write_before_the_client_gets_its_reply() -> None:
+    primary = Primary()
+    while primary.turn():
+        pass
+    primary.server.outgoing.clear()
+    primary.write(1)
+    assert primary.server.outgoing == [primary.replica, primary.client]
