@@ -7,7 +7,7 @@ There are two steps, whether the command comes from a client, a script, the prim
 2. `finish` follows the outermost command. It propagates the recorded changes as one unit, queues the reply
    and serves the clients that are blocked on the changed keys.
 
-The fast path in `dispatch.py` has the only inlined copy. `tests/unit/server/test_runner.py` compares the two.
+The fast path in `dispatch.py` has an inlined copy. `tests/unit/server/test_runner.py` compares the two.
 """
 
 from __future__ import annotations
