@@ -180,10 +180,16 @@ class Database(StoredKeys):
         self.store.replace(key, value)
 
     def set_strings(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
-        """`set` and `changed` for several keys."""
+        """`set` and `changed` for several keys, with a fast path for when nothing observes them."""
+        keyspace = self.keyspace
+        is_observed = keyspace.snapshots or keyspace.has_listeners or keyspace.on_new_key or self.watchers
         for key, value in zip(keys, values, strict=True):
-            self.set(key, value)
-            self.changed(key, "set")
+            if is_observed:
+                self.set(key, value)
+                self.changed(key, "set")
+            else:
+                self.store.put(key, value, None)
+                keyspace.changes += 1
 
     def add(self, key: bytes, value: Value) -> bool:
         """`set` a new key. Returns False and does nothing if the key exists."""

@@ -63,13 +63,21 @@ class KeyCursor:
 
     def advance(self, budget: int) -> Record | None:
         """Fill `strings` up to about `budget` bytes. Returns the first key that does not belong there."""
-        if not self._rest and self._ahead:
-            self._slot, changed = self._ahead.popitem()
-            self._rest = self._store.tables[self._slot].copy()
-            for key in changed or ():
-                self._rest.pop(key, None)
-                self.skipped += 1
-        return self._deliver(self._slot, self._rest, min(budget, MAX_BATCH_BYTES) - self.strings.size)
+        budget, max_skipped, record = min(budget, MAX_BATCH_BYTES), self.skipped + MAX_BATCH_KEYS, None
+        while record is None and self.strings.size < budget and self.skipped < max_skipped:
+            if not self._rest:
+                if not self._ahead:
+                    break
+                self._enter_next_slot()
+            record = self._deliver(self._slot, self._rest, budget - self.strings.size)
+        return record
+
+    def _enter_next_slot(self) -> None:
+        self._slot, changed = self._ahead.popitem()
+        self._rest = self._store.tables[self._slot].copy()
+        for key in changed or ():
+            self._rest.pop(key, None)
+            self.skipped += 1
 
     def take_strings(self) -> StringBatch:
         strings, self.strings = self.strings, StringBatch()
@@ -96,10 +104,8 @@ class KeyCursor:
 
     def _deliver(self, slot: int, keys: dict[bytes, Value], budget: int) -> Record | None:
         """Move keys to `strings` until the budget is spent, or until one needs a record."""
-        expiries, saves_access = (
-            self._store.expiries.group_table(slot),
-            self._store.keyspace.saves_access_info,
-        )
+        expiries = self._store.expiries.group_table(slot)
+        saves_access = self._store.keyspace.saves_access_info
         pairs, size, record = self.strings.pairs, 0, None
         while keys and size < budget:
             key, value = keys.popitem()

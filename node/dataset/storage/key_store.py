@@ -9,9 +9,8 @@ The hot methods compute the slot of an untagged key inline: calling `key_slot` w
 from __future__ import annotations
 
 from binascii import crc_hqx
-from bisect import bisect
 from collections.abc import Iterable, Set
-from itertools import accumulate, chain, islice
+from itertools import chain, islice
 from math import inf
 from random import Random
 
@@ -135,10 +134,8 @@ class KeyStore:
         return key_bytes(key, value, expires=self.expiry(key) is not None, samples=samples)
 
     def _count_access(self, group: int, key: bytes, settings: LfuSettings) -> None:
-        frequencies, idle_ms = (
-            self._frequencies[group],
-            self.keyspace.steady_ms - self._access_times[group][key],
-        )
+        frequencies = self._frequencies[group]
+        idle_ms = self.keyspace.steady_ms - self._access_times[group][key]
         frequencies[key] = settings.increased(settings.decayed(frequencies.get(key, NEW), idle_ms))
 
     def _open_slot(self, slot: int) -> Table[Value]:
@@ -180,9 +177,8 @@ class KeyStore:
         """Return a uniformly random key, or None if there is none."""
         if not self._size:
             return None
-        tables = self._tables_of(
-            bisect(list(accumulate(map(len, self._access_times))), rng.randrange(self._size))
-        )
+        [group] = rng.choices(range(GROUP_COUNT), list(map(len, self._access_times)))
+        tables = self._tables_of(group)
         return rng.choices(tables, list(map(len, tables)))[0].random_key(rng)
 
     def sample(self, rng: Random, count: int, /) -> list[bytes]:
@@ -253,11 +249,15 @@ class KeyStore:
     def load(self, strings: StringBatch, *, keep_expired: bool) -> list[bytes]:
         """Add new keys, and return those left out as expired. Raises KeyError for a key that exists."""
         for key, value in strings.pairs:
-            if key in self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]:
+            slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
+            table = self.tables[slot]
+            if key in table:
                 raise KeyError(key)
             if self.cursors:
                 self.preserve(key)
-            self.put(key, value, None)
+            (self._open_slot(slot) if table is _NO_KEYS else table).put(key, value)
+            self._access_times[slot >> GROUP_SHIFT][key] = self.keyspace.steady_ms
+            self._size += 1
         return []
 
     def check(self) -> None:

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Thread
 from typing import BinaryIO
 
 from shoal.node.runtime.disk.file_writer import Writer, WriterProcess
 from shoal.node.runtime.disk.file_writer_program import NOT_SUPPORTED, sync_file
+
+LARGE_FILE_BYTES = 1024 * 1024
 
 
 class Disk:
@@ -134,11 +137,13 @@ class Disk:
 
     def rename(self, old: Path, new: Path) -> None:
         """Rename a file, atomically replacing `new`."""
-        old.rename(new)
+        with _freed_in_background(new):
+            old.rename(new)
 
     def remove(self, path: Path) -> None:
         """Delete a file if it exists."""
-        path.unlink(missing_ok=True)
+        with _freed_in_background(path):
+            path.unlink(missing_ok=True)
 
     def sync_directory(self, path: Path) -> None:
         """Wait until the names in a directory are durable.
@@ -154,3 +159,23 @@ class Disk:
                 raise
         finally:
             os.close(fd)
+
+
+@contextmanager
+def _freed_in_background(path: Path) -> Iterator[None]:
+    """Keep a large file open while it loses its name, and then close it in a thread.
+
+    The call that drops the last reference to a file also frees its pages, which takes 0.2 ms per megabyte.
+    """
+    fd = None
+    with suppress(OSError):
+        if path.stat().st_size >= LARGE_FILE_BYTES:
+            fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        yield
+    finally:
+        if fd is not None:
+            try:
+                Thread(target=os.close, args=(fd,), daemon=True).start()
+            except RuntimeError:  # the process may not start another thread
+                os.close(fd)

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
+from time import perf_counter_ns
 from typing import TypeVar
 
 import trio
 
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.config.config import Config
 
 SLICE_BYTES = 64 * 1024
 """For loading and blocking saves, where latency does not matter."""
 
-BACKGROUND_SLICE_BYTES = 8 * 1024
-"""For background saves: half a millisecond of work with small keys."""
+STEP_BYTES = 8 * 1024
+BACKGROUND_SLICE_NS = 200_000
+"""A background save takes steps for this long, because the cost of a byte varies widely between values."""
 
 ONE_KEY = 1
 DELAY_POLL_SECONDS = 0.1
@@ -24,9 +27,15 @@ Slices = Generator[int, None, Result]
 """A load in progress. Each step loads a slice and yields its number of keys or commands."""
 
 
-def slice_bytes(config: Config) -> int:
-    """The size of a background slice. With `rdb-key-save-delay`, it is a single key."""
-    return ONE_KEY if config.rdb_key_save_delay > 0 else BACKGROUND_SLICE_BYTES
+def background_slice(encoder: SnapshotEncoder, config: Config) -> bytes:
+    """Encode the next slice of a background save. With `rdb-key-save-delay`, it is a single key."""
+    if config.rdb_key_save_delay > 0:
+        return encoder.step(ONE_KEY)
+    ends_ns = perf_counter_ns() + BACKGROUND_SLICE_NS
+    data = encoder.step(STEP_BYTES)
+    while len(data) < SLICE_BYTES and not encoder.done and perf_counter_ns() < ends_ns:
+        data += encoder.step(STEP_BYTES)
+    return data
 
 
 def bytes_to_load(config: Config) -> int:

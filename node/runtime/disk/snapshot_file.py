@@ -8,7 +8,7 @@ from pathlib import Path
 
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.slices import between_slices, slice_bytes
+from shoal.node.runtime.disk.slices import background_slice, between_slices
 from shoal.node.server.config.config import Config
 
 SYNC_EVERY_BYTES = 4 * 1024 * 1024
@@ -45,7 +45,7 @@ class SnapshotFile:
             writer, self._has_started = self.writer, True
             try:
                 while not self.encoder.done:
-                    writer.write(self.encoder.step(slice_bytes(config)))
+                    writer.write(background_slice(self.encoder, config))
                     await writer.accepted()
                     await between_slices(config, writer.has_failed)
                 await writer.durable()
