@@ -32,7 +32,7 @@ _NO_NUMBERS: dict[bytes, int] = {}
 
 
 class KeyStore:
-    """Stores keys and tells no one about changes. Only `peek` and `touch` look at the expiry.
+    """Stores keys without reporting changes. Only `peek` and `touch` look at the expiry.
 
     The methods and `keyspace`, which supplies the clocks and the LFU settings, are the interface of both
     implementations. While a cursor is open, call `preserve` before each change to a single key.

@@ -20,7 +20,7 @@ from shoal.node.server.replication.replication_stream import ReplicationStream
 
 MIN_BYTES_PER_TURN, MAX_BYTES_PER_TURN = 3 * 1024, 32 * 1024
 IDLE_BYTES_PER_TURN = 16 * 1024
-"""See `turn_budget`. Encoding 16 KiB of small keys takes half a millisecond."""
+"""See `turn_budget`. Encoding 16 KiB of small keys takes half a millisecond in pure Python."""
 
 QUIET_MS = 5
 """After this time without input, the server counts as idle."""

@@ -15,7 +15,7 @@ from shoal.node.server.config.directive_types import (
     YesNo,
 )
 
-_FREED_AT_ONCE = "none: values are freed by reference count; a flush drops whole tables at once"
+_FREED_AT_ONCE = "none: values are freed by reference count; only a flush with ASYNC is freed in slices"
 _NO_DEFRAGMENTATION = "none: Python's allocator cannot be told to move what it holds"
 _ONE_STRUCTURE = "none: a value is one Python structure whatever its size"
 

@@ -24,7 +24,7 @@ class ReplicationDirectives:
         False, caveat="none: a replica whose disk fails says so, and goes on as its primary does"
     )
     replica_lazy_flush = YesNo(
-        False, alias="slave-lazy-flush", caveat="none: a flush drops whole tables at once"
+        False, alias="slave-lazy-flush", caveat="none: the old dataset is always freed in slices"
     )
     min_replicas_to_write = Integer(0, alias="min-slaves-to-write")
     min_replicas_max_lag = Integer(10, alias="min-slaves-max-lag")

@@ -193,3 +193,22 @@ def test_bad_arguments_raise_and_change_nothing(method, args):
     database.store.check()
     assert dict(database.items()) == {b"k": b"old"}
     assert database.delete(b"k")
+
+
+@compiled_only
+@pytest.mark.parametrize("size", [0, 1, 1024, 4096], ids=["first key", "resize", "split", "second page"])
+def test_a_failed_allocation_leaves_the_store_intact(size):
+    testcapi, store = pytest.importorskip("_testcapi"), database_with([]).store
+    for key in TAGGED[:size]:
+        store.put(key, b"v", 1)
+    for allowed in range(100):
+        try:
+            testcapi.set_nomemory(allowed, allowed + 1)
+            store.put(b"{tag}new", b"v", 1)
+            break
+        except MemoryError:
+            assert len(store) == store.expiry_count == size
+        finally:
+            testcapi.remove_mem_hooks()
+            store.check()
+    assert allowed > 1 and len(store) == size + 1
