@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from shoal.node.dataset import database
 from shoal.node.dataset.structures import extendible_hashing, table
 from tests.differential.executor import RealServer, real_redis
 from tests.differential.generations import Generations
@@ -73,8 +72,7 @@ def twin(redis8: RealServer) -> Twin:
 def any_tables(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run a test with the normal table limits, and again with tables that split at their third element."""
     if request.param == "wide":
-        for module in (table, database):
-            monkeypatch.setattr(module, "MAX_DICT_SIZE", 2)
+        monkeypatch.setattr(table, "MAX_DICT_SIZE", 2)
         for module in (table, extendible_hashing):
             monkeypatch.setattr(module, "MAX_BUCKET_SIZE", 2)
             monkeypatch.setattr(module, "JOIN_THRESHOLD", 1)

@@ -1,4 +1,4 @@
-"""XADD, if the entry fits into the last node and nothing has to be trimmed."""
+"""XADD, if the stream exists and nothing has to be trimmed."""
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint64_t
 from libc.string cimport memchr
@@ -6,8 +6,8 @@ from libc.string cimport memchr
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
-from shoal.node.dataset.native.stream_append cimport MAX_ID_BYTES, EntryId, NodeFiller, format_id
-from shoal.node.resp.native.buffer cimport Slice, equals, is_keyword, literal, parse_integer
+from shoal.node.dataset.native.stream_append cimport MAX_ID_BYTES, EntryId, NodeFiller, format_id, join_id
+from shoal.node.resp.native.buffer cimport Slice, equals, is_keyword, literal, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer
 
 from shoal.node.dataset.types import streams
@@ -27,6 +27,8 @@ cdef Outcome xadd(NativeCall call) except FAILED:
     cdef NodeFiller filler = stream.filler
     if filler is None or filler.limits is not call.session.encoding_limits.stream_nodes:
         return DECLINED
+    if filler.last_id != stream.last_id:  # a plug-in may have assigned it
+        return DECLINED
     cdef bint has_cap = is_keyword(call.argv[2], b"maxlen")
     cdef int id_at = COUNT_AT + 1 if has_cap else 2, count = call.argc - id_at - 1
     if count < 2 or count % 2 or (has_cap and not _stays_within_cap(call, stream)):
@@ -35,20 +37,28 @@ cdef Outcome xadd(NativeCall call) except FAILED:
     cdef EntryId entry_id
     if not _choose_id(call.argv[id_at], filler.last, call.now_ms, &entry_id):
         return DECLINED
-    if filler.last_id != stream.last_id or not filler.has_room(pairs, count):
-        return DECLINED
 
     cdef char[MAX_ID_BYTES] space
     cdef Slice id_text = format_id(space, entry_id)
-    length, entries_added = stream.length + 1, stream.entries_added + 1
     write_bulk(&call.reply, id_text)
     if call.is_propagating:
-        _propagate(call, id_at, id_text, length)
+        _propagate(call, id_at, id_text, stream.length + 1)
     call.touch()
-    filler.write(entry_id, pairs, count)
-    stream.length, stream.entries_added, stream.last_id = length, entries_added, filler.last_id
+    _append(stream, filler, entry_id, pairs, count)
     call.changes += 1
     return DONE
+
+
+cdef int _append(stream, NodeFiller filler, EntryId entry_id, const Slice* pairs, int count) except -1:
+    """A faster `Stream.append`, which calls it only to start a new node."""
+    if filler.has_room(pairs, count):
+        length, entries_added = stream.length + 1, stream.entries_added + 1
+        filler.write(entry_id, pairs, count)
+        stream.length, stream.entries_added, stream.last_id = length, entries_added, filler.last_id
+    else:
+        texts = [to_bytes(pairs[index]) for index in range(count)]
+        stream.append(join_id(entry_id), tuple(texts), filler.limits)
+    return 0
 
 
 cdef bint _stays_within_cap(NativeCall call, stream) except -1:

@@ -23,17 +23,16 @@ from shoal.node.dataset.native.btree_nodes cimport (
     insert_child, insert_item, is_full, items_before, make_room, max_count, offset_of, packed_at,
     release_node, remove_contents, should_join
 )
+from shoal.node.dataset.native.hash_index cimport prefetch_memory
 from shoal.node.resp.native.buffer cimport parse_integer, slice_of
 
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.long_calls import let_threads_run
 
-cdef extern from *:
-    void prefetch_memory "__builtin_prefetch"(const void* address) noexcept
-
 cdef enum:
     BATCH_SIZE = 8192
     CACHE_LINE_BYTES = 64
+    MAX_CACHED_SIZE = 4096  # a larger tree is unlikely to be in the CPU's cache
 
 cdef Py_ssize_t BYTES_OVERHEAD = b"".__sizeof__()
 
@@ -87,20 +86,13 @@ cdef int _locate(Cursor* cursor) except -1:
     return 0
 
 
-cdef inline int _advance(Cursor* cursor, int step, Packed* packed) except -1:
-    if cursor.leaf is NULL or not 0 <= cursor.position < cursor.leaf.count:
-        _locate(cursor)
-    packed[0] = packed_at(cursor.leaf, cursor.position)
-    cursor.position += step
-    cursor.rank += step
-    return 0
-
-
 cdef int read(Cursor* cursor, int step, Item* item) except -1:
     """Read the item at the cursor, and then move the cursor by `step`."""
-    cdef Packed packed
-    _advance(cursor, step, &packed)
-    unpack(packed, item)
+    if cursor.leaf is NULL or not 0 <= cursor.position < cursor.leaf.count:
+        _locate(cursor)
+    unpack(packed_at(cursor.leaf, cursor.position), item)
+    cursor.position += step
+    cursor.rank += step
     return 0
 
 
@@ -110,11 +102,16 @@ cdef Py_ssize_t find(const Tree* tree, Slice text, Ranks ranks) except -2:
     cdef Packed packed
     cdef int64_t number
     cdef bint is_integer = parse_integer(text, &number)
-    cdef Py_ssize_t _
-    for _ in range(ranks.count):
-        _advance(&cursor, ranks.step, &packed)
-        if has_text(packed, text, &number if is_integer else NULL):
-            return cursor.rank - ranks.step
+    cdef Py_ssize_t skipped, in_leaf
+    while ranks.count > 0:
+        _locate(&cursor)
+        in_leaf = cursor.leaf.count - cursor.position if ranks.step > 0 else cursor.position + 1
+        for skipped in range(min(in_leaf, ranks.count)):
+            packed = packed_at(cursor.leaf, cursor.position + skipped * ranks.step)
+            if has_text(packed, text, &number if is_integer else NULL):
+                return cursor.rank + skipped * ranks.step
+        cursor.rank += in_leaf * ranks.step
+        ranks.count -= in_leaf
     return -1
 
 
@@ -132,7 +129,8 @@ cdef Cursor bisect(const Tree* tree, const double* key, const Slice* text, bint 
         position = _bisect_node(node, 1, key, text, after) - 1
         rank += items_before(node, position)
         node = children(node)[position].node
-        _prefetch(node)
+        if tree.size > MAX_CACHED_SIZE:
+            _prefetch(node)
     position = _bisect_node(node, 0, key, text, after)
     return Cursor(tree, rank + position, node, position)
 

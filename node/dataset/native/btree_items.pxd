@@ -104,14 +104,15 @@ cdef inline PyObject* shared_in(Packed packed) noexcept:
 
 cdef inline bint has_text(Packed packed, Slice text, const int64_t* number) noexcept:
     """`number` is the integer that the text spells, or NULL."""
+    if not packed.flags & (IS_INTEGER | IS_SHARED) and text.size:
+        # Similar texts usually differ at the end, which can be read without skipping the numbers.
+        if packed.size < text.size or packed.data[packed.size - 1] != <uint8_t>text.data[text.size - 1]:
+            return False
     cdef Slice rest = _rest(packed)
     if packed.flags & IS_INTEGER:
         return number is not NULL and number[0] == _unpack_integer(<uint8_t*>rest.data, rest.size)
     if packed.flags & IS_SHARED:
         rest = slice_of(<bytes>shared_in(packed))
-    # Similar texts usually differ at the end, which saves a call.
-    if rest.size and text.size and rest.data[rest.size - 1] != text.data[text.size - 1]:
-        return False
     return equals(rest, text)
 
 

@@ -7,7 +7,7 @@
 
 from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from cpython.ref cimport Py_XDECREF, Py_XINCREF
-from libc.stdint cimport uint8_t, uint16_t, uint32_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove
 
 from shoal.node.dataset.native.btree_items cimport FLAG_BITS, Packed, key_in, shared_in
@@ -185,12 +185,11 @@ cdef inline void insert_child(Node* branch, int position, Node* node) noexcept:
 
 cdef inline void insert_item(Node* leaf, int position, Packed packed) noexcept:
     """Call `make_room` first."""
-    cdef int index, start = offset_of(leaf, position), following_bytes = leaf.item_bytes - start
+    cdef int start = offset_of(leaf, position), following_bytes = leaf.item_bytes - start
     cdef uint16_t* old_slots = _slots(leaf)
     leaf.item_bytes += packed.size
     cdef uint16_t* slots = _slots(leaf)
-    for index in range(leaf.count, position, -1):
-        slots[index] = old_slots[index - 1] + (packed.size << FLAG_BITS)
+    _move_slots(slots + position + 1, old_slots + position, leaf.count - position, packed.size)
     slots[position] = (start + packed.size) << FLAG_BITS | packed.flags
     memmove(slots, old_slots, position * sizeof(uint16_t))
     memmove(_items(leaf) + start + packed.size, _items(leaf) + start, following_bytes)
@@ -213,11 +212,23 @@ cdef inline void remove_contents(Node** link, int first, int stop) noexcept:
 
 
 cdef inline void _close_gap(Node* leaf, int first, int stop) noexcept:
-    cdef int index, start = offset_of(leaf, first), end = offset_of(leaf, stop)
+    cdef int start = offset_of(leaf, first), end = offset_of(leaf, stop)
     cdef uint16_t* old_slots = _slots(leaf)
     memmove(_items(leaf) + start, _items(leaf) + end, leaf.item_bytes - end)
     leaf.item_bytes -= end - start
     cdef uint16_t* slots = _slots(leaf)
     memmove(slots, old_slots, first * sizeof(uint16_t))
-    for index in range(leaf.count - stop):
-        slots[first + index] = old_slots[stop + index] - ((end - start) << FLAG_BITS)
+    _move_slots(slots + first, old_slots + stop, leaf.count - stop, start - end)
+
+
+cdef inline void _move_slots(uint16_t* target, const uint16_t* source, size_t count, int distance) noexcept:
+    """Move slots and add `distance` to their offsets. No slot overflows, so four share one addition."""
+    cdef uint64_t four, change = <uint64_t>distance << FLAG_BITS
+    cdef size_t index
+    memmove(target, source, count * sizeof(uint16_t))
+    for index in range(count // 4):
+        memcpy(&four, target + 4 * index, sizeof(four))
+        four += change * 0x0001000100010001ULL
+        memcpy(target + 4 * index, &four, sizeof(four))
+    for index in range(count - count % 4, count):
+        target[index] += change

@@ -32,11 +32,27 @@ cdef class SortedSet:
 
     @staticmethod
     def of(scores):
-        return _build(scores.items(), False)
+        cdef SortedSet result = SortedSet.__new__(SortedSet)
+        cdef Item item
+        for member, score in scores.items():  # the members are distinct, so none has to be looked up
+            text = as_bytes(member)
+            item.key, item.value = score or 0.0, 0
+            _require_number(item.key)
+            set_text(&item, slice_of(text), text, MAX_COPIED_MEMBER_BYTES)
+            _insert_sorted(&result.ordered, &item)
+        _build_index(result)
+        return result
 
     @staticmethod
     def restored(members, scores):
-        return _build(zip(members, scores), True)
+        cdef SortedSet result = SortedSet.__new__(SortedSet)
+        cdef Lookup found
+        for member, score in zip(members, scores):
+            text = as_bytes(member)
+            result.look_up(slice_of(text), &found)
+            result.store(&found, score)
+            btree.pace(result.ordered.size)
+        return result
 
     def copied(self):
         cdef SortedSet result = SortedSet.__new__(SortedSet)
@@ -51,6 +67,9 @@ cdef class SortedSet:
 
     def __reversed__(self):
         return btree.iterate(&self.ordered, outermost(&self.ordered, self.ordered.size, True), KEY_AND_TEXT)
+
+    def items(self):
+        return _iterate(self, TEXT_AND_KEY)
 
     @property
     def scores(self):
@@ -87,8 +106,7 @@ cdef class SortedSet:
 
     cdef int store(self, const Lookup* found, double score) except -1:
         """Add the member or change its score."""
-        if isnan(score):
-            raise ValueError("a score must be a number")
+        _require_number(score)
         cdef Item item
         cdef Py_ssize_t old_rank = 0, rank = _position(&self.ordered, score, found.member)
         if found.exists:
@@ -289,16 +307,16 @@ cdef bytes _member_at(SortedSet value, Py_ssize_t rank):
     return text_of(&item)
 
 
-cdef SortedSet _build(pairs, bint keeps_negative_zero):
-    cdef SortedSet result = SortedSet.__new__(SortedSet)
-    cdef Lookup found
-    cdef double score
-    for member, score in pairs:
-        text = as_bytes(member)
-        result.look_up(slice_of(text), &found)
-        result.store(&found, score if score or keeps_negative_zero else 0.0)
-        btree.pace(result.ordered.size)
-    return result
+cdef inline int _require_number(double score) except -1:
+    if isnan(score):
+        raise ValueError("a score must be a number")
+    return 0
+
+
+cdef int _insert_sorted(Tree* tree, const Item* item) except -1:
+    """One step of building a tree that no other code can reach yet."""
+    btree.insert(tree, _position(tree, item.key, item.text), item)
+    return btree.pace(tree.size)
 
 
 cdef int _build_index(SortedSet value) except -1:
@@ -311,8 +329,7 @@ cdef int _build_index(SortedSet value) except -1:
     while cursor.rank < indexed.ordered.size:
         btree.read(&cursor, 1, &item)
         item.key, item.value = _hash(item.text), item.key
-        btree.insert(&indexed.index, _position(&indexed.index, item.key, item.text), &item)
-        btree.pace(cursor.rank)
+        _insert_sorted(&indexed.index, &item)
     value.index, indexed.index = indexed.index, value.index
     return 0
 

@@ -29,3 +29,8 @@ cdef class NodeFiller:
 
 
 cdef Slice format_id(char* space, EntryId entry_id) noexcept
+
+
+cdef inline object join_id(EntryId entry_id):
+    """The single integer that Python code uses."""
+    return <object>entry_id.milliseconds << 64 | <object>entry_id.sequence

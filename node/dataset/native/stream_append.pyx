@@ -75,7 +75,7 @@ cdef class NodeFiller:
         if self.last_id is not None and _is_successor(entry_id, self.last):
             last_id = self.last_id + 1
         else:
-            last_id = <object>entry_id.milliseconds << 64 | <object>entry_id.sequence
+            last_id = join_id(entry_id)
         more_elements = self.node.more_elements + (elements - len(self.fields)) if has_own_fields else None
         try:
             append_integer(&entry, 0 if has_own_fields else SAME_FIELDS)

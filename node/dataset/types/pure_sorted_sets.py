@@ -85,6 +85,10 @@ class SortedSet:
     def __reversed__(self) -> Iterator[tuple[float, bytes]]:
         return reversed(self.order)
 
+    def items(self) -> Iterator[tuple[bytes, float]]:
+        """(member, score) in order."""
+        return ((member, score) for score, member in self.order)
+
     def add(self, member: bytes, score: float) -> bool | None:
         """Set a member's score. Returns True if added, False if updated and None if unchanged.
 

@@ -35,10 +35,18 @@ class Source:
         score = self.members.scores.get(member)
         return None if score is None else score * self.weight
 
+    def scorer(self) -> Callable[[bytes], float | None]:
+        """Return `score`, or a faster equivalent."""
+        if self.weight == 1 and isinstance(self.members, SortedSet):
+            return self.members.scores.get
+        return self.score
+
     def items(self) -> Iterator[tuple[bytes, float]]:
         """Yield (member, weighted score), with NaN as 0. A sorted set is visited in order."""
         if isinstance(self.members, SetValue):
             return ((member, self.weight) for member in self.members)
+        if self.weight == 1:
+            return self.members.items()
         return ((member, _number(score * self.weight)) for score, member in self.members)
 
 
@@ -47,7 +55,8 @@ def _number(score: float) -> float:
 
 
 def add(total: float, score: float) -> float:
-    return _number(total + score)
+    total += score
+    return 0.0 if math.isnan(total) else total
 
 
 def lesser(total: float, score: float) -> float:
@@ -71,9 +80,10 @@ def union(sources: Sequence[Source], aggregate: Aggregate) -> dict[bytes, float]
 def intersection(sources: Sequence[Source], aggregate: Aggregate) -> Iterator[tuple[bytes, float]]:
     """Yield the intersection by iterating over the smallest source and probing the others."""
     smallest, *others = sorted(sources, key=len)
+    scorers = [other.scorer() for other in others]
     for member, total in smallest.items():
-        for other in others:
-            score = other.score(member)
+        for score_of in scorers:
+            score = score_of(member)
             if score is None:
                 break
             total = aggregate(total, score)
