@@ -28,11 +28,14 @@ from shoal.node.server.flag_input import FlagInput
 
 UNIX_SOCKET_PORT = ":0"
 """The port in the address of a Unix socket client."""
+UNKNOWN_ADDRESS = "?:0"
+"""The address of a client that reset its connection before it was accepted. Its input can still be read."""
 
 
 def is_local_address(address: str) -> bool:
     """Whether `address` is a loopback address or a Unix socket."""
-    return address.startswith(("127.", "[::1]")) or address.endswith(UNIX_SOCKET_PORT)
+    is_unix_socket = address.endswith(UNIX_SOCKET_PORT) and address != UNKNOWN_ADDRESS
+    return is_unix_socket or address.startswith(("127.", "[::1]"))
 
 
 class Session(Call, ABC):

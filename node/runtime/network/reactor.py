@@ -37,7 +37,7 @@ from shoal.node.runtime.process.task_timer import TaskTimer
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.session import UNKNOWN_ADDRESS, Session
 
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop
@@ -404,7 +404,7 @@ def _address_of(sock: socket.socket, *, peer: bool) -> str:
     try:
         name = sock.getpeername() if peer else sock.getsockname()
     except OSError:
-        return "?:0"
+        return UNKNOWN_ADDRESS
     if sock.family == socket.AF_UNIX:
         path = os.fsencode(name or sock.getsockname()).decode("utf-8", "replace")  # for display only
         return f"{path}:0"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import socket
+import struct
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
@@ -332,3 +333,16 @@ async def test_little_is_read_from_a_paused_client_before_it_authenticates(
             await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
     assert all(len(connection.session.read_ahead) <= 2 * READ_SIZE for connection in reactor.muted)
+
+
+async def test_a_client_that_hides_its_address_with_a_reset_is_not_local(reactor: Reactor) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        with socket.create_connection(listening.getsockname()) as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            client.sendall(b"FLUSHALL\r\n")
+        accepted, _ = listening.accept()
+    with suppress(OSError):
+        while accepted.getpeername():  # until the reset has arrived
+            await trio.lowlevel.checkpoint()
+    assert accepted.recv(100, socket.MSG_PEEK) == b"FLUSHALL\r\n"
+    assert reactor.accept(accepted) is None
