@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import SimpleQueue
 
-from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, UNIT_FILES
+from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, TLS_UNIT_FILES, UNIT_FILES
 from tests.suite7.known import Expectation, expectations, surprises
 from tests.suite7.suite import SUITE, Run, Suite, shoal_server
 
@@ -42,10 +42,10 @@ def main() -> int:
     if started.returncode:
         print(f"{options.server} does not start:\n{started.stderr}")
         return 2
+    unit_files = TLS_UNIT_FILES if options.tls else UNIT_FILES
     names = options.files or list(PERSISTENCE_FILES if options.persistence else ())
     names = names or [
-        *([] if options.cluster else UNIT_FILES),
-        *(["unit/tls"] if options.tls and not options.cluster else []),
+        *([] if options.cluster else unit_files),
         *([] if options.unit else CLUSTER_FILES),
     ]
     runs = run_all(names, options.server, options.clients, options.logs, tls=options.tls)

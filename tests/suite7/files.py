@@ -60,6 +60,9 @@ UNIT_FILES = (
 )
 """Run by `runtest`. Each starts one or more servers."""
 
+TLS_UNIT_FILES = (*(name for name in UNIT_FILES if name != "unit/cluster"), "unit/tls")
+"""The suite itself skips unit/cluster in TLS mode, and unit/tls otherwise."""
+
 PERSISTENCE_FILES = (
     "integration/aof",
     "integration/aof-multi-part",

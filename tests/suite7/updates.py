@@ -22,6 +22,7 @@ proc assert_encoding {expected key} {
 
 NEWER_IMMUTABLE_DIRECTIVES = (
     "cluster-databases hash-seed mptcp rdma-completion-vector rdma-rx-size repl-mptcp unixsocketgroup"
+    " metrics-bind metrics-port"
 )
 _DENIALS = {
     "*NOPERM*keys*": "*NOPERM*key*",
