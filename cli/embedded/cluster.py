@@ -221,8 +221,7 @@ class Cluster(NodeGroup):
             processes.append(self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults))
         return processes
 
-    def _launch(self) -> None:
-        NodeProcess.launch_all(self._processes)
+    def _bring_up(self) -> None:
         from shoal.cli.embedded.administration import form  # trio loads while the nodes start
 
         for process in self._processes:

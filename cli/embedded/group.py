@@ -7,6 +7,7 @@ import os
 import shutil
 import tempfile
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -67,6 +68,10 @@ class NodeGroup(ABC):
 
     def start(self) -> Self:
         """Start, and return when clients can connect. Raises `Error` with the end of the log on failure."""
+        self._start(lambda: None)
+        return self
+
+    def _start(self, meanwhile: Callable[[], None]) -> None:
         if self._nodes:
             raise Error(f"{self} is already running")
         with public_errors(), ExitStack() as cleanup:
@@ -76,11 +81,12 @@ class NodeGroup(ABC):
             cleanup.callback(self._nodes.clear)
             for process in self._nodes:
                 cleanup.callback(process.kill)
-            self._launch()
+            NodeProcess.launch_all(self._processes)
+            meanwhile()
+            self._bring_up()
             self._cleanup = cleanup.pop_all()
         self._owner_pid, self._needs_rebuild = os.getpid(), False
         atexit.register(self.stop)
-        return self
 
     def stop(self) -> None:
         """Stop all nodes and delete the temporary files. Does nothing if already stopped, or after a fork."""
@@ -135,7 +141,8 @@ class NodeGroup(ABC):
             process.ahead_ms = 0
             process.unreachable.clear()
             shutil.rmtree(process.home, ignore_errors=True)
-        self._launch()
+        NodeProcess.launch_all(self._processes)
+        self._bring_up()
         self._flush()
         self._needs_rebuild = False
 
@@ -178,8 +185,8 @@ class NodeGroup(ABC):
         """Choose the address and the directives of each node."""
 
     @abstractmethod
-    def _launch(self) -> None:
-        """Start all processes and wait until they serve."""
+    def _bring_up(self) -> None:
+        """Return when the newly launched processes serve."""
 
     @abstractmethod
     def _flush(self) -> None:
@@ -187,6 +194,14 @@ class NodeGroup(ABC):
 
     def _save(self) -> None:  # noqa: B027
         """Save the data that must outlast the nodes."""
+
+
+# The pytest plugin needs these. They are functions so that they stay out of the public API.
+
+
+def start_while(group: NodeGroup, meanwhile: Callable[[], None]) -> None:
+    """Start the group, and do other work while its processes load."""
+    group._start(meanwhile)
 
 
 def is_disturbed(group: NodeGroup) -> bool:

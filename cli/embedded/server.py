@@ -101,8 +101,8 @@ class Server(NodeGroup):
         self._directory.mkdir(parents=True, exist_ok=True)
         return [self._new_process(root / "node", address, {"dir": self._directory})]
 
-    def _launch(self) -> None:
-        self._process.restart()
+    def _bring_up(self) -> None:
+        self._process.wait_ready()
 
     def _flush(self) -> None:
         self._process.call("FLUSHALL")

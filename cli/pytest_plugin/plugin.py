@@ -137,8 +137,8 @@ def shoal_redis_async(
 
 
 @pytest.fixture
-def shoal_redis_cluster(pytestconfig: pytest.Config, shoal_cluster: Cluster) -> Iterator[redis.RedisCluster]:
+def shoal_redis_cluster(pytestconfig: pytest.Config, shoal_cluster: Cluster) -> redis.RedisCluster:
     """A redis-py client of `shoal_cluster`, which has no keys when the test starts."""
-    _servers(pytestconfig).clusters.clear_once(shoal_cluster)
-    with shoal_cluster.client() as client:
-        yield client
+    servers = _servers(pytestconfig)
+    servers.clusters.clear_once(shoal_cluster)
+    return servers.cluster_client(shoal_cluster)

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Generator, Iterable, Iterator
-from contextlib import contextmanager
-from typing import Generic, TypeVar
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 import pytest
 
 from shoal.cli.embedded import Cluster, Error, Server
 from shoal.cli.embedded.directives import Config
-from shoal.cli.embedded.group import NodeGroup, is_disturbed, is_started
+from shoal.cli.embedded.group import NodeGroup, is_disturbed, is_started, start_while
 from shoal.cli.pytest_plugin.marker import Marker, read_marker
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
+
+if TYPE_CHECKING:
+    import redis
 
 Group = TypeVar("Group", bound=NodeGroup)
 
@@ -28,15 +31,17 @@ class Pool(Generic[Group]):
         """The one that matches the marker of the current test."""
         self._is_cleared = False
 
-    def get(self, marker: Marker) -> Group:
+    def get(self, marker: Marker, meanwhile: Callable[[], None] = lambda: None) -> Group:
         if marker not in self._running:
-            self._running[marker] = self._current = self._create(marker).start()
+            group = self._create(marker)
+            start_while(group, meanwhile)
+            self._running[marker] = self._current = group
             self._is_cleared = True
         return self._running[marker]
 
     @contextmanager
     def use(self, marker: Marker) -> Iterator[Group]:
-        yield self.get(marker)
+        yield self.get(marker, _preload_redis_py)
         if marker != Marker():
             self._running.pop(marker).stop()
 
@@ -74,9 +79,17 @@ class Servers:
         self._port = 0
         self._is_service = False
         self._environment = pytest.MonkeyPatch()
+        self._client: redis.RedisCluster | None = None
+        self._client_pids: list[int | None] = []
+        self._client_cleanup = ExitStack()
         self.standalone = Pool(self._new_server)
         self.clusters = Pool(self._new_cluster)
-        for cleanup in (self.standalone.stop, self.clusters.stop, self._environment.undo):
+        for cleanup in (
+            self.standalone.stop,
+            self.clusters.stop,
+            self._environment.undo,
+            self._client_cleanup.close,
+        ):
             config.add_cleanup(cleanup)
 
     def start_service(self, port: int, variables: Iterable[str]) -> None:
@@ -88,6 +101,18 @@ class Servers:
                 self._environment.setenv(name, url)
         except (Error, OSError, ValueError) as problem:
             raise pytest.UsageError(f"cannot start Shoal: {problem}") from problem
+
+    def cluster_client(self, cluster: Cluster) -> redis.RedisCluster:
+        """Share a client until the nodes are replaced or a test closes it. A new one must run COMMAND."""
+        pids = [node.pid for node in cluster.nodes]
+        if (
+            self._client is None
+            or pids != self._client_pids
+            or self._client.nodes_manager.default_node is None
+        ):
+            self._client_cleanup.close()
+            self._client, self._client_pids = self._client_cleanup.enter_context(cluster.client()), pids
+        return self._client
 
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
         marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
@@ -118,6 +143,11 @@ class Servers:
             password=marker.password,
             config={**self._directives, **marker.config},
         )
+
+
+def _preload_redis_py() -> None:
+    with suppress(ImportError):  # the tests may use another client
+        import redis  # noqa: F401
 
 
 def _parse_directives(lines: Iterable[str]) -> Config:

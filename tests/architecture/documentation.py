@@ -36,7 +36,7 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.portability import OWN_DIRECTIVES
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
-_ABBREVIATIONS = "AMD CPU EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
+_ABBREVIATIONS = "AMD API CPU CSV TCP URL EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET"
@@ -172,7 +172,8 @@ def _identifier_exists(name: str) -> bool:
     index = product_index()
     if _OPTION.fullmatch(name):
         in_cli = any(name in options for options in _cli_options().values())
-        return in_cli or name[2:] in DIRECTIVE_NAMES or f'"{name}"' in _tool_sources()
+        in_plugin = f'"{name}"' in (ROOT / "cli/pytest_plugin/plugin.py").read_text()
+        return in_cli or in_plugin or name[2:] in DIRECTIVE_NAMES or f'"{name}"' in _tool_sources()
     if re.fullmatch(r"[a-z]+(-[a-z*]+)+", name):
         return name == "shoal-server" or bool(fnmatch.filter(DIRECTIVE_NAMES | DIRECTIVE_VALUES, name))
     if name.startswith("shoal."):

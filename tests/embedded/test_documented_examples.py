@@ -1,0 +1,49 @@
+"""The examples in the documentation work as printed."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.embedded.projects import run_pytest, run_python
+
+pytestmark = pytest.mark.processes
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+
+
+def extract(page: str, directory: Path) -> None:
+    """Save each code block that starts with the name of a file."""
+    for name, source in re.findall(r"```\w+\n# (\S+)\n(.*?)```", (DOCS / page).read_text(), re.DOTALL):
+        (directory / name).write_text(source)
+
+
+def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None:
+    extract("tests-and-ci.md", tmp_path)
+    extract("recipes.md", tmp_path)
+    assert len((tmp_path / "test_failover.py").read_text().splitlines()) == 5
+    assert "9 passed" in run_pytest(tmp_path)
+
+
+def test_the_example_program_runs(tmp_path: Path) -> None:
+    extract("python-api.md", tmp_path)
+    assert run_python(tmp_path, "example.py") == ""
+
+
+@pytest.mark.parametrize(
+    "checker", [("mypy", "--strict"), ("pyright", "--pythonpath", sys.executable)], ids=["mypy", "pyright"]
+)
+def test_type_checkers_accept_the_example_and_find_mistakes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, checker: tuple[str, ...]
+) -> None:
+    if checker[0] == "pyright" and not shutil.which("node"):
+        pytest.skip("pyright needs Node.js")
+    monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # it would look for a newer version
+    extract("python-api.md", tmp_path)
+    (tmp_path / "wrong.py").write_text("import shoal\nshoal.Cluster().kill(7000)\nshoal.Sever()\n")
+    output = run_python(tmp_path, "-m", *checker, "example.py", "wrong.py", status=1)
+    assert re.findall(r"(\w+\.py:\d+)\b.* error", output) == ["wrong.py:2", "wrong.py:3"], output

@@ -1,0 +1,85 @@
+"""The pytest plugin, on the small test suites in suites/."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.embedded.projects import run_pytest
+from tests.ports import free_port
+
+pytestmark = pytest.mark.processes
+
+
+def run_suite(name: str, *arguments: str, status: int = 0) -> str:
+    with TemporaryDirectory() as directory:  # short enough for the Unix socket of pytest-redis
+        shutil.copy(Path(__file__).parent / "suites" / name, directory)
+        return run_pytest(Path(directory), name, *arguments, status=status)
+
+
+def test_tests_do_not_affect_each_other() -> None:
+    assert "11 passed" in run_suite("isolation.py", "-Werror", "-o", "shoal_config=maxclients 99")
+
+
+def test_the_async_client_works_under_every_runner() -> None:
+    options = (
+        "-Werror -p pytest_asyncio.plugin -p anyio.pytest_plugin -p pytest_trio.plugin "
+        "-o asyncio_default_fixture_loop_scope=function"
+    )
+    assert "6 passed" in run_suite("event_loops.py", *options.split())
+
+
+def test_the_fixtures_of_other_plugins_use_shoal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("FIXED_PORT", port := str(free_port()))
+    monkeypatch.setenv("OWN_PORT", str(free_port()))
+    options = f"-p pytest_redis --redis-client-decode --shoal-as-redis --shoal-port={port}"
+    assert "4 passed" in run_suite("drop_in.py", *options.split())
+
+
+def test_the_report_of_a_failure_describes_the_nodes() -> None:
+    output = run_suite("failures.py", status=1)
+    assert output.count(" Shoal cluster ") == 1
+    for expected in (
+        "cluster_state: ok",
+        "myself,master .* 0-16383",
+        "slow: .* EVAL for i",
+        r": paused\n  log: ",
+    ):
+        assert re.search(expected, output), output
+    assert "works on a function" in output
+
+
+EVERY_WORKER = """
+import os, pathlib
+
+def test_it(shoal_server, worker_id):
+    assert os.environ["URL"] == shoal_server.url
+    pathlib.Path(worker_id).write_text(str(shoal_server.nodes[0].pid))
+"""
+
+
+def test_each_xdist_worker_has_its_own_server(tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(EVERY_WORKER)
+    run_pytest(tmp_path, "-p", "xdist", "-n2", "--dist=each", "--shoal-env=URL")
+    assert (tmp_path / "gw0").read_text() != (tmp_path / "gw1").read_text()
+    assert "cannot share" in run_pytest(
+        tmp_path, "-p", "xdist", "-n2", f"--shoal-port={free_port()}", status=4
+    )
+
+
+UNRELATED = """
+import sys
+
+def test_it():
+    loaded = {name for name in sys.modules if name.startswith(("shoal", "redis", "trio"))}
+    assert loaded == {"shoal", "shoal.cli", "shoal.cli.pytest_plugin", "shoal.cli.pytest_plugin.plugin"}
+"""
+
+
+def test_a_project_that_does_not_use_the_plugin_imports_nothing_else(tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(UNRELATED)
+    run_pytest(tmp_path)
