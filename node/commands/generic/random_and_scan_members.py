@@ -173,6 +173,8 @@ def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
         return [b"0", []]
     scores = value.scores
     position, members = _scan(scores, position, parse_scan_options(args))
+    if len(value) <= call.encoding_limits.zset_max_listpack_entries:
+        members.sort(key=lambda member: (scores[member], member))  # libraries rely on the order of a listpack
     return [b"%d" % position, [arg for member in members for arg in (member, format_float(scores[member]))]]
 
 

@@ -97,6 +97,8 @@ def test_a_scan_returns_flat_pairs_and_applies_match(client: Client) -> None:
     assert client("HSCAN h 0 MATCH a*") == [b"0", [b"apple", b"1"]]
     client("ZADD z 1.5 apple 2 pear")
     assert client("ZSCAN z 0 MATCH a*") == [b"0", [b"apple", b"1.5"]]
+    client("ZADD ordered 2 b 3 0 2 a 1 z")
+    assert client("ZSCAN ordered 0")[1][::2] == [b"z", b"a", b"b", b"0"]
     assert client("SSCAN none 0") == [b"0", []]
     with pytest.raises(CommandError, match="ERR invalid cursor"):
         client("SSCAN none x")
