@@ -51,6 +51,7 @@ class CommandEntry:
         "histogram_ns",
         "is_compiled",
         "is_light",
+        "is_metered",
         "is_quick",
         "is_write",
         "key_position",
@@ -83,6 +84,8 @@ class CommandEntry:
         """Whether the command is quick and affects only its keys, so that the next one can follow at once."""
         self.is_compiled = False
         """Whether a compiled handler gets the first try."""
+        self.is_metered = False
+        """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
         self.is_write = Flag.WRITE in spec.flags or Flag.MAY_REPLICATE in spec.flags
         self.gate = WRITES if self.is_write or Flag.NO_ASYNC_LOADING in spec.flags else READS
         """The gate that must be open for the fast path. On a replica, WRITES is closed."""

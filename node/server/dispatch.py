@@ -129,9 +129,12 @@ class Dispatcher:
                     if propagation.operations:
                         propagation.propagate_recorded(session, entry)
                     timer.calls += 1
+                    data = encode(reply, session.resp)
+                    if entry.is_metered:
+                        timer.metered.append((session.db, entry, argv, 0, len(data), False))
                     if ready_keys:
                         self._runner.serve_blocked()
-                    if data := encode(reply, session.resp):
+                    if data:
                         if not session.out:
                             outgoing.append(session)
                         session.out.append(data)

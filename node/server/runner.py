@@ -26,6 +26,7 @@ from shoal.node.server.clients.transaction import keys_of
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.command_timing import CommandTimer
+from shoal.node.server.monitoring.meter import MeteredCall
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.session import Session
@@ -52,6 +53,8 @@ class CommandRunner:
         self._keyspace, self._blocked = context.keyspace, blocked_on_keys.clients
         self._tracking, self._pubsub = replies.tracking, replies.pubsub
         self.ready_keys = blocked_on_keys.ready
+        self._metered: list[MeteredCall] = []
+        """The calls that the next reply answers: one command, or those of a transaction."""
 
     # --- calling a handler -------------------------------------------------------------------------
 
@@ -157,6 +160,8 @@ class CommandRunner:
         entry.nanoseconds += elapsed_ns
         if not is_resumed:
             entry.histogram_ns[elapsed_ns.bit_length()] += 1
+        if session.is_metered and entry.is_metered and argv:
+            self._metered.append((session.db, entry, argv, elapsed_ns, 0, is_resumed))
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
             timer.record_slow(session, entry, list(argv), elapsed_ns // 1000)
         return now_ns
@@ -166,7 +171,10 @@ class CommandRunner:
         if self.propagation.operations:
             self.propagation.propagate_recorded(session, entry)
         if session.takes_replies:
+            before = session.out_bytes
             self.replies.send(session, entry, argv, reply)
+            if self._metered:
+                self.timer.meter.count(self._metered, 0, session.out_bytes - before)
             if self._pubsub.held:
                 self._pubsub.send_held()
         if self.ready_keys:

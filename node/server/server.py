@@ -49,6 +49,7 @@ from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.monitor import Monitors
+from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.propagation import Propagation
@@ -104,7 +105,8 @@ class Server:
     def _create_client_parts(self, context: ServerContext) -> None:
         self.latency = LatencyMonitor()
         self.command_logs = CommandLogs(context, self.table)
-        self.timer = CommandTimer(context, self.command_logs, self.latency)
+        self.traffic = Traffic(context, self.table)
+        self.timer = CommandTimer(context, self.command_logs, self.latency, self.traffic.meter)
         self.monitors = Monitors(context.gates)
         self.acl = AccessControl(context)
         self.client_eviction = ClientEviction(context)
@@ -232,6 +234,7 @@ class Server:
             self.client_limits.tick(steady_ms)
         self.tracking.limit_table()
         self.imported_keys.tick()
+        self.traffic.tick()
 
     def _replace_snapshot(self) -> None:
         """Abandon the snapshots in progress after the dataset was flushed."""
@@ -321,6 +324,7 @@ class Server:
         self.replication.psync_server.reset_statistics()
         self.keyspace.reset_statistics()
         self.dispatcher.reset_statistics()
+        self.traffic.reset_statistics()
 
     # --- role and cluster --------------------------------------------------------------------------
 

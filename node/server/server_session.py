@@ -93,6 +93,8 @@ class ScriptSession(ServerSession):
 
     __slots__ = ()
 
+    is_metered = False
+
     def __init__(self, server: Server) -> None:
         super().__init__(server, 0, "lua", "")
         self.authenticated = self.in_exec = True
@@ -119,7 +121,7 @@ class ReplaySession(ServerSession):
 
     __slots__ = ("_on_end",)
 
-    takes_replies = False
+    takes_replies = is_metered = False
 
     def __init__(
         self, server: Server, session_id: int, address: str, on_end: Callable[[Reply], None]

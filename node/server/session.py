@@ -89,6 +89,8 @@ class Session(Call, ABC):
     )
 
     takes_replies: ClassVar[bool] = True
+    is_metered: ClassVar[bool] = True
+    """Whether its commands count in the statistics of slots and keys."""
 
     # The inputs of `plain`, `only_queues` and `restricted`
     user = FlagInput[User]()

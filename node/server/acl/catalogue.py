@@ -73,9 +73,10 @@ _NEWER_COMMANDS = frozenset(
     b"vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrem vsetattr vsim xackdel xdelex"
     b" delifeq msetex client|capa client|import-source clusterscan cluster|cancelslotmigrations"
     b" cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|slot-stats cluster|syncslots"
-    b" commandlog commandlog|get commandlog|help commandlog|len commandlog|reset".split()
+    b" commandlog commandlog|get commandlog|help commandlog|len commandlog|reset"
+    b" hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop".split()
 )
-"""Newer commands of Redis up to 8.2 and Valkey up to 9.1. Shoal has some of them."""
+"""Newer commands of Redis up to 8.2 and Valkey up to 9.1, and HOTKEYS. Shoal has some of them."""
 
 
 class Catalogue:

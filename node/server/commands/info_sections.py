@@ -394,6 +394,14 @@ def _latencystats(server: Server) -> Fields:
     ]
 
 
+def _hotkeys(server: Server) -> Fields:
+    return [
+        ("hotkeys-tracking-active", int(server.traffic.is_profiling)),
+        ("hotkeys_last_window_samples", server.traffic.rates.last_samples),
+        ("hotkeys_last_window_duration_ms", server.traffic.rates.last_duration_ms),
+    ]
+
+
 def _cluster(server: Server) -> Fields:
     return [("cluster_enabled", int(server.config.cluster_enabled))]
 
@@ -436,6 +444,7 @@ SECTIONS: dict[str, Callable[[Server], Fields]] = {
     "stats": _stats,
     "replication": lambda server: replication_fields(server.context, server.replication),
     "cpu": _cpu,
+    "hotkeys": _hotkeys,
     "modules": _modules,
     "commandstats": _commandstats,
     "errorstats": _errorstats,
@@ -445,4 +454,4 @@ SECTIONS: dict[str, Callable[[Server], Fields]] = {
 }
 """Every section, in the order in which INFO prints them."""
 
-_DEFAULT = set(SECTIONS) - {"commandstats", "latencystats"}
+_DEFAULT = set(SECTIONS) - {"commandstats", "hotkeys", "latencystats"}

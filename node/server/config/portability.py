@@ -21,7 +21,8 @@ _NEWER = """
     cluster-slot-migration-log-max-len cluster-slot-stats-enabled commandlog-execution-slower-than
     commandlog-large-reply-max-len commandlog-large-request-max-len commandlog-reply-larger-than
     commandlog-request-larger-than commandlog-slow-execution-max-len dual-channel-replication-enabled
-    events-per-io-thread extended-redis-compatibility hash-seed hide-user-data-from-log import-mode
+    events-per-io-thread extended-redis-compatibility hash-seed hide-user-data-from-log
+    hotkeys-sampling-percentage hotkeys-top-k hotkeys-window-seconds import-mode
     locale-collate log-format log-timestamp-format lua-enable-insecure-api max-new-connections-per-cycle
     max-new-tls-connections-per-cycle mptcp prefetch-batch-max-size primaryauth primaryuser
     rdb-version-check rdma-bind rdma-completion-vector rdma-port rdma-rx-size repl-mptcp

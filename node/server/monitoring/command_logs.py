@@ -7,7 +7,7 @@ checks anyway. A reply threshold below that credit sends every command down the 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
@@ -64,8 +64,9 @@ def _threshold(directive: int) -> int:
     return directive if directive >= 0 else NEVER
 
 
-def request_size(argv: Arguments) -> int:
+def request_size(argv: Sequence[bytes]) -> int:
     """The size of a command in RESP."""
-    return len(b"*%d\r\n" % len(argv)) + sum(
-        len(argument) + len(b"$%d\r\n\r\n" % len(argument)) for argument in argv
-    )
+    size = len(str(len(argv))) + len("*\r\n") + len(argv) * len("$\r\n\r\n")
+    for length in map(len, argv):
+        size += len(str(length)) + length
+    return size

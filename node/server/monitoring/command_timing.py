@@ -17,6 +17,7 @@ from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.latency import LatencyMonitor
+from shoal.node.server.monitoring.meter import Meter, MeteredCall
 from shoal.node.server.session import Session
 
 CALLS_TIMED_TOGETHER = 16
@@ -34,10 +35,15 @@ SHARE_NS = 1_000_000
 class CommandTimer:
     """The batch of calls made since the clock was last read."""
 
-    def __init__(self, context: ServerContext, command_logs: CommandLogs, latency: LatencyMonitor) -> None:
+    def __init__(
+        self, context: ServerContext, command_logs: CommandLogs, latency: LatencyMonitor, meter: Meter
+    ) -> None:
         self._context = context
         self._command_logs = command_logs
         self._latency = latency
+        self.meter = meter
+        self.metered: list[MeteredCall] = []
+        """The calls of the batch, if they count for their slots and keys."""
         self.clock_ns = context.clock_ns
         self.started_ns = 0
         """When the clock was last read: at the end of a command, or at the start of the turn."""
@@ -87,6 +93,10 @@ class CommandTimer:
         self.calls = 0
         entry.nanoseconds += elapsed
         entry.histogram_ns[(elapsed // calls).bit_length()] += calls
+        if self.metered:
+            self.meter.count(self.metered, elapsed, 0)
+            if self.meter.profile is not None:
+                self.started_ns = self.clock_ns()  # the next key must not pay for the profile
         if elapsed >= self.slow_after_ns:
             session, argv = self.latest
             if session is not None and session.blocked is None:

@@ -4,6 +4,7 @@ from libc.stdint cimport int64_t
 from shoal.node.commands.native.call cimport NativeCall
 from shoal.node.resp.native.buffer cimport Buffer, Slice
 from shoal.node.server.native.commands cimport Command, Commands
+from shoal.node.server.native.meter cimport Meter
 
 cdef enum:
     MAX_BATCH_COMMANDS = 16
@@ -17,6 +18,7 @@ cdef struct Request:
     int argc
     int slot
     Slice encoded  # the bytes that the client sent, if they are at hand
+    Py_ssize_t reply_bytes
 
 
 cdef struct Batch:
@@ -35,9 +37,11 @@ cdef class NativeDispatcher:
     cdef object _keyspace, _gates, _runner, _timer, _propagation, _clock_ns
     cdef list _outgoing
     cdef NativeCall _call
+    cdef Meter _meter
 
     # Set by `begin`
     cdef int _open
+    cdef bint _is_metered
     cdef bytearray _served
     cdef int64_t _slow_after_ns
 
@@ -62,7 +66,8 @@ cdef class NativeDispatcher:
     cdef Py_ssize_t _run_parsed(self, waiting) except -1
     cdef bint _add_parsed(self, list argv) except -1
     cdef void _prefetch(self) noexcept
-    cdef bint _run(self, const Request* request) except -1
+    cdef bint _run(self, Request* request) except -1
     cdef int _record(self, const Request* request) except -1
     cdef int _time(self, const Request* last, int calls) except -1
+    cdef int _charge(self, const Request* first, int calls, int64_t each_ns) except -1
     cdef int _leave_database(self) except -1

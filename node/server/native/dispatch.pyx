@@ -15,11 +15,13 @@ counters. The calls nest like this:
 cimport cython
 
 from shoal.node.commands.native.call cimport DECLINED
+from shoal.node.dataset.native.hash_index cimport prefetch_memory
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport append, contents, release, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport READS_OPEN, WRITES_OPEN
+from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
 
 from shoal.node.resp.writer import encode
 from shoal.node.server import command_entry
@@ -49,7 +51,7 @@ cdef class NativeDispatcher:
         self._keyspace, self._gates, self._outgoing = context.keyspace, context.gates, context.outgoing
         self._runner, self._timer, self._propagation = runner, runner.timer, runner.propagation
         self.commands = Commands(table)
-        self._call = NativeCall()
+        self._call, self._meter = NativeCall(), <Meter?>runner.timer.meter
         self._writers = []
 
     def __dealloc__(self):
@@ -89,14 +91,14 @@ cdef class NativeDispatcher:
 
     cdef bint _add_parsed(self, list argv) except -1:
         cdef Slice* arguments = self.batch.arguments + self.batch.arguments_used
-        cdef Py_ssize_t index, size = _header_bytes(len(argv))
+        cdef Py_ssize_t index, size = header_bytes(len(argv))
         if not 0 < len(argv) <= MAX_BATCH_ARGUMENTS - self.batch.arguments_used:
             return False
         for index, argument in enumerate(argv):
             if type(argument) is not bytes:
                 return False
             arguments[index] = slice_of(<bytes>argument)
-            size += _header_bytes(arguments[index].size) + arguments[index].size + 2
+            size += header_bytes(arguments[index].size) + arguments[index].size + 2
         command = self.commands.find(arguments[0])
         return command is not None and self.add(command, len(argv), Slice(NULL, size))
 
@@ -112,6 +114,7 @@ cdef class NativeDispatcher:
                 self._open |= READS_OPEN
             if writes and not keyspace.has_listeners and keyspace.on_new_key is None:
                 self._open |= WRITES_OPEN
+        self._is_metered = self._meter.is_on and not is_replay
         self._served = None if is_replay else self._gates.served
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
 
@@ -137,6 +140,8 @@ cdef class NativeDispatcher:
             if self._served is not None:
                 if (<char*>self._served)[slot] != SERVED:
                     return False
+                if self._meter.rows is not NULL:
+                    prefetch_memory(self._meter.rows + slot)
                 while command.key_step and position < argc:
                     if slot_of(argv[position]) != slot:
                         return False
@@ -152,7 +157,7 @@ cdef class NativeDispatcher:
 
     cdef int run_batch(self) except -1:
         """Empty the batch. Returns how many commands ran before one declined or the share was over."""
-        cdef const Request* requests = self.batch.requests
+        cdef Request* requests = self.batch.requests
         cdef int count = self.batch.count, done = 0, timed = 0
         cdef void* command
         cdef bint is_repeated, times_each = self._slow_after_ns < MIN_SHARED_TIMING_NS
@@ -184,7 +189,7 @@ cdef class NativeDispatcher:
                 count += 1
         self._call.prefetch(keys, slots, count)
 
-    cdef bint _run(self, const Request* request) except -1:
+    cdef bint _run(self, Request* request) except -1:
         """Call the handler. Returns False if it declines."""
         cdef NativeCall call = self._call
         cdef Command command = <Command>request.command
@@ -200,6 +205,7 @@ cdef class NativeDispatcher:
             call.reply.size, call.propagated.size = replied, 0
             reply = encode(self._runner.failed(command.entry, error), call.resp)
             append(&call.reply, slice_of(reply))
+        request.reply_bytes = call.reply.size - replied
         if call.is_propagating and call.changes != changes:
             self._record(request)
         return True
@@ -210,9 +216,24 @@ cdef class NativeDispatcher:
         self._last_command, self._timed_from_ns = <Command>last.command, now_ns
         self.is_share_over |= now_ns > self._share_ends_ns
         self.commands.count(self._last_command, calls, elapsed_ns)
+        if self._is_metered and self._last_command.has_keys:
+            self._charge(last + 1 - calls, calls, elapsed_ns // calls)
         if elapsed_ns >= self._slow_after_ns:
             argv = [to_bytes(last.argv[index]) for index in range(last.argc)]
             self._timer.record_slow(self._session, self._last_command.entry, argv, elapsed_ns // 1000)
+
+    cdef int _charge(self, const Request* first, int calls, int64_t each_ns) except -1:
+        """Count calls for their slots and keys."""
+        cdef Meter meter = self._meter
+        cdef Usage usage
+        cdef int index
+        for index in range(calls):
+            usage = Usage(each_ns, first[index].encoded.size, first[index].reply_bytes, 0)
+            charge(meter, first[index].slot, usage)
+            if is_sample(meter):
+                meter.add_sample(self._call.db, _keys(first + index), usage)
+        if meter.profile is not None:
+            self._timed_from_ns = self._clock_ns()  # the next key must not pay for the profile
 
     # --- what follows ------------------------------------------------------------------------------
 
@@ -274,5 +295,10 @@ cdef inline void _trim(Buffer* buffer) noexcept:
         release(buffer)
 
 
-cdef inline Py_ssize_t _header_bytes(Py_ssize_t length) noexcept:
-    return 4 if length < 10 else 1 + _header_bytes(length // 10)
+cdef list _keys(const Request* request):
+    cdef int position = 1, step = (<Command>request.command).key_step or request.argc
+    keys = []
+    while position < request.argc:
+        keys.append(to_bytes(request.argv[position]))
+        position += step
+    return keys

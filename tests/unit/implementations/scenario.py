@@ -10,6 +10,7 @@ from random import Random
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.monitoring import meter
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A
 from tests.unit.implementations.grammar import BY_TYPE, CONDITIONS, command
@@ -52,6 +53,9 @@ def outcomes(seed: int) -> Iterator[dict[str, object]]:
     server.active_expiry.is_on = False  # keys that expire together are deleted in any order
     sessions, listener = [world.client().session for _ in range(CLIENTS)], world.client()
     listener("ACL", "SETUSER", "reader", "on", ">secret", "~{b}s*", "+@read", "+reset")
+    listener("CONFIG", "SET", "hotkeys-sampling-percentage", 100)
+    if seed % 2:
+        listener("HOTKEYS", "START", "METRICS", 1, "NET")
     listener("PSUBSCRIBE", "*")
     disturbance = rng.choice([0, 0.02, 0.1])
     for reads in turns(rng, disturbance):
@@ -64,6 +68,7 @@ def outcomes(seed: int) -> Iterator[dict[str, object]]:
         else:
             server.receive_all(received)
         world.pass_time(rng.choice([0, 1, 3, 1000]))
+        server.traffic.tick()  # keeps the profile from sampling
         yield {
             "reads": reads,
             "replies": [_take_output(session) for session in (*sessions, listener.session)],
@@ -71,15 +76,19 @@ def outcomes(seed: int) -> Iterator[dict[str, object]]:
             "AOF": server.aof.take(),
             "keyspace": [getattr(server.keyspace, name) for name in ("hits", "misses", "changes", "expired")],
             "clients": [(s.last_entry and s.last_entry.spec.name, s.last_seen_ms) for s in sessions],
+            "hot keys": (server.traffic.rates.hottest, server.traffic.rates.last_samples),
             "have written": [session.write_offset > offset for session in sessions],
         }
     check_dataset(server.keyspace)
     entries, logs = server.dispatcher.all_entries, server.command_logs.by_type
+    slots, profile = server.traffic.slots, server.traffic.profile
     yield {
         "data": keyspace_digest(server.keyspace),
         "calls": {
             entry.spec.name: (entry.calls, entry.failed_calls, entry.rejected_calls) for entry in entries
         },
+        "slots": slots and {index: value for index, value in enumerate(slots.cells) if value},
+        "profile": profile and profile.net_bytes.by_key,
         "errors": server.statistics.error_counts,
         "input": (server.statistics.reads, server.statistics.input_bytes),
         "logs": {name: [entry.arguments for entry in log.entries] for name, log in logs.items()},
@@ -96,6 +105,7 @@ def _take_output(session) -> bytes:
 
 if __name__ == "__main__":
     assert not IS_COMPILED
+    meter.EXACT_PER_TICK = sys.maxsize
     for line in sys.stdin:
         pickle.dump(list(outcomes(int(line))), sys.stdout.buffer)
         sys.stdout.flush()

@@ -109,7 +109,7 @@ class ClusterDirectives:
     cluster_blacklist_ttl = Integer(
         60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s"
     )
-    cluster_slot_stats_enabled = YesNo(False, caveat="none: nothing is counted by slot but its keys")
+    cluster_slot_stats_enabled = YesNo(True)
     availability_zone = Text(caveat="none: clients are not told of it")
     cluster_bus_port_protected_mode = YesNo(
         False, caveat="none: tls-cluster or cluster-secret protects the bus"

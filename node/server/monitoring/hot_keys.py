@@ -1,0 +1,121 @@
+"""The two ways to find hot keys: Valkey's access rates, and Redis's profile of time and bytes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from random import Random
+
+from shoal.cluster.slots import key_slot
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.server.context import ServerContext
+from shoal.node.server.monitoring.sampling import Sampler, keep_heaviest
+
+MAX_KEY_BYTES = 1024
+"""Longer names are cut, to bound the memory."""
+CANDIDATES = 256
+"""How many keys are counted in addition to those that are reported."""
+MAX_WAITING_SAMPLES = 128
+PROFILED_PER_TICK = 500
+"""Beyond this, a profile takes fewer samples, so that it cannot overload a node that is already hot."""
+
+
+class KeyRates:
+    """The most accessed keys of the last complete time window."""
+
+    def __init__(self, context: ServerContext) -> None:
+        self._config, self._keyspace = context.config, context.keyspace
+        self.samples: list[tuple[int, bytes]] = []
+        """The database and key of accesses that wait for `count_samples`. Counting in bulk is faster."""
+        self.reset()
+
+    def reset(self) -> None:
+        self.hottest: list[tuple[bytes, int, int]] = []
+        """Key, database and accesses per second."""
+        self.last_samples = self.last_duration_ms = 0
+        self._begin_window()
+
+    def _begin_window(self) -> None:
+        self.samples.clear()
+        self._counts: Counter[tuple[int, bytes]] = Counter()
+        self._total, self._began_ms = 0, self._keyspace.steady_ms
+
+    def count_samples(self) -> None:
+        self._total += len(self.samples)
+        self._counts.update(self.samples)
+        self.samples.clear()
+        self._counts = keep_heaviest(self._counts, self._config.hotkeys_top_k + CANDIDATES)
+
+    def tick(self) -> None:
+        """Complete the window if it is due."""
+        config, duration_ms = self._config, self._keyspace.steady_ms - self._began_ms
+        if duration_ms < 0:  # the first turn has set the monotonic clock
+            self._begin_window()
+        elif duration_ms >= 1000 * config.hotkeys_window_seconds:
+            self.count_samples()
+            scale = 100 / config.hotkeys_sampling_percentage * 1000 / duration_ms
+            top = self._counts.most_common(config.hotkeys_top_k)
+            self.hottest = [(key, database, round(count * scale)) for (database, key), count in top]
+            self.last_samples, self.last_duration_ms = self._total, duration_ms
+            self._begin_window()
+
+
+@dataclass(slots=True)
+class ProfileOptions:
+    """The arguments of HOTKEYS START."""
+
+    by_cpu: bool
+    by_net: bool
+    count: int = 10
+    seconds: int = 0
+    ratio: int = 1
+    slots: frozenset[int] = frozenset()
+
+
+class KeyCosts:
+    """One metric of the commands that a profile has sampled."""
+
+    def __init__(self, count: int) -> None:
+        self._capacity = count + CANDIDATES
+        self.in_all_slots = self.in_selected_slots = 0
+        self.by_key: Counter[bytes] = Counter()
+
+    def add(self, selected_keys: Sequence[bytes], cost: int) -> None:
+        """Divide a command's cost evenly among its keys."""
+        self.in_all_slots += cost
+        if selected_keys:
+            self.in_selected_slots += cost
+            for key in selected_keys:
+                self.by_key[key[:MAX_KEY_BYTES]] += cost // len(selected_keys)
+            self.by_key = keep_heaviest(self.by_key, self._capacity)
+
+
+class KeyProfile:
+    """What each key costs between HOTKEYS START and HOTKEYS STOP."""
+
+    def __init__(self, context: ServerContext, rng: Random, options: ProfileOptions) -> None:
+        self._context, self.options = context, options
+        self.sampler = Sampler(rng, options.ratio, PROFILED_PER_TICK)
+        self.nanoseconds, self.net_bytes = KeyCosts(options.count), KeyCosts(options.count)
+        self.is_active = True
+        self.started_unix_ms = context.keyspace.now_ms
+        self._started_ms, self._facts_at_start = context.keyspace.steady_ms, context.host.facts()
+        self.duration_ms = self.user_ms = self.system_ms = 0
+
+    def add(self, keys: Sequence[bytes], nanoseconds: int, net_bytes: int) -> None:
+        if keys:
+            slots = self.options.slots
+            selected = keys if not slots or key_slot(keys[0]) in slots else ()
+            self.nanoseconds.add(selected, nanoseconds)
+            self.net_bytes.add(selected, net_bytes)
+
+    @property
+    def is_due(self) -> bool:
+        return 0 < 1000 * self.options.seconds <= self._context.keyspace.steady_ms - self._started_ms
+
+    def update_times(self) -> None:
+        if self.is_active:
+            before, now = self._facts_at_start, self._context.host.facts()
+            self.duration_ms = self._context.keyspace.steady_ms - self._started_ms
+            self.user_ms = int(1000 * (now.cpu_user - before.cpu_user))
+            self.system_ms = int(1000 * (now.cpu_system - before.cpu_system))

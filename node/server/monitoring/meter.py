@@ -1,0 +1,91 @@
+"""Charges the commands of clients to their slots and keys.
+
+The compiled counterpart, `native/meter.pyx`, counts every command for its slot. In Python, that would cost
+about as much as a GET. So this version is exact under light load, and samples beyond that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.node.dataset.database import Database
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.monitoring.command_logs import request_size
+from shoal.node.server.monitoring.hot_keys import MAX_KEY_BYTES, MAX_WAITING_SAMPLES, KeyProfile, KeyRates
+from shoal.node.server.monitoring.sampling import Sampler
+from shoal.node.server.monitoring.slot_counters import SlotCounters
+
+EXACT_PER_TICK = 50
+
+MeteredCall = tuple[Database, CommandEntry, Sequence[bytes], int, int, bool]
+"""Database, command, arguments, nanoseconds, reply bytes, and whether the call continues a blocked or
+suspended command. The request of such a command has been counted already.
+"""
+
+
+def named_keys(entry: CommandEntry, argv: Sequence[bytes]) -> list[bytes]:
+    return [argv[position] for position in entry.spec.key_positions(argv)]
+
+
+class Meter:
+    """Feeds the slot counters, the key rates and the active profile."""
+
+    def __init__(self, rates: KeyRates, rng: Random) -> None:
+        self._rates, self._rng = rates, rng
+        self.restart(None, 0, None)
+
+    def restart(self, slots: SlotCounters | None, percentage: int, profile: KeyProfile | None) -> None:
+        """Set what to measure until the next tick. `percentage` is that of the samples for the key rates."""
+        self._slots, self.profile = slots, profile
+        self._slot_sampler = Sampler(self._rng, budget=EXACT_PER_TICK)
+        self._key_sampler = Sampler(self._rng, 100 / percentage) if percentage else None
+
+    def count(self, calls: list[MeteredCall], shared_ns: int, shared_bytes: int) -> None:
+        """Count and remove calls. They get equal parts of the time or the reply that they share."""
+        count = len(calls)
+        if self._slots is not None:
+            self._slot_sampler.gap -= count
+            if self._slot_sampler.gap < 0:
+                self._count_slots(self._slots, calls, shared_ns // count, shared_bytes)
+        if self._key_sampler is not None:
+            self._key_sampler.gap -= count
+            if self._key_sampler.gap < 0:
+                self._count_accesses(self._key_sampler, calls)
+        if self.profile is not None:
+            self.profile.sampler.gap -= count
+            for call, weight in self.profile.sampler.pick(calls):
+                _, entry, argv, nanoseconds, reply_bytes, is_resumed = call
+                size = reply_bytes + _part(shared_bytes, calls, call) + _request_bytes(argv, is_resumed)
+                nanoseconds += shared_ns // count
+                self.profile.add(named_keys(entry, argv), weight * nanoseconds, weight * size)
+        calls.clear()
+
+    def _count_slots(
+        self, slots: SlotCounters, calls: list[MeteredCall], each_ns: int, shared_bytes: int
+    ) -> None:
+        for call, weight in self._slot_sampler.pick(calls):
+            _, entry, argv, nanoseconds, reply_bytes, is_resumed = call
+            if (slot := entry.slot(argv)) < SLOT_COUNT:
+                bytes_in = _request_bytes(argv, is_resumed)
+                bytes_out = reply_bytes + _part(shared_bytes, calls, call)
+                slots.add(slot, weight * (nanoseconds + each_ns), weight * bytes_in, weight * bytes_out)
+
+    def _count_accesses(self, sampler: Sampler, calls: list[MeteredCall]) -> None:
+        samples = self._rates.samples
+        for (db, entry, argv, _, _, is_resumed), _ in sampler.pick(calls):
+            for key in () if is_resumed else named_keys(entry, argv):
+                samples.append((db.index, key[:MAX_KEY_BYTES]))
+                if len(samples) >= MAX_WAITING_SAMPLES:
+                    self._rates.count_samples()
+
+
+def _request_bytes(argv: Sequence[bytes], is_resumed: bool) -> int:
+    return 0 if is_resumed else request_size(argv)
+
+
+def _part(shared_bytes: int, calls: list[MeteredCall], call: MeteredCall) -> int:
+    """A call's part of a shared reply. The first call gets the remainder."""
+    each, remainder = divmod(shared_bytes, len(calls))
+    return each + remainder if call is calls[0] else each

@@ -1,0 +1,1 @@
+from shoal.node.server.monitoring.meter import Meter as Meter

@@ -1,0 +1,101 @@
+"""The compiled counterpart of `monitoring/meter.py`. Its slot counters are exact under any load."""
+
+cimport cython
+from cpython.buffer cimport PyBUF_WRITABLE, PyBuffer_Release, PyObject_GetBuffer
+from libc.stdint cimport INT64_MAX, UINT64_MAX
+
+from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.resp.native.buffer cimport slice_of
+from shoal.node.server.native.attributes cimport Attribute, attribute, load
+
+from shoal.cluster import slots
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.monitoring import hot_keys
+from shoal.node.server.monitoring.meter import named_keys
+
+cdef Attribute KEY_POSITION = attribute(CommandEntry, "key_position")
+cdef Attribute COUNT_POSITION = attribute(CommandEntry, "count_position")
+cdef Attribute KEY_SLICE = attribute(CommandEntry, "key_slice")
+
+cdef size_t SLOT_COUNT = slots.SLOT_COUNT
+cdef Py_ssize_t MAX_KEY_BYTES = hot_keys.MAX_KEY_BYTES
+cdef Py_ssize_t MAX_WAITING_SAMPLES = hot_keys.MAX_WAITING_SAMPLES
+
+
+@cython.final
+@cython.no_gc_clear
+cdef class Meter:
+    def __cinit__(self, rates, rng):
+        self._rates, self._samples = rates, rates.samples
+        self._random, self._profile_gap = rng.getrandbits(64), INT64_MAX
+
+    def __dealloc__(self):
+        PyBuffer_Release(&self._cells)
+
+    def restart(self, counters, uint64_t percentage, profile):
+        cdef unsigned char start
+        self.rows = NULL
+        PyBuffer_Release(&self._cells)
+        if counters is not None:
+            # Not `cells`: CPython can crash when it collects a cycle with an exported memoryview.
+            PyObject_GetBuffer(counters.memory, &self._cells, PyBUF_WRITABLE)
+            start = counters.start
+            if <size_t>self._cells.len < start * sizeof(uint64_t) + SLOT_COUNT * sizeof(Usage):
+                raise ValueError("the slot counters are too small")
+            self.rows = <Usage*>(<uint64_t*>self._cells.buf + start)
+        self._threshold = <uint64_t>UINT64_MAX // 100 * percentage
+        self._profile_gap = INT64_MAX if profile is None else profile.sampler.gap
+        self.profile = profile
+        self.is_on = counters is not None or percentage > 0 or profile is not None
+
+    def count(self, list calls not None, int64_t shared_ns, int64_t shared_bytes):
+        cdef int64_t nanoseconds, reply_bytes, count = max(len(calls), 1)
+        cdef int64_t each_ns = shared_ns // count, each_bytes = shared_bytes // count
+        cdef int64_t remainder = shared_bytes % count
+        cdef size_t slot
+        cdef Usage usage
+        for db, entry, argv, nanoseconds, reply_bytes, is_resumed in calls:
+            usage = Usage(nanoseconds + each_ns, 0, reply_bytes + each_bytes + remainder, 0)
+            remainder = 0
+            if not is_resumed:
+                usage.bytes_in = _request_bytes(argv)
+            if self.rows is not NULL:
+                slot = _slot(entry, argv)
+                if slot < SLOT_COUNT:
+                    charge(self, slot, usage)
+            if is_sample(self):
+                self.add_sample(db, named_keys(entry, argv), usage)
+        del calls[:]
+
+    cdef int add_sample(self, db, list keys, Usage usage) except -1:
+        """A resumed command has no request, and is not another access."""
+        if self._random < self._threshold and usage.bytes_in:
+            for key in keys:
+                self._samples.append((db.index, key if len(key) <= MAX_KEY_BYTES else key[:MAX_KEY_BYTES]))
+                if len(self._samples) >= MAX_WAITING_SAMPLES:
+                    self._rates.count_samples()
+        if self._profile_gap < 0:
+            weight, self._profile_gap = self.profile.sampler.take()
+            self.profile.add(keys, weight * usage.nanoseconds, weight * (usage.bytes_in + usage.bytes_out))
+
+
+cdef Py_ssize_t _request_bytes(argv) except -1:
+    cdef Py_ssize_t length, size = header_bytes(len(argv))
+    for argument in argv:
+        length = len(argument)
+        size += header_bytes(length) + length + 2
+    return size
+
+
+cdef Py_ssize_t _slot(entry, argv) except -1:
+    """`CommandEntry.slot` for a command that has run, so that its first key decides."""
+    cdef Py_ssize_t position = load(entry, KEY_POSITION), count_at = load(entry, COUNT_POSITION)
+    if 0 < count_at < len(argv) and argv[count_at] == b"1":
+        position = count_at + 1
+    elif load(entry, KEY_SLICE) is not None:
+        position = load(entry, KEY_SLICE).start
+    if 0 < position < len(argv):
+        key = argv[position]
+        if type(key) is bytes:
+            return slot_of(slice_of(<bytes>key))
+    return entry.slot(argv)
