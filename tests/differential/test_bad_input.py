@@ -57,7 +57,7 @@ NOT_RUN = {
     "PFSELFTEST": "it takes seconds",
     "SCRIPT|DEBUG": "Redis refuses it in a pipeline before checking its arguments",
     "SCRIPT|SHOW": "only Valkey has it; see test_scripts",
-    "CONFIG FUNCTION ACL CLUSTER MODULE": "their replies are specific to the server; tested separately",
+    "CONFIG FUNCTION ACL CLUSTER MODULE HOTKEYS": "their replies depend on the server; tested separately",
     "MULTI EXEC DISCARD WATCH UNWATCH": "they affect the following commands; see test_all_types",
     "ASKING READONLY READWRITE": "they are for clusters",
     "SWAPDB SELECT": "the following commands would see other data",
