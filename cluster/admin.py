@@ -29,6 +29,7 @@ from shoal.cluster.events import (
     SetSlotNode,
     SetSlotStable,
 )
+from shoal.cluster.history import Kind
 from shoal.cluster.names import bus_address
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 from shoal.cluster.view import Node
@@ -243,6 +244,7 @@ def _failover(context: Context, mode: FailoverMode) -> None:
         raise AdminError("Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if mode is FailoverMode.TAKEOVER:
         context.log(Level.WARNING, "Taking over the master (user request).")
+        context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")
         epochs.set_own(context, epochs.next_epoch(context))
         election.replace_primary(context, primary)
         return

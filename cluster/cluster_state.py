@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster import changes
 from shoal.cluster.context import Context
 from shoal.cluster.effects import ClusterStateChanged, Level
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -26,6 +27,7 @@ def update_state(context: Context) -> None:
         return
     view.state_ok = ok
     context.log(Level.NOTICE, f"Cluster state changed: {'ok' if ok else 'fail'}")
+    context.record(changes.state_changed(ok))
     context.emit(ClusterStateChanged(ok))
 
 

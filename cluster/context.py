@@ -10,7 +10,9 @@ from __future__ import annotations
 from dataclasses import field
 from random import Random
 
+from shoal.cluster.changes import Outline, differences
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
+from shoal.cluster.history import History, Kind, Note
 from shoal.cluster.messages import (
     Fail,
     FailoverAuthAck,
@@ -97,6 +99,9 @@ class Context:
         self.dataset = dataset
         self.now_ms = 0
         self.effects: list[Effect] = []
+        self.history = History()
+        self._outlines = _outline(view)
+        self._has_unrecorded_changes = False
 
         self.offset = 0
         self.has_shard_data = True
@@ -165,6 +170,23 @@ class Context:
     def log(self, level: Level, text: str) -> None:
         self.effects.append(LogLine(level, text))
 
+    def record(self, note: Note) -> None:
+        """Add a note to the history, after the changes that led to it."""
+        self.record_changes()
+        self.history.add(note, self.now_ms)
+
+    def record_own(self, kind: Kind, predicate: str) -> None:
+        """Record a sentence whose subject is this node."""
+        self.record(Note(kind, self.myself.id, f"{self.myself.id} {predicate}"))
+
+    def record_changes(self) -> None:
+        """Record how the view has changed. Not done in every step, because a reshard has thousands."""
+        if self._has_unrecorded_changes:
+            self._has_unrecorded_changes = self.topology_changed  # this step may not be complete
+            before, self._outlines = self._outlines, _outline(self.view)
+            for note in differences(before, self._outlines):
+                self.history.add(note, self.now_ms)
+
     def persist(self, *, fsync: bool = False) -> None:
         """Request a save of nodes.conf in this step.
 
@@ -172,6 +194,7 @@ class Context:
         first request with `fsync`. Earlier messages reflect the older state, and later ones wait for the
         disk.
         """
+        self._has_unrecorded_changes = True
         if not fsync:
             self._save_needed = True
         elif self._barrier_at is None:
@@ -179,7 +202,7 @@ class Context:
 
     def changed(self, *, announce: bool = False) -> None:
         """Record a topology change. With `announce`, also broadcast it soon."""
-        self.topology_changed = True
+        self.topology_changed = self._has_unrecorded_changes = True
         self.announcement_pending = self.announcement_pending or announce
 
     # Sending
@@ -224,6 +247,19 @@ class Context:
     def random_id(self) -> str:
         """A fresh 40-character node id."""
         return f"{self.rng.getrandbits(160):040x}"
+
+
+def _outline(view: ClusterView) -> dict[str, Outline]:
+    return {
+        node.id: Outline(
+            f"{node.ip}:{node.tcp_port or node.tls_port}" if node.ip else "",
+            node.primary.id if node.primary is not None else "",
+            node.config_epoch,
+            node.slot_bits,
+        )
+        for node in view.nodes.values()
+        if not node.handshake
+    }
 
 
 def name_of(node: Node) -> str:

@@ -10,6 +10,7 @@ from math import inf
 from shoal.cluster import epochs, gossip, open_slots, ownership
 from shoal.cluster.context import Context, Election
 from shoal.cluster.effects import Level
+from shoal.cluster.history import Kind
 from shoal.cluster.messages import (
     Fail,
     FailoverAuthRequest,
@@ -43,6 +44,7 @@ def advance(context: Context) -> None:
         return
     if not is_manual and (reason := _reason_ineligible(context)):
         _log_obstacle(context, reason)
+        context.record_own(Kind.NO_ELECTION, f"cannot take over: {reason}")
         _abandon_attempt(context)
         return
     if context.now_ms >= retry_at_ms(context):
@@ -55,6 +57,8 @@ def advance(context: Context) -> None:
             _log_obstacle(context, "waiting the delay before a new failover can start")
     elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
         _log_obstacle(context, "the failover attempt expired")
+        votes = f"{len(election.votes)} of {context.view.quorum} required votes"
+        context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
     elif len(election.votes) >= context.view.quorum:
         _win(context, primary)
     else:
@@ -221,6 +225,7 @@ def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
     context.election.epoch = epoch
     context.election.requested_ms = context.now_ms
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
+    context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
     if primary.fail:
         context.broadcast(Fail(context.header(), primary.id))
     context.broadcast(
@@ -238,6 +243,7 @@ def _win(context: Context, primary: Node) -> None:
     epoch = context.election.epoch
     context.log(Level.NOTICE, "Failover election won: I'm the new master.")
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
+    context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
     epochs.set_own(context, epoch)
     replace_primary(context, primary)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Level
+from shoal.cluster.history import Kind
 from shoal.cluster.messages import Header
 from shoal.cluster.view import Node
 
@@ -82,6 +83,7 @@ def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None
         return
     if sender.id <= me.id:
         return
+    context.record_own(Kind.EPOCH, f"had the same config epoch as {sender.id}, and takes a new one")
     set_own(context, next_epoch(context))
     context.log(
         Level.VERBOSE,

@@ -40,6 +40,8 @@ class LinkClosed:
     """A link is gone: refused, reset, timed out or closed by the peer. Not sent after our own `CloseLink`."""
 
     link: int
+    error: str = ""
+    """Why an outbound link could not be opened."""
 
 
 @dataclass(frozen=True, slots=True)

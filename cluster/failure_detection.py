@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.cluster import gossip
+from shoal.cluster import changes, gossip
 from shoal.cluster.context import Context, name_of
 from shoal.cluster.effects import Level
 from shoal.cluster.messages import FAILING, Fail, GossipEntry
@@ -44,6 +44,7 @@ def detect(context: Context) -> None:
     ]
     for node in suspects:
         context.log(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
+        context.record(changes.suspected(node.id))
         node.pfail = True
     for node in suspects:
         _fail_if_quorum(context, node)
@@ -106,6 +107,8 @@ def _fail_if_quorum(context: Context, node: Node) -> None:
     ):
         return
     context.log(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
+    own_report = [context.myself.id] if context.myself.votes else []
+    context.record(changes.failed(node.id, [*node.fail_reports, *own_report]))
     _mark_failed(context, node)
     context.broadcast(Fail(context.header(), node.id))
 
@@ -116,6 +119,7 @@ def receive_fail(context: Context, sender: Node, node_id: str) -> None:
     if node is None or node.is_myself or node.fail:
         return
     context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
+    context.record(changes.failed(node.id))
     _mark_failed(context, node)
 
 
@@ -131,6 +135,7 @@ def receive_pong(context: Context, node: Node) -> None:
     node.pong_received_ms = context.now_ms
     node.ping_sent_ms = 0
     if node.pfail:
+        context.record(changes.recovered(node.id))
         node.pfail = False
         context.changed()
         context.persist()
@@ -158,6 +163,7 @@ def _clear_failed(context: Context, node: Node) -> None:
         )
     else:
         return
+    context.record(changes.recovered(node.id))
     node.fail = False
     context.changed()
     context.persist()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.context import Context
 from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
+from shoal.cluster.history import Kind, Note
 from shoal.cluster.messages import Header
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address
 from shoal.cluster.view import Link, Node
@@ -35,7 +36,7 @@ def connect(context: Context, node: Node) -> None:
     context.emit(Connect(node.link.id, node.id, node.ip, node.bus_port))
 
 
-def on_closed(context: Context, link_id: int) -> None:
+def on_closed(context: Context, link_id: int, error: str) -> None:
     """Handle a closed link. Reconnect at once if it had been up for a while, otherwise in the next tick.
 
     The node timeout starts now, even if no ping was pending.
@@ -45,6 +46,8 @@ def on_closed(context: Context, link_id: int) -> None:
         return
     node = link.node
     node.link = None
+    if error and not node.handshake:
+        context.record(Note(Kind.BUS, node.id, f"No link to bus port {node.bus_port} of {node.id}: {error}"))
     if node.ping_sent_ms == 0 and not node.handshake:
         node.ping_sent_ms = context.now_ms
     was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS

@@ -59,6 +59,7 @@ from shoal.cluster.events import (
     Tick,
     WritesPaused,
 )
+from shoal.cluster.history import History
 from shoal.cluster.messages import Header, Publish
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.view import ClusterView, Node, SavedConfig, restore_view
@@ -102,6 +103,12 @@ class ClusterMachine:
     def settings(self) -> ClusterSettings:
         return self._context.settings
 
+    @property
+    def history(self) -> History:
+        """The history, up to the last step. The server adds notes of its own."""
+        self._context.record_changes()
+        return self._context.history
+
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
         return self._context.view.saved()
@@ -144,8 +151,8 @@ class ClusterMachine:
                 packets.receive(context, event)
             case LinkConnected(link):
                 gossip.on_connected(context, link)
-            case LinkClosed(link):
-                links.on_closed(context, link)
+            case LinkClosed(link, error):
+                links.on_closed(context, link, error)
             case HostnameResolved():
                 hostnames.on_resolved(context, event)
             case DataLoaded(slots):
@@ -200,6 +207,7 @@ class ClusterMachine:
         if context.now_ms - self._last_cron_ms < CRON_MS:
             return
         self._last_cron_ms = context.now_ms
+        context.record_changes()
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from shoal.cluster import gossip
 from shoal.cluster.context import Context, Election, ManualFailover, name_of
 from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
+from shoal.cluster.history import Kind
 from shoal.cluster.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.view import Node
 
@@ -26,8 +27,10 @@ def request(context: Context, *, force: bool) -> None:
     primary = context.myself.primary
     if force or primary is None:
         context.log(Level.WARNING, "Forced failover user request accepted.")
+        context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER FORCE")
         return
     context.log(Level.WARNING, "Manual failover user request accepted.")
+    context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER")
     context.send(primary.link, ManualFailoverStart(context.header()))
 
 
@@ -91,6 +94,7 @@ def _start_when_caught_up(context: Context) -> None:
 def expire(context: Context) -> None:
     if context.manual.active and context.now_ms >= context.manual.until_ms:
         context.log(Level.WARNING, "Manual failover timed out.")
+        context.record_own(Kind.NO_ELECTION, "timed out in a manual failover")
         end(context)
 
 

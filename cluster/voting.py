@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from shoal.cluster.context import Context, name_of
 from shoal.cluster.effects import Level
+from shoal.cluster.history import Kind, Note
 from shoal.cluster.messages import (
     FailoverAuthAck,
     Header,
@@ -38,7 +39,9 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     if not me.votes or view.awaiting_failover:
         return
     refusal = _reason_to_deny(context, sender, header)
+    candidacy = f"{sender.id} in epoch {header.current_epoch}"
     if refusal:
+        context.record(Note(Kind.VOTE_REFUSED, sender.id, f"{me.id} refused {candidacy}: {refusal}"))
         context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         return
     view.last_vote_epoch = view.current_epoch
@@ -48,6 +51,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     link = sender.link if sender.link is not None and sender.link.connected else arrived_on
     context.send(link, FailoverAuthAck(context.header()))
     context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
+    context.record(Note(Kind.VOTE, sender.id, f"{me.id} voted for {candidacy}"))
 
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:

@@ -43,6 +43,8 @@ class NodeEntry:
     ranges: tuple[SlotRange, ...] = ()
     migrating: tuple[tuple[int, str], ...] = ()
     importing: tuple[tuple[int, str], ...] = ()
+    ping_sent_ms: int = field(default=0, compare=False)
+    """The Unix time of the ping that the node has not answered yet, or 0."""
 
     @property
     def is_primary(self) -> bool:
@@ -75,7 +77,7 @@ def _parse_line(line: str) -> NodeEntry:
     fields = line.split()
     if len(fields) < 8 or not _is_node_id(fields[0]):
         raise TopologyError(f"cannot make sense of this CLUSTER NODES line: {line[:200]}")
-    node_id, address, flags, primary_id, _ping, _pong, epoch, link = fields[:8]
+    node_id, address, flags, primary_id, ping, _pong, epoch, link = fields[:8]
     host, port, bus_port = _parse_node_address(address)
     ranges: list[SlotRange] = []
     migrating: list[tuple[int, str]] = []
@@ -93,12 +95,17 @@ def _parse_line(line: str) -> NodeEntry:
         bus_port=bus_port,
         flags=frozenset(flags.split(",")),
         primary_id=primary_id if _is_node_id(primary_id) else None,
-        config_epoch=int(epoch) if epoch.isdecimal() and len(epoch) <= 20 else 0,
+        config_epoch=_parse_number(epoch),
         connected=link == "connected",
         ranges=tuple(ranges),
         migrating=tuple(migrating),
         importing=tuple(importing),
+        ping_sent_ms=_parse_number(ping),
     )
+
+
+def _parse_number(text: str) -> int:
+    return int(text) if text.isdecimal() and len(text) <= 20 else 0
 
 
 def _is_node_id(text: str) -> bool:

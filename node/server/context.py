@@ -10,6 +10,7 @@ from collections.abc import Callable
 from random import Random
 
 from shoal.cluster.effects import Level, LogLine
+from shoal.cluster.history import Kind, Note
 from shoal.cluster.machine import ClusterMachine
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
@@ -55,6 +56,12 @@ class ServerContext:
 
     def log(self, level: Level, text: str) -> None:
         self.effects.append(LogLine(level, text))
+
+    def record(self, kind: Kind, predicate: str, slots: int = 0) -> None:
+        """In cluster mode, add a sentence to the history. Its subject is this node."""
+        if self.cluster is not None:
+            me = self.cluster.view.myself.id
+            self.cluster.history.add(Note(kind, me, f"{me} {predicate}", slots), self.keyspace.steady_ms)
 
     def new_session_id(self) -> int:
         self.last_session_id += 1

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from shoal.cluster.history import Kind
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.slices import SLICE_BYTES
@@ -185,6 +186,7 @@ class RdbSaver:
         self.server.gates.last_save_ok = False
         self._failed_at = steady_ms() // 1000
         self.log.warning(f"Error saving the DB to {self.path}: {error}")
+        self.server.context.record(Kind.DISK, f"cannot save a snapshot: {error.strerror or error}")
 
     def is_due(self) -> bool:
         """Whether a scheduled save or a save point should start now. Clears `save_scheduled` if so."""

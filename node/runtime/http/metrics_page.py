@@ -7,7 +7,7 @@ import time
 
 import trio
 
-from shoal.node.runtime.http.server import Response
+from shoal.http_server import Response
 from shoal.node.server.metrics.collectors import COLLECTORS
 from shoal.node.server.metrics.exposition import CONTENT_TYPE, encode
 from shoal.node.server.server import Server

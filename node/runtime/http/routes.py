@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import partial
 from http import HTTPStatus
 
+from shoal.http_server import HttpServer, Page, Response
 from shoal.node.runtime.http.metrics_page import MetricsPage
-from shoal.node.runtime.http.server import HttpServer, Page, Response
+from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.monitoring.readiness import why_not_ready
 from shoal.node.server.server import Server
@@ -18,7 +19,7 @@ def build_http_server(server: Server, log: Log) -> HttpServer:
         "/health": _health,
         "/ready": partial(_ready, server),
     }
-    return HttpServer(routes, partial(_refusal, server), log.warning)
+    return HttpServer(routes, partial(_refusal, server), log.warning, MAX_HTTP_CONNECTIONS)
 
 
 async def _health() -> Response:
@@ -32,7 +33,7 @@ async def _ready(server: Server) -> Response:
     return Response(b"ok\n")
 
 
-def _refusal(server: Server, address: str) -> str | None:
+def _refusal(server: Server, address: str, _host: str) -> str | None:
     if server.client_limits.is_protected_from(address):
         return "This node is in protected mode. Set a password, or 'protected-mode no'."
     return None

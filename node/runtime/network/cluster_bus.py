@@ -8,8 +8,8 @@ authenticated the link.
 from __future__ import annotations
 
 import math
+import os
 import socket
-from contextlib import suppress
 from threading import Lock
 from typing import TYPE_CHECKING, Protocol
 
@@ -182,8 +182,8 @@ class Bus:
         with link.cancel_scope:
             try:
                 sock = await self._authenticate(link, await self._open(ip, port), ip)
-            except (OSError, UnicodeError):  # UnicodeError: an invalid host name
-                self._report_closed(link)
+            except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name
+                self._report_closed(link, str(error))
                 return
             self.handler.cluster_event(LinkConnected(link.id))
             await self._run(link, sock)
@@ -222,10 +222,13 @@ class Bus:
     async def _open(self, host: str, port: int) -> socket.socket:
         """Try each address of the host, IPv4 first: the peer redirects clients to our source address."""
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        reason = f"no address of {host} accepts connections"
         for family, *_, address in sorted(found, key=lambda entry: entry[0] != socket.AF_INET):
-            with suppress(OSError):
+            try:
                 return await self._open_address(family, address)
-        raise OSError(f"no address of {host} accepts connections")
+            except OSError as error:
+                reason = os.strerror(error.errno) if error.errno else reason
+        raise OSError(reason)
 
     async def _open_address(self, family: int, address: tuple[object, ...]) -> socket.socket:
         connecting = trio.socket.socket(family, socket.SOCK_STREAM)
@@ -241,11 +244,11 @@ class Bus:
         sock.setblocking(False)
         return sock
 
-    def _report_closed(self, link: BusLink) -> None:
+    def _report_closed(self, link: BusLink, error: str = "") -> None:
         """Report LinkClosed, unless the state machine closed the link itself."""
         if self.links.get(link.id) is link:
             del self.links[link.id]
-            self.handler.cluster_event(LinkClosed(link.id))
+            self.handler.cluster_event(LinkClosed(link.id, error))
 
     async def _read(self, link: BusLink, sock: socket.socket) -> None:
         """Read packets until the link closes. Exceptions from the handler are not treated as link errors."""

@@ -39,6 +39,7 @@ from shoal.cluster.events import (
     SetSlot,
     SetSlotNode,
     SettingsChanged,
+    Tick,
     WritesPaused,
 )
 from shoal.cluster.handoffs import hidden_slots, paused_slots
@@ -50,6 +51,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster import open_slot_encoding
+from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED
 from shoal.node.server.context import ServerContext
@@ -103,6 +105,7 @@ class ClusterMode:
         """Why nodes.conf could not be saved the last time."""
         self.save_now: Callable[[], str] = lambda: ""
         """Saves nodes.conf and returns an error text, which is empty on success. The runtime sets it."""
+        self._host_problems = HostProblems(context)
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
         self._followed: str | None = None
@@ -139,6 +142,8 @@ class ClusterMode:
             return
         self._report_progress()
         self._context.effects += self._step(event)
+        if isinstance(event, Tick):
+            self._host_problems.check(self.save_error)
 
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from shoal.cluster.effects import Level
+from shoal.cluster.history import Kind
 from shoal.node.persistence.errors import RdbError
 from shoal.node.replication.psync_client import (
     Continues,
@@ -164,6 +165,7 @@ class PrimaryLink:
             self._context.log(Level.WARNING, f"Connection with master lost: {reason}")
         else:
             self._context.log(Level.WARNING, f"No link to MASTER {self.host}:{self.port} yet: {reason}")
+        self._context.record(Kind.REPLICATION, f"has no link to its primary: {reason}")
         self._retry()
 
     def received(self, data: bytes) -> None:
@@ -241,6 +243,7 @@ class PrimaryLink:
     def drop(self, reason: str, *, min_delay_ms: int = 0) -> None:
         """Log `reason`, close the connection and reconnect."""
         self._context.log(Level.WARNING, reason)
+        self._context.record(Kind.REPLICATION, f"has no link to its primary: {reason}")
         self._context.effects.append(ClosePrimaryLink(self.link_id))
         self._retry(min_delay_ms)
 

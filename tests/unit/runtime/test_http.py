@@ -10,9 +10,10 @@ from random import Random
 import pytest
 import trio
 
-from shoal.node.runtime.http import metrics_page, server
+from shoal import http_server
+from shoal.http_server import MAX_REQUEST_BYTES, HttpServer, Response
+from shoal.node.runtime.http import metrics_page
 from shoal.node.runtime.http.routes import build_http_server
-from shoal.node.runtime.http.server import MAX_REQUEST_BYTES, HttpServer, Response
 from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.clients import client_limits
@@ -26,7 +27,7 @@ HEALTH = b"GET /health HTTP/1.1\r\nHost: a\r\n\r\n"
 
 @pytest.fixture
 def http(monkeypatch: pytest.MonkeyPatch) -> HttpServer:
-    monkeypatch.setattr(server, "CONNECTION_SECONDS", 2 * DEADLINE_SECONDS)
+    monkeypatch.setattr(http_server, "CONNECTION_SECONDS", 2 * DEADLINE_SECONDS)
     return build_http_server(World().server, Log("", "nothing"))
 
 
@@ -94,7 +95,7 @@ async def test_idle_connections_make_room_for_a_probe(http: HttpServer) -> None:
 
 
 async def test_a_silent_connection_is_closed(http: HttpServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "CONNECTION_SECONDS", 0.01)
+    monkeypatch.setattr(http_server, "CONNECTION_SECONDS", 0.01)
     async with running(http) as port, await trio.open_tcp_stream(HOST, port) as stream:
         assert await stream.receive_some() == b""
 
@@ -113,7 +114,7 @@ async def test_a_page_that_fails_is_logged() -> None:
         raise KeyError("a bug")
 
     warnings: list[str] = []
-    async with running(HttpServer({"/health": broken}, lambda _: None, warnings.append)) as port:
+    async with running(HttpServer({"/health": broken}, lambda *_: None, warnings.append, 1)) as port:
         assert (await exchange(port, HEALTH)).startswith(b"HTTP/1.1 500 ")
     assert "KeyError: 'a bug'" in warnings[0]
 

@@ -14,6 +14,7 @@ from functools import partial
 from shoal.cluster.effects import Level
 from shoal.cluster.handoff_records import Stage
 from shoal.cluster.handoffs import paused_slots
+from shoal.cluster.history import Kind
 from shoal.cluster.shards import Shard
 from shoal.cluster.view import Node
 from shoal.node.replication.stream import Operations
@@ -141,6 +142,8 @@ class SlotMigrations:
 
     def _run(self, job: Job, steps: Steps) -> None:
         self._context.log(Level.NOTICE, f"{job} is in progress.")
+        if job.is_export:
+            self._context.record(Kind.MIGRATION, f"started a migration to {job.target}", job.slots)
         self.running[job] = steps
         self.wake()
 
@@ -228,6 +231,8 @@ class SlotMigrations:
         job.enter(job.outcome, job.ended_ms)
         level = Level.WARNING if job.state is State.FAILED else Level.NOTICE
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
+        if job.state is not State.SUCCESS:  # a success is recorded as a move of slots
+            context.record(Kind.MIGRATION, f"gave up a migration: {job.message}", job.slots)
         if job.state is State.SUCCESS and context.config.save and not context.config.appendonly:
             self._rdb.save_scheduled = True  # the last snapshot has the wrong slots
         finished = [each.name for each in self.jobs.values() if each not in self.running]

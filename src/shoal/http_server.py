@@ -1,5 +1,7 @@
 """A small HTTP server that answers one GET or HEAD request per connection.
 
+It serves a node's `metrics-port` and `shoal dashboard`.
+
 Peers are not authenticated, so everything is bounded: the number of connections, their lifetime and the size
 of a request. At the limit, a new connection replaces the oldest. If it had to wait instead, a few idle
 connections could fail a liveness probe and get the node killed.
@@ -17,7 +19,6 @@ import h11
 import trio
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 
 MAX_REQUEST_BYTES = 16 * 1024
 CONNECTION_SECONDS = 10
@@ -35,12 +36,20 @@ Page = Callable[[], Awaitable[Response]]
 
 
 class HttpServer:
-    """Serves `routes`, which maps paths to pages. `refusal` says why a peer's address is not allowed."""
+    """Serves `routes`, which maps paths to pages.
+
+    `refusal` takes the peer's address and the Host header, and says why the request is not allowed.
+    """
 
     def __init__(
-        self, routes: Mapping[str, Page], refusal: Callable[[str], str | None], warn: Callable[[str], None]
+        self,
+        routes: Mapping[str, Page],
+        refusal: Callable[[str, str], str | None],
+        warn: Callable[[str], None],
+        max_connections: int,
     ) -> None:
         self._routes, self._refusal, self._warn = routes, refusal, warn
+        self._max_connections = max_connections
         self._connections: list[trio.CancelScope] = []
         """Oldest first."""
 
@@ -59,7 +68,7 @@ class HttpServer:
                     )
 
     async def _run_connection(self, sock: trio.socket.SocketType, address: str) -> None:
-        if len(self._connections) >= MAX_HTTP_CONNECTIONS:
+        if len(self._connections) >= self._max_connections:
             self._connections.pop(0).cancel()
         with sock, trio.move_on_after(CONNECTION_SECONDS) as scope, suppress(trio.BrokenResourceError):
             self._connections.append(scope)
@@ -76,7 +85,7 @@ class HttpServer:
         await stream.send_all(_encode_head(response) + (response.body if wants_body else b""))
 
     async def _respond(self, request: h11.Request, address: str) -> Response:
-        if reason := self._refusal(address):
+        if reason := self._refusal(address, dict(request.headers).get(b"host", b"").decode("latin-1")):
             return Response(f"{reason}\n".encode(), HTTPStatus.FORBIDDEN)
         path = request.target.decode("latin-1").partition("?")[0]
         if path not in self._routes:
@@ -85,7 +94,7 @@ class HttpServer:
             return _error(HTTPStatus.METHOD_NOT_ALLOWED)
         try:
             return await self._routes[path]()
-        except Exception:  # a page only reads, so its failure must not end the node
+        except Exception:  # a page only reads, so its failure must not end the process
             self._warn(f"The page {path} failed: {traceback.format_exc()}")
             return _error(HTTPStatus.INTERNAL_SERVER_ERROR)
 
@@ -116,5 +125,6 @@ def _encode_head(response: Response) -> bytes:
         f"HTTP/1.1 {response.status.value} {response.status.phrase}\r\n"
         f"Content-Type: {response.content_type}\r\n"
         f"Content-Length: {len(response.body)}\r\n"
+        "X-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\n"
         "Allow: GET, HEAD\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n"
     ).encode()

@@ -1,0 +1,93 @@
+"""A ring of what a node has seen and decided, for CLUSTER EVENTS. No rule reads it.
+
+A text names nodes by their ids, and reads the same on every node that records it. That lets a tool replace
+the ids with addresses, and merge the histories of all nodes.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from itertools import takewhile
+from typing import NamedTuple
+
+from shoal.lazy_dataclasses import dataclass
+
+CAPACITY = 1024
+MAX_TEXT_LENGTH = 1000
+REPEAT_MS = 15_000
+
+
+class Kind(StrEnum):
+    MEMBER = "member"
+    ROLE = "role"
+    EPOCH = "epoch"
+    SLOTS = "slots"
+    MIGRATION = "migration"
+    STATE = "state"
+    PFAIL = "pfail"
+    FAIL = "fail"
+    RECOVERED = "recovered"
+    ELECTION = "election"
+    NO_ELECTION = "no-election"
+    VOTE = "vote"
+    VOTE_REFUSED = "vote-refused"
+    FAILOVER = "failover"
+    BUS = "bus"
+    REPLICATION = "replication"
+    DISK = "disk"
+    CLOCK = "clock"
+
+
+REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK})
+"""These can occur many times per second. A repetition updates its entry, so that it displaces no other."""
+
+
+class Note(NamedTuple):
+    """Something that happened. `node` is the id of the node that it is about, and `slots` a slot set."""
+
+    kind: Kind
+    node: str
+    text: str
+    slots: int = 0
+
+
+@dataclass(slots=True)
+class Entry:
+    """A note in the ring. The id is fixed, and the cursor grows with each repetition. Times are monotonic."""
+
+    note: Note
+    id: int
+    cursor: int
+    first_ms: int
+    last_ms: int
+
+
+class History:
+    def __init__(self) -> None:
+        self._entries: dict[int, Entry] = {}
+        """By id, in the order of their cursors."""
+        self._repeating: dict[str, Entry] = {}
+        """By text."""
+        self._cursor = 0
+
+    def add(self, note: Note, now_ms: int) -> None:
+        self._cursor += 1
+        note = note._replace(text=note.text[:MAX_TEXT_LENGTH])
+        entry = self._repeating.get(note.text)
+        if entry is not None and now_ms - entry.last_ms < REPEAT_MS:
+            del self._entries[entry.id]
+            entry.note = note._replace(slots=note.slots | entry.note.slots)
+            entry.cursor, entry.last_ms = self._cursor, now_ms
+        else:
+            entry = Entry(note, self._cursor, self._cursor, now_ms, now_ms)
+        self._entries[entry.id] = entry
+        if note.kind in REPEATING:
+            self._repeating[note.text] = entry
+        if len(self._entries) > CAPACITY:
+            oldest = self._entries.pop(next(iter(self._entries)))
+            if self._repeating.get(oldest.note.text) is oldest:
+                del self._repeating[oldest.note.text]
+
+    def since(self, cursor: int) -> list[Entry]:
+        """The entries that were added or repeated after `cursor`, in the order of their cursors."""
+        return list(takewhile(lambda entry: entry.cursor > cursor, reversed(self._entries.values())))[::-1]

@@ -1,0 +1,28 @@
+"""Records problems of the disk and the clock in the cluster's history."""
+
+from __future__ import annotations
+
+from shoal.cluster.history import Kind
+from shoal.node.server.context import ServerContext
+
+CLOCK_JUMP_MS = 2000
+
+
+class HostProblems:
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
+        self._clock_offset_ms: int | None = None
+
+    def check(self, nodes_file_error: str) -> None:
+        """Runs in every tick. A disk error is repeated while it lasts, which shows that it is current."""
+        context = self._context
+        if nodes_file_error:
+            context.record(Kind.DISK, f"cannot save nodes.conf: {nodes_file_error}")
+        if context.gates.aof_error:
+            context.record(Kind.DISK, f"cannot write the AOF: {context.gates.aof_error}")
+        offset_ms = context.keyspace.now_ms - context.keyspace.steady_ms
+        jump_ms = 0 if self._clock_offset_ms is None else offset_ms - self._clock_offset_ms
+        self._clock_offset_ms = offset_ms
+        if abs(jump_ms) >= CLOCK_JUMP_MS:
+            direction = "back" if jump_ms < 0 else "forward"
+            context.record(Kind.CLOCK, f"had its clock set {direction} by {abs(jump_ms) / 1000:.0f} seconds")
