@@ -40,7 +40,8 @@ DATABASES = 16
 def load_all_commands() -> None:
     """Register the data commands by importing their modules."""
     for module in pkgutil.walk_packages(commands.__path__, f"{commands.__name__}."):
-        import_module(module.name)
+        if ".native" not in module.name:  # declares no commands, and may not be built
+            import_module(module.name)
 
 
 @dataclass(frozen=True)

@@ -25,9 +25,13 @@ def ask(node: shoal.Node, *command: object) -> object:
         return client.execute_command(*command)
 
 
-def shard_of(cluster: shoal.Cluster, key: str) -> tuple[shoal.Node, shoal.Node]:
+def settled_primary(cluster: shoal.Cluster, key: str) -> shoal.Node:
     cluster.wait_ok(DEADLINE_SECONDS)
-    primary = cluster.primary_of(key)
+    return cluster.primary_of(key)
+
+
+def shard_of(cluster: shoal.Cluster, key: str) -> tuple[shoal.Node, shoal.Node]:
+    primary = settled_primary(cluster, key)
     (replica,) = cluster.replicas_of(primary)
     return primary, replica
 
@@ -43,18 +47,13 @@ def test_a_partition_loses_the_writes_of_the_minority(cluster: shoal.Cluster) ->
         ask(primary, "PUBLISH", "news", "lost")
         cluster.wait_ok(DEADLINE_SECONDS)  # the majority still reaches both
         cluster.partition(primary)
-        assert shard_primary(cluster, "key") is replica
+        assert settled_primary(cluster, "key") is replica
         assert any(ask(primary, "CLUSTER INFO")["cluster_state"] == "fail" for _ in attempts())
         cluster.heal()
         assert shard_of(cluster, "key") == (replica, primary)
         assert ask(primary, "GET", "key") == b"replicated"
         ask(primary, "PUBLISH", "news", "healed")
         assert messages.get_message(timeout=DEADLINE_SECONDS)["data"] == b"healed"
-
-
-def shard_primary(cluster: shoal.Cluster, key: str) -> shoal.Node:
-    cluster.wait_ok(DEADLINE_SECONDS)
-    return cluster.primary_of(key)
 
 
 @pytest.mark.parametrize(("fault", "repair", "key"), [("pause", "resume", "b"), ("kill", "restart", "c")])
@@ -66,7 +65,7 @@ def test_a_failed_primary_returns_as_a_replica(
     ask(primary, "SET", f"{{{key}}}:expiring", "value", "EX", 3600)
     getattr(cluster, fault)(primary)
     cluster.advance(3601)
-    assert shard_primary(cluster, key) is replica
+    assert settled_primary(cluster, key) is replica
     assert (len(cluster.primaries), len(cluster.replicas)) == (3, 2)
     with cluster.client() as client:
         assert client.mget(key, f"{{{key}}}:expiring") == [b"value", None]
