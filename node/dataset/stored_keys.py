@@ -8,6 +8,7 @@ from random import Random
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
 from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
 from shoal.node.dataset.keyspace_state import KeyspaceState
+from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
@@ -113,12 +114,13 @@ class StoredKeys:
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Return the next cursor and about `count` keys. A cursor holds a slot and a position within it."""
-        inner, slot = divmod(cursor, SLOT_COUNT)
+        inner, slot = _reverse_bits(cursor // SLOT_COUNT), cursor % SLOT_COUNT
         found: list[bytes] = []
         while (occupied := self.next_slot(slot)) is not None:
             if len(found) >= count:
-                return inner * SLOT_COUNT + slot, found
-            inner, keys = self.store.scan_slot(occupied, inner if occupied == slot else 0, count - len(found))
+                return _reverse_bits(inner) * SLOT_COUNT + slot, found
+            wanted = min(count - len(found), BATCH_SIZE)
+            inner, keys = self.store.scan_slot(occupied, inner if occupied == slot else 0, wanted)
             found += keys
             slot = occupied if inner else occupied + 1
         return 0, found
@@ -142,3 +144,12 @@ class StoredKeys:
             if (slot := self.next_slot(start)) is not None:
                 return rng.choice(self.store.scan_slot(slot, 0, 16)[1])
         return None
+
+
+def _reverse_bits(position: int) -> int:
+    """Turn a position within a slot into a small number, or back.
+
+    JavaScript clients and Lua scripts keep a cursor in a double, which would round the slot away if the
+    cursor had more than 53 bits. A position is a prefix of a hash, so only its leading bits are set.
+    """
+    return position and int(f"{position:0{CURSOR_BITS}b}"[::-1], 2)

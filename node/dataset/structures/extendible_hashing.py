@@ -38,6 +38,8 @@ CURSOR_BITS = 48
 """A cursor is this many leading bits of a hash, which leaves space for SCAN to add a slot number."""
 
 _HASH_BITS = hash_info.width
+_CURSOR_STEP = 1 << 16
+"""Cursors are multiples of this, which leaves SCAN room for a slot number."""
 _CURSOR_END = 1 << CURSOR_BITS
 _MEASURED_BUCKETS = 64
 
@@ -179,7 +181,7 @@ class Directory(list[Bucket[V]], Generic[V]):
             ranked = sorted([(rank, key) for key in bucket if (rank := _cursor_of(key)) >= position])
             wanted = count - len(found)
             if wanted < len(ranked):
-                end = ranked[wanted - 1][0] + 1
+                end = min(end, (ranked[wanted - 1][0] | _CURSOR_STEP - 1) + 1)
                 ranked = [pair for pair in ranked if pair[0] < end]
             found += [key for _, key in ranked]
             position = end

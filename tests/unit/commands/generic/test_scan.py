@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from tests.differential.executor import LocalServer
 
@@ -78,3 +80,17 @@ def test_randomkey_reaches_every_key_and_terminates_if_all_are_expired() -> None
     assert server.run("RANDOMKEY").value in names
     server.keyspace.expiry_mode = ExpiryMode.DELETE
     assert server.run("RANDOMKEY").value is None
+
+
+@pytest.mark.parametrize("tags", [1, 100])
+def test_a_cursor_survives_conversion_to_a_double(tags) -> None:
+    """JavaScript clients and Lua scripts keep it in one, and Lua's `tostring` prints only 14 digits."""
+    server = LocalServer()
+    stored = [b"{%d}%d" % (number % tags, number) for number in range(3000)]
+    server.run("MSET", *[word for key in stored for word in (key, b"v")])
+    cursor, found = None, []
+    while cursor != b"0":
+        cursor, keys = server.run("SCAN", cursor or 0).value
+        assert b"%.14g" % float(cursor) == cursor
+        found += keys
+    assert sorted(found) == sorted(stored)
