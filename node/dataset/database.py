@@ -23,7 +23,7 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Watcher
 from shoal.node.dataset.stored_keys import StoredKeys
-from shoal.node.dataset.table_views import AccessView, ValueView
+from shoal.node.dataset.table_views import AccessView, ExpiryView, ValueView
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -409,6 +409,10 @@ class Database(StoredKeys):
     def last_access(self) -> list[AccessView | None]:
         """The access table of each group of slots that has keys."""
         return [AccessView(self, slots_of_group(group)) or None for group in range(GROUP_COUNT)]
+
+    @property
+    def expires(self) -> ExpiryView:
+        return ExpiryView(self)
 
     def restore_access(self, key: bytes, entry: int) -> None:
         """Write back an entry read from `access_table`, without counting an access. Ignores a missing key."""

@@ -1,9 +1,10 @@
-"""Mappings that present a key store as tables, for the plug-in methods of `Database` that return one."""
+"""Views that present a key store as tables, for the plug-in methods of `Database` that return one."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import chain
+from math import inf
 from typing import TypeVar
 
 from shoal.cluster.slots import key_slot
@@ -68,3 +69,17 @@ class AccessView(_View[int]):
             self[key] = entry
         else:
             self._database.store.set_last_access(key, *divmod(entry, 256))
+
+
+class ExpiryView:
+    """Counts the keys with an expiry and finds the earliest, as an `ExpiryIndex` does."""
+
+    def __init__(self, database: StoredKeys) -> None:
+        self._database = database
+
+    @property
+    def count(self) -> int:
+        return self._database.store.expiry_count
+
+    def next(self, until_ms: float = inf) -> tuple[int, bytes] | None:
+        return self._database.store.next_expiry(until_ms)

@@ -16,6 +16,7 @@ from shoal.node.dataset.native.hash_index cimport hash_of
 from shoal.node.resp.native.buffer cimport equals, slice_of
 
 from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.dataset.types.score_order import ScoreOrder
 
 cdef enum:
     MAX_UNINDEXED_SIZE = 128
@@ -77,8 +78,7 @@ cdef class SortedSet:
 
     @property
     def order(self):
-        """For plug-ins that iterate over this attribute of the Python class."""
-        return self
+        return ScoreOrder(self)
 
     # --- single members ----------------------------------------------------------------------------
 
