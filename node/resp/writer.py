@@ -34,7 +34,7 @@ from shoal.node.resp.replies import (
 )
 
 if IS_COMPILED:
-    from shoal.node.resp.native.writer import encode_common
+    from shoal.node.resp.native.writer import encode_common, encode_words
 
 T = TypeVar("T")
 Encoder = Callable[[Any], bytes]
@@ -68,7 +68,7 @@ def encode_commands(commands: Iterable[Sequence[bytes]]) -> bytes:
     """Encode consecutive commands."""
     parts: list[bytes] = []
     for words in commands:
-        if IS_COMPILED and (data := encode_common(words, 2)) is not None:
+        if IS_COMPILED and (data := encode_words(words)) is not None:
             parts.append(data)
             continue
         parts.append(b"*%d" % len(words))

@@ -16,7 +16,7 @@ from shoal.node.resp.native.buffer cimport slice_of
 from collections.abc import ItemsView, KeysView, Mapping, MutableMapping, ValuesView
 from itertools import chain, filterfalse, repeat
 
-from shoal.node.dataset.structures.long_calls import let_threads_run
+from shoal.node.dataset.structures.long_calls import BATCH_SIZE, let_threads_run
 from shoal.node.dataset.structures.table import Table
 
 cdef object MISSING = object()
@@ -65,7 +65,11 @@ cdef class TableMapping:
 
     def scan(self, uint64_t cursor, Py_ssize_t count):
         cdef list keys = []
-        return _collect(self, cursor, count, KEYS, None, keys), keys
+        while True:
+            cursor = _collect(self, cursor, min(count - len(keys), BATCH_SIZE), KEYS, None, keys)
+            if not cursor or len(keys) >= count:
+                return cursor, keys
+            let_threads_run()
 
     def random_key(self, rng):
         cdef Digits digits

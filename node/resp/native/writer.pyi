@@ -1,3 +1,6 @@
+from collections.abc import Sequence
+
 from shoal.node.resp.replies import Reply
 
 def encode_common(reply: Reply, resp: int) -> bytes | None: ...
+def encode_words(words: Sequence[bytes]) -> bytes | None: ...

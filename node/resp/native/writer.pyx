@@ -10,8 +10,9 @@ from shoal.node.resp.floats import format_float
 
 cdef enum:
     MAX_DEPTH = 32
-    # A longer array is left to Python, which lets the heartbeat thread run meanwhile.
+    # A larger reply is left to Python, which lets the heartbeat thread run meanwhile.
     MAX_ITEMS = 100_000
+    MAX_BYTES = 8 * 1024 * 1024
     # A longer string is left to Python, which copies it once instead of twice.
     MAX_STRING_BYTES = 64 * 1024
 
@@ -26,6 +27,14 @@ def encode_common(reply, int resp):
         return to_bytes(contents(&out)) if _write(&out, reply, resp, 0) else None
     finally:
         release(&out)
+
+
+def encode_words(words):
+    """`encode_common` for a command, which may hold nothing but strings."""
+    for word in words:
+        if type(word) is not bytes:
+            return None
+    return encode_common(words, 2)
 
 
 cdef int write_double(Buffer* out, double number, int resp) except -1:
@@ -73,6 +82,6 @@ cdef bint _write_all(Buffer* out, items, int resp, int depth) except -1:
     if depth > MAX_DEPTH or len(items) > MAX_ITEMS:
         return False
     for item in items:
-        if not _write(out, item, resp, depth):
+        if out.size > MAX_BYTES or not _write(out, item, resp, depth):
             return False
     return True

@@ -170,3 +170,10 @@ def test_a_long_array_is_encoded_correctly_across_batches(resp, count):
 @given(st.lists(args, max_size=5))
 def test_a_command_is_read_back(arguments):
     assert read_back(encode_command(arguments)) == [arguments]
+
+
+@pytest.mark.parametrize("word", [5, 1.5, None, [b"v"]])
+def test_a_command_holds_only_strings(word):
+    """If a plug-in could propagate anything else, the AOF would not load."""
+    with pytest.raises(TypeError):
+        encode_command((b"SET", b"k", word))
