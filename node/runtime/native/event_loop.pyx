@@ -2,11 +2,12 @@
 
 How it arises: without pipelining, a turn often holds a single GET. `Server.begin_turn` and
 `Reactor.finish_turn` then cost far more than the command.
-The rule: a *full* turn calls both. A *quick* turn only reads, runs, propagates and replies. The next turn is
-full whenever the millisecond has changed, Python has handled anything, or much input has arrived.
-Why it is safe: all timers count milliseconds, so none can become due in between. All other work arises from
-Python code, except that of `maxmemory`, which follows the input. The only effect of a quick turn is the
-write to the AOF, which precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
+The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
+replies. A turn is full after Python has handled anything, after much input, and after each return from trio.
+Why it is safe: the loop returns to trio every few milliseconds, so timers run far more often than on an idle
+node. All other work arises from Python code, except that of `maxmemory`, which follows the input. The only
+effect of a quick turn is the write to the AOF, which precedes the replies. If that fails or needs an fsync,
+the turn ends as a full one.
 """
 
 cimport cython
@@ -39,6 +40,7 @@ cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 cdef enum:
     # More ready sockets wait for the next turn, which keeps it short. epoll rotates through them.
     MAX_EVENTS = 256
+    MAX_QUICK_BYTES = 128 * 1024
     LINGER_MS = 1
 
 
@@ -56,7 +58,7 @@ cdef class EventLoop:
     cdef bytearray _read_buffer
 
     cdef bint _needs_full_turn, _wants_turn
-    cdef int64_t _turn_ms
+    cdef int64_t _turn_ms, _bytes_since_full_turn
     # Not yet in the server's statistics
     cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
 
@@ -97,15 +99,18 @@ cdef class EventLoop:
 
     cdef int _turn(self, int count) except -1:
         cdef int64_t now_ms = _read_ns(CLOCK_REALTIME) // 1_000_000
-        cdef bint has_read_much = self._input.input_bytes > READ_SIZE
-        cdef bint is_full = self._needs_full_turn or now_ms != self._turn_ms or has_read_much
+        cdef bint is_full = self._needs_full_turn or self._bytes_since_full_turn > MAX_QUICK_BYTES
         cdef int index
         if is_full:
             self._hand_over()
             self._server.begin_turn(*clock.both_ms())
-            self._turn_ms, self._busy = now_ms, self._server.input.busy
+            self._busy, self._bytes_since_full_turn = self._server.input.busy, 0
         else:
             self._quick_turns += 1
+            if now_ms != self._turn_ms:
+                self._input.end()
+                clock.update_clocks(self._server.keyspace)
+        self._turn_ms = now_ms
         self._needs_full_turn = self._input.used_python = False
         for index in range(count):
             self._read(self._events[index].fd, self._events[index].events)
@@ -180,6 +185,7 @@ cdef class EventLoop:
 
     cdef int _receive(self, connection, Slice data) except -1:
         if 0 < data.size < READ_SIZE:
+            self._bytes_since_full_turn += data.size
             return self._input.feed(load(connection, SESSION), data)
         self._hand_over()
         if data.size:

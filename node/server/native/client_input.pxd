@@ -9,13 +9,12 @@ from shoal.node.server.native.dispatch cimport NativeDispatcher
 cdef class NativeInput:
     cdef NativeDispatcher dispatcher
     cdef bint used_python  # set when input goes to `ClientInput`; the runtime clears it
-    cdef Py_ssize_t input_bytes  # since `_begin`
 
     cdef object _context, _input
     cdef list _passed_on
     cdef bint _has_begun
     cdef object _steady_ms
-    cdef Py_ssize_t _reads, _credit_bytes, _max_read_bytes
+    cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_read_bytes
 
     cdef int feed(self, session, Slice data) except -1
     cdef int end(self) except -1

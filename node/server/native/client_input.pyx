@@ -65,8 +65,8 @@ cdef class NativeInput:
             self.dispatcher.end()
             statistics = self._context.statistics
             statistics.reads += self._reads
-            statistics.input_bytes += self.input_bytes
-            self._reads = self.input_bytes = 0
+            statistics.input_bytes += self._input_bytes
+            self._reads = self._input_bytes = 0
         if self._passed_on:
             received, self._passed_on = self._passed_on, []
             self._input.receive_all(received)
@@ -106,11 +106,11 @@ cdef class NativeInput:
 
         cdef bint must_wait = dispatcher.is_share_over or not left
         if at < end and not must_wait:
-            self.input_bytes += at - data.data
+            self._input_bytes += at - data.data
             return self._pass_on(session, Slice(at, end - at))
         store(session, LAST_SEEN_MS, self._steady_ms)
         self._reads += 1
-        self.input_bytes += data.size
+        self._input_bytes += data.size
         if must_wait:
             self.used_python = True
             self._input.postpone(session, to_bytes(Slice(at, end - at)))
