@@ -28,11 +28,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = _parse(parser, sys.argv[1:] if arguments is None else arguments)
     if options.command == "version":
         parser.parse(["--version"])
-    if options.command == "completion":
-        import shtab
-
-        print(shtab.complete(parser, options.shell))
-        return 0
     if options.command == "help":
         (parser.find(options.topic) if options.topic else parser).print_help()
         return 0
@@ -56,6 +51,12 @@ def _parse(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Names
 
 def _run(options: argparse.Namespace, printer: Printer) -> int:
     # Imported late, so that --help and --version are fast.
+    if options.command == "completion":
+        import shtab
+
+        for line in shtab.complete(build_parser(), options.shell).splitlines():
+            printer.line(line)
+        return 0
     if options.command == "cli":
         from shoal.cli.shell.modes import run_shell
 

@@ -231,8 +231,7 @@ class Cluster(NodeGroup):
         self.wait_ok()
 
     def _flush(self) -> None:
-        for process in self._processes[: self._primary_count]:
-            process.call("FLUSHALL")
+        NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
 
 
 def _slot_of(key: str | bytes) -> int:

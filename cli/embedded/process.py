@@ -13,7 +13,7 @@ from threading import RLock
 from weakref import WeakSet
 
 from shoal.cli.embedded.errors import Error, public_errors
-from shoal.cli.errors import ConnectionLostError
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.processes import Child, Launch, own_server, spawn
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
 from shoal.cli.network.addresses import Address
@@ -190,6 +190,24 @@ class NodeProcess:
                     return self._client.call(*command)
             self._client = self.connect(REPLY_TIMEOUT)
             return self._client.call(*command)
+
+    @staticmethod
+    def call_all(processes: Sequence[NodeProcess], *command: str) -> None:
+        """Like `call` on each node, but the nodes work in parallel if their connections are open."""
+        with ExitStack() as locks, ExitStack() as on_failure, suppress(CliError):
+            for process in processes:
+                locks.enter_context(process._lock)
+            clients = [process._client for process in processes if process._client is not None]
+            for client in clients:
+                on_failure.callback(client.close)  # its reply may still be on the way
+                client.send(command)
+            for client in clients:
+                client.receive().checked()
+            if len(clients) == len(processes):
+                on_failure.pop_all()
+                return
+        for process in processes:
+            process.call(*command)
 
     def connect(self, timeout: float | None) -> BlockingClient:
         """Open a new connection and log in. Raises CliError."""

@@ -114,6 +114,10 @@ def test_reset_rebuilds_a_broken_cluster_at_the_same_addresses(cluster: shoal.Cl
     assert [node.url for node in cluster.nodes] == urls
     assert cluster.primaries == cluster.nodes[:3]
     assert [ask(node, "DBSIZE") for node in cluster.nodes] == [0] * 6
+    ask(cluster.primary_of("key"), "SET", "key", "value")
+    assert ask(cluster.nodes[0], "CLIENT", "KILL", "TYPE", "normal")
+    cluster.reset()
+    assert ask(cluster.primary_of("key"), "DBSIZE") == 0
 
 
 def test_a_link_that_lost_a_packet_is_replaced_when_the_partition_ends() -> None:
