@@ -135,8 +135,7 @@ def hotkeys_reset(session: ServerSession) -> Reply:
     traffic = session.server.traffic
     if traffic.is_profiling:
         raise CommandError("ERR hotkey tracking session in progress, stop tracking first")
-    traffic.profile = None
-    traffic.rates.reset()
+    traffic.reset_keys()
     return OK
 
 

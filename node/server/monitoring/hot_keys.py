@@ -9,13 +9,15 @@ from random import Random
 from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.context import ServerContext
-from shoal.node.server.monitoring.sampling import Sampler, keep_heaviest
+from shoal.node.server.monitoring.sampling import THINNING, Sampler, keep_heaviest
 
 MAX_KEY_BYTES = 1024
 """Longer names are cut, to bound the memory."""
 CANDIDATES = 256
 """How many keys are counted in addition to those that are reported."""
-MAX_WAITING_SAMPLES = 128
+MAX_WAITING_SAMPLES = 50
+ACCESSES_PER_TICK = 5000
+"""Beyond this, the rates sample less than the configured share, in the same way as a `Sampler`."""
 PROFILED_PER_TICK = 500
 """Beyond this, a profile takes fewer samples, so that it cannot overload a node that is already hot."""
 
@@ -33,6 +35,7 @@ class KeyRates:
         self.hottest: list[tuple[bytes, int, int]] = []
         """Key, database and accesses per second."""
         self.last_samples = self.last_duration_ms = 0
+        self._weight, self._taken = 1, 0
         self._begin_window()
 
     def _begin_window(self) -> None:
@@ -40,19 +43,31 @@ class KeyRates:
         self._counts: Counter[tuple[int, bytes]] = Counter()
         self._total, self._began_ms = 0, self._keyspace.steady_ms
 
+    @property
+    def probability(self) -> float:
+        """How likely the next command is to be a sample. The other methods can change it."""
+        config = self._config
+        return config.hotkeys_sampling_percentage / 100 / self._weight if config.hotkeys_top_k else 0
+
     def count_samples(self) -> None:
+        counts, weight = self._counts, self._weight
+        for sample in self.samples:
+            counts[sample] = counts.get(sample, 0) + weight
+        self._counts = keep_heaviest(counts, self._config.hotkeys_top_k + CANDIDATES)
         self._total += len(self.samples)
-        self._counts.update(self.samples)
+        self._taken += len(self.samples)
         self.samples.clear()
-        self._counts = keep_heaviest(self._counts, self._config.hotkeys_top_k + CANDIDATES)
+        if 100 * self._taken >= ACCESSES_PER_TICK * self._config.hotkeys_sampling_percentage:
+            self._weight, self._taken = weight * THINNING, 0
 
     def tick(self) -> None:
-        """Complete the window if it is due."""
+        """Complete the window if it is due, and return to the configured probability."""
+        self.count_samples()
+        self._weight, self._taken = 1, 0
         config, duration_ms = self._config, self._keyspace.steady_ms - self._began_ms
         if duration_ms < 0:  # the first turn has set the monotonic clock
             self._begin_window()
         elif duration_ms >= 1000 * config.hotkeys_window_seconds:
-            self.count_samples()
             scale = 100 / config.hotkeys_sampling_percentage * 1000 / duration_ms
             top = self._counts.most_common(config.hotkeys_top_k)
             self.hottest = [(key, database, round(count * scale)) for (database, key), count in top]

@@ -26,6 +26,8 @@ suspended command. The request of such a command has been counted already.
 
 
 def named_keys(entry: CommandEntry, argv: Sequence[bytes]) -> list[bytes]:
+    if entry.key_position == 1 and not entry.spec.names_shard_channels:
+        return [argv[1]]
     return [argv[position] for position in entry.spec.key_positions(argv)]
 
 
@@ -34,13 +36,17 @@ class Meter:
 
     def __init__(self, rates: KeyRates, rng: Random) -> None:
         self._rates, self._rng = rates, rng
-        self.restart(None, 0, None)
+        self.restart(None, None)
 
-    def restart(self, slots: SlotCounters | None, percentage: int, profile: KeyProfile | None) -> None:
-        """Set what to measure until the next tick. `percentage` is that of the samples for the key rates."""
+    def restart(self, slots: SlotCounters | None, profile: KeyProfile | None) -> None:
+        """Set what to measure until the next tick."""
         self._slots, self.profile = slots, profile
         self._slot_sampler = Sampler(self._rng, budget=EXACT_PER_TICK)
-        self._key_sampler = Sampler(self._rng, 100 / percentage) if percentage else None
+        self._read_probability()
+
+    def _read_probability(self) -> None:
+        probability = self._rates.probability
+        self._key_sampler = Sampler(self._rng, 1 / probability) if probability else None
 
     def count(self, calls: list[MeteredCall], shared_ns: int, shared_bytes: int) -> None:
         """Count and remove calls. They get equal parts of the time or the reply that they share."""
@@ -77,8 +83,9 @@ class Meter:
         for (db, entry, argv, _, _, is_resumed), _ in sampler.pick(calls):
             for key in () if is_resumed else named_keys(entry, argv):
                 samples.append((db.index, key[:MAX_KEY_BYTES]))
-                if len(samples) >= MAX_WAITING_SAMPLES:
-                    self._rates.count_samples()
+        if len(samples) >= MAX_WAITING_SAMPLES:
+            self._rates.count_samples()
+            self._read_probability()
 
 
 def _request_bytes(argv: Sequence[bytes], is_resumed: bool) -> int:

@@ -61,6 +61,11 @@ class Traffic:
         self.profile.is_active = False
         self._configure()
 
+    def reset_keys(self) -> None:
+        self.profile = None
+        self.rates.reset()
+        self._restart_meter()
+
     def reset_statistics(self) -> None:
         if self.slots is not None:
             self.slots.clear(ALL_SLOTS)
@@ -87,8 +92,7 @@ class Traffic:
         self._restart_meter()
 
     def _restart_meter(self) -> None:
-        config, profile = self._context.config, self.profile if self.is_profiling else None
+        profile = self.profile if self.is_profiling else None
         if profile is not None:
             profile.sampler.restart()
-        percentage = config.hotkeys_sampling_percentage if config.hotkeys_top_k else 0
-        self.meter.restart(self.slots, percentage, profile)
+        self.meter.restart(self.slots, profile)

@@ -16,7 +16,8 @@ cdef class Meter:
     cdef Py_buffer _cells
     cdef object _rates
     cdef list _samples
-    cdef uint64_t _random, _threshold  # a command is a sample for the rates if `_random` is lower
+    cdef uint64_t _random
+    cdef uint64_t _threshold  # the probability of a sample for the rates, in units of 2**-32
     cdef int64_t _profile_gap
 
     cdef int add_sample(self, db, list keys, Usage usage) except -1
@@ -33,7 +34,7 @@ cdef inline bint is_sample(Meter meter) noexcept:
     """Decide about the next command. If the result is True, call `add_sample`."""
     meter._random = meter._random * 6364136223846793005ULL + 1  # a linear congruential generator
     meter._profile_gap -= 1
-    return meter._random < meter._threshold or meter._profile_gap < 0
+    return meter._random >> 32 < meter._threshold or meter._profile_gap < 0
 
 
 cdef inline Py_ssize_t header_bytes(Py_ssize_t length) noexcept:

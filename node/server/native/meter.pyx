@@ -2,7 +2,7 @@
 
 cimport cython
 from cpython.buffer cimport PyBUF_WRITABLE, PyBuffer_Release, PyObject_GetBuffer
-from libc.stdint cimport INT64_MAX, UINT64_MAX
+from libc.stdint cimport INT64_MAX
 
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport slice_of
@@ -32,7 +32,7 @@ cdef class Meter:
     def __dealloc__(self):
         PyBuffer_Release(&self._cells)
 
-    def restart(self, counters, uint64_t percentage, profile):
+    def restart(self, counters, profile):
         cdef unsigned char start
         self.rows = NULL
         PyBuffer_Release(&self._cells)
@@ -43,10 +43,10 @@ cdef class Meter:
             if <size_t>self._cells.len < start * sizeof(uint64_t) + SLOT_COUNT * sizeof(Usage):
                 raise ValueError("the slot counters are too small")
             self.rows = <Usage*>(<uint64_t*>self._cells.buf + start)
-        self._threshold = <uint64_t>UINT64_MAX // 100 * percentage
+        self._threshold = _threshold(self._rates.probability)
         self._profile_gap = INT64_MAX if profile is None else profile.sampler.gap
         self.profile = profile
-        self.is_on = counters is not None or percentage > 0 or profile is not None
+        self.is_on = counters is not None or self._threshold > 0 or profile is not None
 
     def count(self, list calls not None, int64_t shared_ns, int64_t shared_bytes):
         cdef int64_t nanoseconds, reply_bytes, count = max(len(calls), 1)
@@ -54,7 +54,8 @@ cdef class Meter:
         cdef int64_t remainder = shared_bytes % count
         cdef size_t slot
         cdef Usage usage
-        for db, entry, argv, nanoseconds, reply_bytes, is_resumed in calls:
+        for db, entry, arguments, nanoseconds, reply_bytes, is_resumed in calls:
+            argv = arguments if type(arguments) is list else list(arguments)
             usage = Usage(nanoseconds + each_ns, 0, reply_bytes + each_bytes + remainder, 0)
             remainder = 0
             if not is_resumed:
@@ -69,25 +70,30 @@ cdef class Meter:
 
     cdef int add_sample(self, db, list keys, Usage usage) except -1:
         """A resumed command has no request, and is not another access."""
-        if self._random < self._threshold and usage.bytes_in:
+        if self._random >> 32 < self._threshold and usage.bytes_in:
             for key in keys:
                 self._samples.append((db.index, key if len(key) <= MAX_KEY_BYTES else key[:MAX_KEY_BYTES]))
-                if len(self._samples) >= MAX_WAITING_SAMPLES:
-                    self._rates.count_samples()
+            if len(self._samples) >= MAX_WAITING_SAMPLES:
+                self._rates.count_samples()
+                self._threshold = _threshold(self._rates.probability)
         if self._profile_gap < 0:
             weight, self._profile_gap = self.profile.sampler.take()
             self.profile.add(keys, weight * usage.nanoseconds, weight * (usage.bytes_in + usage.bytes_out))
 
 
-cdef Py_ssize_t _request_bytes(argv) except -1:
+cdef inline uint64_t _threshold(double probability) noexcept:
+    return <uint64_t>(probability * 0x100000000ULL)
+
+
+cdef Py_ssize_t _request_bytes(list argv) except -1:
     cdef Py_ssize_t length, size = header_bytes(len(argv))
     for argument in argv:
-        length = len(argument)
+        length = len(<bytes>argument) if type(argument) is bytes else len(argument)
         size += header_bytes(length) + length + 2
     return size
 
 
-cdef Py_ssize_t _slot(entry, argv) except -1:
+cdef Py_ssize_t _slot(entry, list argv) except -1:
     """`CommandEntry.slot` for a command that has run, so that its first key decides."""
     cdef Py_ssize_t position = load(entry, KEY_POSITION), count_at = load(entry, COUNT_POSITION)
     if 0 < count_at < len(argv) and argv[count_at] == b"1":

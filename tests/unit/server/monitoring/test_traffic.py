@@ -130,6 +130,16 @@ def test_the_default_settings_find_the_hottest_key_and_slot_and_follow_a_change(
     assert rates(client) == {}
 
 
+def test_a_burst_is_sampled_less_without_lowering_its_rate():
+    world, client = member()
+    for _ in range(100):
+        client.send(pipeline("GET b") * 500)
+        client.received()
+    world.pass_time(1000)
+    assert rates(client) == {"b": pytest.approx(50_000, rel=0.3)}
+    assert world.server.traffic.rates.last_samples < 200
+
+
 def test_counters_start_over_when_a_slot_leaves_the_shard():
     world, client = member()
     world.pass_time(100)
