@@ -17,7 +17,13 @@ DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 
 
 @pytest.mark.parametrize(
-    ("command", "protected"), [("redis-server", "no"), ("--cluster-enabled yes", "no"), ("settings", "yes")]
+    ("command", "protected"),
+    [
+        ("redis-server", "no"),
+        ("redis-server settings", "yes"),
+        ("--cluster-enabled yes", "yes"),
+        ("settings", "yes"),
+    ],
 )
 def test_the_entry_point_becomes_a_server_on_a_free_port(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, protected: str
@@ -27,6 +33,7 @@ def test_the_entry_point_becomes_a_server_on_a_free_port(
         copy.write_text(script.read_text().replace("/opt/shoal/bin", str(Path(sys.executable).parent)))
         copy.chmod(script.stat().st_mode)
     (tmp_path / "settings").write_text("protected-mode yes\n")
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     argv = ["shoal-entrypoint", *command.split(), "--port", "0", "--bind", "127.0.0.1"]
     with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as server:
