@@ -14,7 +14,7 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.certificates import client_files
+from shoal.cli.local.certificates import FOLDER, client_files
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, find_free_ports, require_free_ports
 from shoal.cli.local.processes import own_server
 from shoal.cli.local.state import LocalCluster, default_directory, load_state, save_state
@@ -68,6 +68,8 @@ def choose_cluster(
         tls=tls,
     )
     if recorded is None:
+        if tls and (directory / FOLDER).exists():  # `shoal down --delete` would take it for its own
+            raise CliError(f"{directory / FOLDER} already exists; move it away, or choose another --dir")
         return wanted
     if not recorded.same_shape(wanted):
         raise CliError(

@@ -83,3 +83,13 @@ async def test_each_option_takes_effect_and_each_mistake_gets_advice(tmp_path, m
         monkeypatch.setenv("SSL_CERT_FILE", authority.ca)  # now the system trusts it
         assert await ping(replace(good, cacert=None)) == "served"
         assert "Hostname mismatch" in await ping(replace(good, cacert=None, sni="any.name"))
+
+
+def test_a_folder_named_tls_that_the_tool_did_not_create_is_never_deleted(tmp_path):
+    key = tmp_path / "tls" / "private.key"
+    key.parent.mkdir()
+    key.touch()
+    done = shoal("up", "--tls", "--detach", "--replicas", 0, "--port", 0, "--dir", tmp_path)
+    shoal("down", "--delete", "--dir", tmp_path)
+    assert key.exists()
+    assert f"{key.parent} already exists" in done.stderr
