@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 
 from shoal.cli.console.output import Json
@@ -100,6 +101,17 @@ def _read_chunks(path: Path) -> Iterator[bytes]:
     with path.open("rb") as file:
         while chunk := file.read(READ_BYTES):
             yield chunk
+
+
+def read_header(path: Path) -> dict[bytes, bytes]:
+    """Return the auxiliary fields at the start of a valid snapshot. Raises OSError."""
+    events = chain.from_iterable(map(RdbReader(verify_checksum=False).feed, _read_chunks(path)))
+    fields = {}
+    for event in events:
+        if not isinstance(event, Auxiliary):
+            break
+        fields[event.name] = event.value
+    return fields
 
 
 def check_snapshot(path: Path, now_ms: int) -> SnapshotReport:

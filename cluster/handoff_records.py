@@ -14,6 +14,9 @@ from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.lazy_dataclasses import dataclass
 
+HANDOFFS_FIELD = b"shoal-handoffs"
+"""The auxiliary field of a snapshot that holds the records."""
+
 _match_record = re.compile(
     r"([0-9a-z]{40}):([a-z]+):([0-9a-z]{40}):([0-9a-z]{40}|):([0-9]{1,19})((?::[0-9]{1,5}-[0-9]{1,5})+)"
 ).fullmatch

@@ -19,6 +19,7 @@ from shoal.cli.backup_files import find_snapshots
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.file_checks import read_header
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
@@ -27,6 +28,7 @@ from shoal.cli.network.client import Client, Command, Credentials, connected
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.health import check
 from shoal.cli.topology.reports import report
+from shoal.cluster.handoff_records import HANDOFFS_FIELD, Stage, parse_handoffs
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 
 _BATCH_KEYS = 200
@@ -61,6 +63,19 @@ async def run_restore(
     return 1 if printer.errors else 0
 
 
+def _copied_slots(snapshot: Path) -> int:
+    """The slots of which a migration left a partial or outdated copy. Their owner's snapshot has the keys."""
+    try:
+        records = parse_handoffs(read_header(snapshot).get(HANDOFFS_FIELD, b"").decode())
+    except ValueError as problem:
+        raise CliError(f"cannot load {snapshot}: {problem}") from problem
+    slots = 0
+    for record in records:
+        if record.stage in (Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING):
+            slots |= record.slots
+    return slots
+
+
 class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
@@ -79,18 +94,19 @@ class Restorer:
             await trio.Path(home, "dump.rdb").symlink_to(snapshot)
             try:
                 with Server(directory=home, password=password, config={"save": ""}) as server:
-                    await self._copy(Address(server.host, server.port), password)
+                    await self._copy(Address(server.host, server.port), password, _copied_slots(snapshot))
             except Error as problem:
                 raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
 
-    async def _copy(self, address: Address, password: str) -> None:
+    async def _copy(self, address: Address, password: str, skipped_slots: int) -> None:
         """Payloads are read with the blocking client, because it does not limit their size."""
         with closing(BlockingClient(address)) as source:
             source.call("AUTH", password)
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
                 for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-                    for owner, commands in self._dump(source, keys).items():
+                    wanted = [key for key in keys if not skipped_slots >> key_slot(key) & 1]
+                    for owner, commands in self._dump(source, wanted).items():
                         await self._send(link, self._cluster.connection(owner), commands)
 
     def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[str, dict[bytes, Command]]:

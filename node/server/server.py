@@ -10,6 +10,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
+from shoal.cluster.handoff_records import HANDOFFS_FIELD
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
@@ -54,7 +55,6 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
-from shoal.node.server.replication.auxiliary_fields import HANDOFFS
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.runner import CommandRunner
@@ -174,7 +174,7 @@ class Server:
     def _copy_slot_states(self, auxiliary: Mapping[bytes, bytes]) -> None:
         if self.cluster is not None and self.slot_migrations is not None:
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
-            self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS, b""))
+            self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS_FIELD, b""))
 
     def _refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
         self.replication.psync_server.refuse_reply(session, entry, reply)

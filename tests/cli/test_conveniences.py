@@ -17,6 +17,7 @@ from shoal.cli.network.addresses import Address
 from tests.cli.conftest import shoal, shoal_command, shoal_process
 from tests.cli.test_local import read_document
 from tests.patience import DEADLINE_SECONDS
+from tests.processes.nodes import wait_until
 
 ONE, TWO = Address("127.0.0.1", 1), Address("h", 2)
 LIBRARY = "#!lua name=numbers\nredis.register_function('one', function() return 1 end)"
@@ -136,3 +137,22 @@ def test_a_backup_is_restored_into_a_cluster_of_another_shape(tmp_path: Path) ->
         snapshot.unlink()
         assert "nothing was restored" in shoal("restore", cluster.url, tmp_path).err
         assert "name a folder of shoal backup" in shoal("restore", cluster.url, tmp_path / "other").err
+
+
+@pytest.mark.processes
+def test_a_restore_leaves_out_the_outdated_copy_of_a_migration(tmp_path: Path) -> None:
+    with Cluster(primaries=2, replicas=0, config={"cluster-node-timeout": 60_000}) as cluster:
+        first, second = cluster.nodes
+        with first.client() as source, second.client() as target:
+            source.set("b", "deleted before the backup")  # in slot 3300
+            source.config_set("rdb-key-save-delay", 100_000_000)
+            source.execute_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", second.id)
+            wait_until(lambda: target.info()["rdb_changes_since_last_save"], "the key arrives")
+            target.client_pause(600_000, all=False)  # holds the migration
+            source.config_set("rdb-key-save-delay", 0)
+            source.delete("b")
+            source.set("{b}kept", "value")
+            assert shoal("backup", cluster.url, tmp_path).status == 0
+    with Cluster(primaries=1, replicas=0) as cluster, cluster.client() as client:
+        assert shoal("restore", cluster.url, tmp_path).status == 0
+        assert client.keys() == [b"{b}kept"]

@@ -7,16 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.handoff_records import format_handoffs
+from shoal.cluster.handoff_records import HANDOFFS_FIELD, format_handoffs
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.history import REPLID_SIZE
 from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.versions import REDIS_VERSION
-
-HANDOFFS = b"shoal-handoffs"
-"""The field with the records of the atomic slot migrations in progress."""
 
 
 def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
@@ -39,8 +36,8 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
             view = context.cluster.view
             if open_slots := open_slot_encoding.field(view.migrating, view.importing):
                 fields[open_slot_encoding.FIELD] = open_slots
-            if view.handoffs:
-                fields[HANDOFFS] = format_handoffs(view.handoffs.values()).encode()
+    if context.cluster is not None and (handoffs := context.cluster.view.handoffs):
+        fields[HANDOFFS_FIELD] = format_handoffs(handoffs.values()).encode()
     return fields
 
 

@@ -8,6 +8,7 @@ from itertools import count
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
+from shoal.cluster.handoff_records import HANDOFFS_FIELD
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -20,7 +21,7 @@ from shoal.node.server.effects import (
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
-from shoal.node.server.replication.auxiliary_fields import HANDOFFS, parse_position
+from shoal.node.server.replication.auxiliary_fields import parse_position
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
@@ -138,7 +139,7 @@ class Replication:
         if database >= len(keyspace.databases):
             return
         self.history.adopt(replid, offset)
-        self.loaded_handoffs = auxiliary.get(HANDOFFS, b"")
+        self.loaded_handoffs = auxiliary.get(HANDOFFS_FIELD, b"")
         if is_replica:
             self._loaded_database = database
             self.loaded_open_slots = auxiliary.get(open_slot_encoding.FIELD, b"")
