@@ -13,9 +13,10 @@ from shoal.cluster import epochs, gossip, open_slots
 from shoal.cluster.context import AdminError, Context
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
 from shoal.cluster.handoff_records import YIELDING, Handoff, Stage
+from shoal.cluster.messages import Header, Update
 from shoal.cluster.shards import Shard
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.view import ClusterView, Link, Node
 
 
 def own_shard(view: ClusterView) -> Shard:
@@ -110,8 +111,8 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
     """
     view = context.view
     for handoff in view.handoffs.values():
-        if claimant not in peer_shard(view, handoff):
-            continue
+        if claimant not in peer_shard(view, handoff) or claimant in own_shard(view):
+            continue  # a source that has given away its last slots joins the target's shard
         disputed = handoff.slots & contested & own_shard(view).slots
         if handoff.stage in YIELDING:
             won = won | disputed if config_epoch > handoff.epoch else won & ~disputed
@@ -132,6 +133,25 @@ def given_to(view: ClusterView, claimant: Node) -> int:
 
 
 # Progress
+
+
+def receive_header(context: Context, sender: Node, header: Header, link: Link) -> None:
+    """Remember what a node reports, and pass the target's claim on to a replica that has missed it.
+
+    If the target failed right after its claim, that replica would get no votes with the old epoch.
+    """
+    context.last_headers[sender.id] = header
+    target = sender.primary
+    if target is not None and header.config_epoch < target.config_epoch and given_to(context.view, target):
+        context.send(link, Update(context.header(), target.config_epoch, target.id, target.bitmap))
+
+
+def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
+    """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those."""
+    if node is not view.myself.primary:
+        return False
+    expected = own_shard(view).slots | view.importing_bits | recorded_slots(view, Stage.ACCEPTED)
+    return bool(bitmap_to_bits(slots) & view.assigned_bits & ~expected)
 
 
 def advance(context: Context) -> None:

@@ -21,10 +21,7 @@ def receive_claim(context: Context, sender: Node, header: Header, link: Link) ->
     """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
     claimant = sender.shard_primary
     if context.view.handoffs:
-        context.last_headers[sender.id] = header
-    if claimant is not sender and claimant.is_failing and header.config_epoch < claimant.config_epoch:
-        # The primary failed right after it took a new epoch. Its replica gets no votes until it knows that.
-        context.send(link, Update(context.header(), claimant.config_epoch, claimant.id, claimant.bitmap))
+        handoffs.receive_header(context, sender, header, link)
     if context.imported_bits:
         open_slots.confirm_imports(context, sender, bitmap_to_bits(header.slots))
     if header.slots == claimant.bitmap and not claimant.slot_bits & context.view.unclaimed_bits:
@@ -180,7 +177,7 @@ def _send_update(context: Context, sender: Node, config_epoch: int, outdated: in
 def receive_update(context: Context, message: Update) -> None:
     """Handle an UPDATE: a third node reports an owner's newer claim."""
     node = context.view.nodes.get(message.node)
-    if node is not None:
+    if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
         _accept_indirect_claim(context, node, message.config_epoch, message.slots)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 from collections.abc import Iterator, Sequence
 from itertools import count, islice
@@ -36,6 +37,7 @@ def main() -> int:
         if is_replay
         else trials(options.seed, faults, options.stride)
     )
+    gc.set_threshold(50_000)  # as in a node
     runs = failures = 0
     for seed, fault, step in islice(chosen, options.runs):
         trial = Trial(seed, fault, step)

@@ -15,7 +15,7 @@ from shoal.node.server.effects import AdvanceMigrations
 from tests.sim.checkers import Violation
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
-from tests.sim.nodes.node import BUS_PORT, Node
+from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 SLOTS = (0, 1)
 OUTAGE_MS = 3 * NODE_TIMEOUT_MS
@@ -55,6 +55,7 @@ class Trial:
         self.steps: list[tuple[Node, object]] = []
         self._fault_ends_ms = 0
         self._without_power: set[Node] = set()
+        self._first_primary = {shard[0].view.myself.shard_id: shard[0] for shard in self.cluster.shards}
         self._replaced: set[Node] = set()
 
     def run(self) -> None:
@@ -68,16 +69,19 @@ class Trial:
         self._migrate()
         if not self._fault and cluster.scheduler.now - started_ms > BUSY_MS:
             raise Violation("the migration waited for a timer")
-        if cluster.owner_of(SLOTS[0]) in self.source:
+        if not self._has_moved():
             if not self._fault:
                 raise Violation("the migration failed without a fault")
             self._migrate()
         workload.stop()
         workload.check([write for write in workload.acknowledged if self._must_survive(write)])
-        if cluster.owner_of(SLOTS[0]) not in self.target:
+        if not self._has_moved():
             raise Violation("stuck: the second attempt failed too")
         if not self._fault and workload.errors - {"MOVED"}:
             raise Violation(f"clients got {workload.errors} without a fault")
+
+    def _has_moved(self) -> bool:
+        return self.cluster.owner_of(SLOTS[0]).view.myself.is_in_shard_of(self.target[0].view.myself)
 
     def _migrate(self) -> None:
         cluster = self.cluster
@@ -98,17 +102,24 @@ class Trial:
             self.steps.append((node, step))
             if len(self.steps) - 1 == self._at_step:
                 self.cluster.log.append(
-                    f"{self.cluster.scheduler.now} {node} {self._fault} before {str(step)[:150]}"
+                    f"{self.cluster.scheduler.now} {node} {self._fault} before {type(step).__name__}"
                 )
                 FAULTS[self._fault](self, node)
 
     # --- checks ------------------------------------------------------------------------------------
 
     def _check_one_shard_serves(self, changed: Node) -> None:
-        shard = self._shard_of(changed)
-        if changed.server.is_primary and changed is not shard[0]:
-            self._replaced.add(shard[0])
-        if _serves(changed) and any(map(_serves, self._other_shard(changed))):
+        if (
+            changed.server.is_primary
+            and (first := self._first_primary[changed.view.myself.shard_id]) is not changed
+        ):
+            self._replaced.add(first)
+        if not _serves(changed):
+            return
+        me = changed.view.myself
+        if any(
+            _serves(node) and not node.view.myself.is_in_shard_of(me) for node in self._other_shard(changed)
+        ):
             raise Violation("both shards serve the slots")
 
     def _must_survive(self, write: Write) -> bool:
@@ -168,17 +179,24 @@ class Trial:
         for socket in self.cluster.network.sockets_of(node.host):
             self._later(0, socket.reset)
 
-    def crash_ahead_of_replicas(self, node: Node) -> None:
-        """The replicas stop hearing from both primaries, and then their own primary dies."""
+    def crash_ahead_of_replicas(self, node: Node, port: int | None = None) -> None:
+        """The replicas stop hearing from their primary, and then it dies."""
         primary, *replicas = self._shard_of(node)
-        self._cut(
-            replicas, [primary, *self._other_shard(node)][:2] if len(self.cluster.shards) > 3 else [primary]
-        )
+        self._cut(replicas, [primary], port)
         self._later(100, lambda: self.crash(primary))
+
+    def crash_ahead_of_replication(self, node: Node) -> None:
+        self.crash_ahead_of_replicas(node, PORT)
+
+    def delay_claim(self, node: Node) -> None:
+        self._cut(self.target, self.cluster.nodes, BUS_PORT)
 
     def crash_source_before_claim(self, node: Node) -> None:
         """The target's packets are delayed, so the source's replica is elected before it gets its claim."""
-        self._cut(self.target, self.cluster.nodes, BUS_PORT)
+        self.delay_claim(node)
+        self._later(
+            200, lambda: self.cluster.connect(self.cluster.shards[2][0]).send(("CLUSTER", "BUMPEPOCH"))
+        )
         self._later(100, lambda: self.crash(self.source[0]))
 
     def fail_over_manually(self, node: Node) -> None:
@@ -216,6 +234,8 @@ FAULTS = {
     "separate-shards": Trial.separate_shards,
     "reset-connections": Trial.reset_connections,
     "lagging-replicas": Trial.crash_ahead_of_replicas,
+    "stalled-replication": Trial.crash_ahead_of_replication,
+    "silent-target": Trial.delay_claim,
     "late-claim": Trial.crash_source_before_claim,
     "manual-failover": Trial.fail_over_manually,
     "cancel": Trial.cancel,

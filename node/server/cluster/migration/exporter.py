@@ -63,6 +63,8 @@ class Exporter(Transfer):
         if not isinstance(reply, bytes):
             raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
         self._link, self._is_shoal = link, reply == protocol.OK_FROM_SHOAL
+        if not self._is_shoal:
+            self._context.keyspace.restores_as_commands = True
         self._send(protocol.ACK)
 
     def _send_snapshot(self, link: PeerLink) -> Steps:
