@@ -227,7 +227,7 @@ def _transfer_options(parser: argparse.ArgumentParser) -> None:
     )  # fmt: skip
     _option(
         parser, "pipeline", type=positive, metavar="N",
-        help="keys per transfer (default: adapts to the speed of the nodes)",
+        help="move key by key, with this many keys per transfer",
     )  # fmt: skip
     _option(parser, "replace", action="store_true", help="overwrite keys the target already has")
 
@@ -247,6 +247,7 @@ def _add_moving_commands(commands: argparse._SubParsersAction[argparse.ArgumentP
     amount = reshard.add_mutually_exclusive_group()
     amount.add_argument("--slots", "--cluster-slots", type=slot_amount, help="how many slots to move")
     amount.add_argument("--ranges", type=ranges, default=(), help="which slots to move, such as 0-99,200")
+    _option(reshard, "dry-run", action="store_true", help="show the moves without making them")
     _option(reshard, "yes", action="store_true", help="do not ask")
     rebalance = _command(
         commands,
@@ -278,10 +279,20 @@ def _add_moving_commands(commands: argparse._SubParsersAction[argparse.ArgumentP
         rebalance, "threshold", type=percentage, default=2.0, metavar="PERCENT",
         help="do nothing while every node is this close to its share (default 2)",
     )  # fmt: skip
-    _option(rebalance, "simulate", action="store_true", help="show the moves without making them")
+    rebalance.add_argument(
+        "--by", choices=("slots", "keys", "bytes"), default="slots", help="what to even out (default slots)"
+    )
+    _option(rebalance, "simulate", "dry-run", action="store_true", help="show the moves without making them")
     _option(rebalance, "yes", action="store_true", help=argparse.SUPPRESS)
     for parser in (reshard, rebalance):
-        _transfer_options(parser)
+        _move_options(parser)
+
+
+def _move_options(parser: argparse.ArgumentParser) -> None:
+    _transfer_options(parser)
+    parser.add_argument(
+        "--key-by-key", action="store_true", help="use MIGRATE even if the nodes can move slots atomically"
+    )
 
 
 def _add_membership_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -318,12 +329,14 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
     remove = _command(
         commands,
         "del-node",
-        "remove a node that has no slots",
+        "move a node's slots to the other primaries, and remove it",
         "  shoal del-node 127.0.0.1:7000 127.0.0.1:7006\n  shoal del-node 127.0.0.1:7000 NODE_ID",
     )
     _seed(remove, alone=False)
     remove.add_argument("node", metavar="NODE", help="id or address of the node to remove")
-    _option(remove, "yes", action="store_true", help=argparse.SUPPRESS)
+    _option(remove, "dry-run", action="store_true", help="show the moves without making them")
+    _option(remove, "yes", action="store_true", help="do not ask before moving slots")
+    _move_options(remove)
 
 
 def _add_data_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:

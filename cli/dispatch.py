@@ -54,9 +54,9 @@ def bind_command(options: Namespace, credentials: Credentials, printer: Printer)
             return partial(
                 local_node.run_on_node, options.command, options.dir, options.node, credentials, printer
             )
-        case "create" | "add-node" | "del-node":
+        case "create" | "add-node":
             return _bind_membership(options, credentials, printer)
-        case "reshard" | "rebalance" | "fix" | "import" | "restore":
+        case "reshard" | "rebalance" | "del-node" | "fix" | "import" | "restore":
             return _bind_migration(options, credentials, printer)
         case "check-rdb" | "check-aof":
             return _bind_file_check(options, printer)
@@ -117,21 +117,20 @@ def _bind_membership(options: Namespace, credentials: Credentials, printer: Prin
             yes=options.yes,
             if_needed=options.if_needed,
         )
-    if options.command == "add-node":
-        return partial(
-            add_node.run_add_node,
-            options.new,
-            options.seed,
-            credentials,
-            printer,
-            replica=options.replica,
-            primary_id=options.primary_id,
-        )
-    return partial(del_node.run_del_node, options.seed, credentials, printer, node_id=options.node)
+    return partial(
+        add_node.run_add_node,
+        options.new,
+        options.seed,
+        credentials,
+        printer,
+        replica=options.replica,
+        primary_id=options.primary_id,
+    )
 
 
 def _bind_migration(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-    migrate = MigrateOptions(options.timeout, options.pipeline, options.replace)
+    key_by_key = options.pipeline is not None or getattr(options, "key_by_key", False)
+    migrate = MigrateOptions(options.timeout, options.pipeline, options.replace, key_by_key)
     common = options.seed, credentials, printer, migrate
     if options.command == "reshard":
         return partial(
@@ -141,6 +140,7 @@ def _bind_migration(options: Namespace, credentials: Credentials, printer: Print
             target=options.to,
             count=options.slots,
             ranges=options.ranges,
+            dry_run=options.dry_run,
             yes=options.yes,
         )
     if options.command == "rebalance":
@@ -150,7 +150,12 @@ def _bind_migration(options: Namespace, credentials: Credentials, printer: Print
             weights=options.weight,
             use_empty=options.use_empty_primaries,
             threshold=options.threshold,
+            by=options.by,
             simulate=options.simulate,
+        )
+    if options.command == "del-node":
+        return partial(
+            del_node.run_del_node, *common, node_id=options.node, dry_run=options.dry_run, yes=options.yes
         )
     if options.command == "fix":
         return partial(

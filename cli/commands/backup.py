@@ -17,13 +17,17 @@ from shoal.cli.network.snapshot_download import save_snapshot
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import Health, check
+from shoal.cli.topology.migrations import running_migrations, wait_for_migrations
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.views import LiveNode, Topology
+
+_MIGRATION_TIMEOUT = 5.0
 
 
 async def run_backup(seed: Address, credentials: Credentials, printer: Printer, *, directory: Path) -> int:
     """Write the snapshots and nodes.json. Returns 1 if a primary's data is missing."""
     async with open_cluster(seed, credentials) as cluster:
+        await wait_for_migrations(cluster, printer, _MIGRATION_TIMEOUT)
         view = cluster.view
         health = check(view)
         report(view, health, printer)
@@ -41,6 +45,10 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
             )
 
         sizes = await for_each(view.primaries, save)
+        if await running_migrations(cluster):
+            printer.warning(
+                "Slots are moving, so two snapshots may have the same keys. Back up again afterwards."
+            )
     nodes = directory / NODES_FILE
     printer.line(f"Saving cluster configuration to: {nodes}")
     try:

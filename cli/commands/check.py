@@ -5,9 +5,11 @@ from __future__ import annotations
 from shoal.cli.console.output import Printer
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.topology.advice import advise, advise_on_migration
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import check
 from shoal.cli.topology.key_counts import count_everywhere
+from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
 from shoal.cluster.slots import SLOT_COUNT
 
@@ -23,10 +25,18 @@ async def run_check(
         print_summary(view, printer)
         report(view, health, printer, owners=search_multiple_owners)
         sound = health.sound and not (search_multiple_owners and health.multiple_owners)
+        migrations = [advise_on_migration(view, each) for each in await running_migrations(cluster)]
+        advice = advise(view, health) + migrations
+        for each in advice:
+            printer.line(str(each))
         if not sound:
             search = " --search-multiple-owners" if search_multiple_owners else ""
             printer.line(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
             )
-        printer.document({"sound": sound, **describe_health(health), "nodes": describe(view)})
+        sound = sound and not any(each.command for each in migrations)
+        problems = [each.describe() for each in advice]
+        printer.document(
+            {"sound": sound, "problems": problems, **describe_health(health), "nodes": describe(view)}
+        )
     return 0 if sound else 1

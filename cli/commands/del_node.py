@@ -1,26 +1,54 @@
-"""`shoal del-node`: remove a node that has neither slots nor keys."""
+"""`shoal del-node`: move a node's slots to the other primaries, and remove it."""
 
 from __future__ import annotations
 
-from shoal.cli.console.output import Printer
+from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_runner import move_slots, report_dry_run
+from shoal.cli.migration.preparation import require_movable
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.migrations import running_migrations
+from shoal.cli.topology.slot_plans import Move, plan_drain
 from shoal.cli.topology.views import LiveNode, Unreachable
 
 
-async def run_del_node(seed: Address, credentials: Credentials, printer: Printer, *, node_id: str) -> int:
-    """Reassign the node's replicas, make all other nodes forget it, and reset it."""
+async def run_del_node(
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    options: MigrateOptions,
+    *,
+    node_id: str,
+    dry_run: bool,
+    yes: bool,
+) -> int:
+    """Drain the node, reassign its replicas, make all other nodes forget it, and reset it."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         printer.step(f"Removing node {node_id} from cluster {seed}")
         lost = next((each for each in view.unreachable if each.line.id == node_id.lower()), None)
         if lost is not None:
+            _check_can_forget(cluster, lost)
+            if dry_run:
+                return report_dry_run([], printer)
             await _forget_unreachable(cluster, lost, printer)
             return 0
         node = view.find(node_id)
+        moves = await _plan_drain(cluster, node, printer) if node.line.ranges else []
+        if dry_run:
+            return report_dry_run(moves, printer)
+        drained: dict[str, Json] = {}
+        if moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
+            drained = await move_slots(cluster, moves, printer, options)
+        if any(node.id in (each.source, each.target) for each in await running_migrations(cluster)):
+            raise CliError(
+                f"Node {node.address} takes part in a slot migration. Try again when it has ended."
+            )
+        node = (await cluster.load()).find(node.id)
         if node.line.ranges:
             raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
         if node.line.is_primary and node.keys:
@@ -33,18 +61,34 @@ async def run_del_node(seed: Address, credentials: Credentials, printer: Printer
         await _forget(cluster, node.id, printer)
         printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
         expect_ok(await cluster.connection(node.id).call("CLUSTER", "RESET", "SOFT"), "resetting it")
-        printer.document({"removed": node.id})
+        printer.document({"removed": node.id, **drained})
     return 0
 
 
-async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
-    """Forget an unreachable node, provided that it has no slots or replicas."""
+async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
+    if await require_movable(cluster, printer):
+        raise CliError(f"Node {node.address} is not empty! Some slots are open; run shoal fix and try again.")
+    view = cluster.view
+    others = [other for other in view.primaries if other.id != node.id]
+    targets = [other for other in others if other.line.ranges] or others
+    moves = plan_drain(node.id, view.find(node.id).slots, [other.id for other in targets]) if targets else []
+    for move in moves:
+        printer.line(
+            f"Moving {len(move.slots)} slots from {node.address} to {view.find(move.target).address}"
+        )
+    return moves
+
+
+def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
     if lost.line.id in owners or cluster.view.replicas_of(lost.line.id):
         raise CliError(
             f"Node {lost.line.host}:{lost.line.port} does not answer but still has slots or replicas; "
             "start it, or let a replica take over with CLUSTER FAILOVER FORCE"
         )
+
+
+async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
     await _forget(cluster, lost.line.id, printer)
     printer.warning(
         f"Node {lost.line.host}:{lost.line.port} did not answer: reset it before it is used again."

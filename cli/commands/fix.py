@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer, confirm
+from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
@@ -18,15 +19,19 @@ from shoal.cli.repair.plan import (
 )
 from shoal.cli.repair.slot_repair import Repairer
 from shoal.cli.repair.successors import find_successors, missing_targets, parse_shards
+from shoal.cli.topology.advice import advise_on_migration
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import Health, check
 from shoal.cli.topology.key_counts import count_everywhere
+from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.reports import describe, describe_health, format_ranges, print_summary, report
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _AGREEMENT_TIMEOUTS = (2.0, 4.0, 8.0)
+_MAX_ROUNDS = 3
+"""Gossip can change a broken slot during its repair, which then needs another plan."""
 _REJOIN_TIMEOUT = 3.0
 """Seconds to wait for a returning node to catch up. The replies to its first pings are enough."""
 
@@ -49,6 +54,9 @@ async def run_fix(
     data.
     """
     async with open_cluster(seed, credentials) as cluster:
+        if stalled := await wait_for_migrations(cluster, printer, options.timeout_ms / 1000):
+            details = [str(advise_on_migration(cluster.view, each)) for each in stalled]
+            raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
         await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
         repairs = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
         mistaken = mistaken_views(cluster.view)
@@ -56,7 +64,6 @@ async def run_fix(
             _refuse_with_unreachable(cluster.view, printer, repairs)
             return 1
         _show_plan(cluster.view, repairs, mistaken, printer)
-        doable = [repair for repair in repairs if with_unreachable or not repair.lost]
         if dry_run or not (repairs or mistaken):
             health = check(cluster.view)
             printer.document(_document(cluster.view, health, repairs, 0))
@@ -66,20 +73,29 @@ async def run_fix(
         ):
             printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
             return 1
-        keys_moved, failed = await _repair(cluster, doable, printer, options)
-        failed |= not await _reach_agreement(cluster)
-        left = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
+        left, keys_moved = repairs, 0
+        for _ in range(_MAX_ROUNDS):
+            doable = [repair for repair in left if with_unreachable or not repair.lost]
+            moved, failures = await _repair(cluster, doable, printer, options)
+            keys_moved += moved
+            agreed = await _reach_agreement(cluster)
+            left = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
+            needs_consent = not yes and any(repair.claim for repair in left)
+            has_conflicts = any("BUSYKEY" in str(failure) for failure in failures)
+            if not (left or failures) or needs_consent or has_conflicts or cluster.view.unreachable:
+                break
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         health = check(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved))
-    return 0 if health.sound and not left and not failed else 1
+    return 0 if health.sound and not left and agreed and not failures else 1
 
 
 async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owners: bool) -> list[Repair]:
     """Report the problems and plan the repairs."""
     view = cluster.view
-    slots: Sequence[int] = range(SLOT_COUNT) if search_multiple_owners else slots_in_question(view)
-    counts = await count_everywhere(cluster, slots)
+    suspects = slots_in_question(view)
+    held = await count_everywhere(cluster, range(SLOT_COUNT) if search_multiple_owners else suspects)
+    counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}
     print_summary(view, printer)
     report(view, check(view, counts), printer, owners=search_multiple_owners)
     successors: dict[str, str] = {}
@@ -163,8 +179,8 @@ def explain(view: Topology, repair: Repair) -> list[str]:
 
 async def _repair(
     cluster: Cluster, repairs: Sequence[Repair], printer: Printer, options: MigrateOptions
-) -> tuple[int, bool]:
-    """Execute the plan. Returns the number of keys moved and whether any repair failed.
+) -> tuple[int, list[CliError]]:
+    """Execute the plan. Returns the number of keys moved and the failures.
 
     This clears the errors of the first diagnosis. The final diagnosis reports those that remain.
     """
@@ -183,7 +199,7 @@ async def _repair(
         (printer.warning if repairer.failures else printer.ok)(
             f"Repaired {done} of {len(repairs)} slots, moved {keys} keys."
         )
-    return repairer.keys_moved, bool(repairer.failures)
+    return repairer.keys_moved, list(repairer.failures.values())
 
 
 async def _reach_agreement(cluster: Cluster) -> bool:
@@ -192,6 +208,8 @@ async def _reach_agreement(cluster: Cluster) -> bool:
     CLUSTER MEET speeds up gossip first. A primary may still have the wrong owner if that node has the greater
     epoch, so it is then corrected with SETSLOT.
     """
+    if await cluster.wait_for_agreement(0):
+        return True
     for timeout in _AGREEMENT_TIMEOUTS:
         view = await cluster.load()
         links = {node.address: cluster.connection(node.id) for node in view.nodes}

@@ -8,11 +8,14 @@ from fractions import Fraction
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_runner import describe_moves, run_plan
+from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.key_counts import count_keys, estimate_bytes
+from shoal.cli.topology.load_plans import plan_by_load
 from shoal.cli.topology.slot_plans import Move, plan_rebalance
 from shoal.cli.topology.views import Topology
 
@@ -26,15 +29,20 @@ async def run_rebalance(
     weights: Sequence[tuple[str, Fraction]],
     use_empty: bool,
     threshold: float,
+    by: str,
     simulate: bool,
 ) -> int:
-    """Move the fewest slots that give every primary its share."""
+    """Move the fewest slots that give every primary its share of the slots, keys or bytes."""
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
         shares = _weights(view, weights, use_empty, printer)
         moves = resumed_moves(open_slots)
-        moves += plan_rebalance(_slots_after(view, moves, shares), shares, threshold)
+        slots = _slots_after(view, moves, shares)
+        if by == "slots":
+            moves += plan_rebalance(slots, shares, threshold)
+        else:
+            moves += plan_by_load(slots, await _measure(cluster, by), shares, threshold)
         if not moves:
             printer.line(
                 f"*** No rebalancing needed! All nodes are within the {threshold:.2f}% threshold.",
@@ -49,10 +57,18 @@ async def run_rebalance(
             count = len(move.slots)
             printer.line(f"Moving {count} slots from {addresses[move.source]} to {addresses[move.target]}")
         if simulate:
-            printer.line("Simulated only: nothing was moved.")
-            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": describe_moves(moves)})
-            return 0
+            return report_dry_run(moves, printer)
         return await run_plan(cluster, moves, printer, options)
+
+
+async def _measure(cluster: Cluster, by: str) -> dict[int, int]:
+    """Return the keys or bytes of each slot on its owner."""
+    measure, primaries = count_keys if by == "keys" else estimate_bytes, cluster.view.primaries
+    columns = await for_each(primaries, lambda node: measure(cluster.connection(node.id), node.slots))
+    loads: dict[int, int] = {}
+    for node, column in zip(primaries, columns, strict=True):
+        loads.update(zip(node.slots, column, strict=True))
+    return loads
 
 
 def _slots_after(

@@ -9,7 +9,7 @@ from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_runner import run_plan
+from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
@@ -31,6 +31,7 @@ async def run_reshard(
     target: str | None,
     count: int | None,
     ranges: Sequence[SlotRange],
+    dry_run: bool,
     yes: bool,
 ) -> int:
     """Move `count` slots, or the slots in `ranges`, to one node from others."""
@@ -51,6 +52,8 @@ async def run_reshard(
             printer.ok("Nothing to move: the target has these slots already.")
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
+        if dry_run:
+            return report_dry_run(moves, printer)
         if not confirm(printer, "Do you want to proceed with the proposed reshard plan?", assume_yes=yes):
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 1

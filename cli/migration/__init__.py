@@ -1,6 +1,7 @@
 """Moving slots and their keys while clients keep working.
 
 - slot_mover.py: the five steps of a move. Start here.
+- atomic_mover.py: the faster way, for nodes that can move slots by themselves.
 - preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
 - value_comparison.py: keys that exist on both nodes.

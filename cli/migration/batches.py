@@ -46,7 +46,9 @@ class BatchSize:
         self.keys = min(self.keys, maximum)
 
 
-def group_slots(slots: Sequence[int], counts: Sequence[int]) -> Iterator[list[int]]:
+def group_slots(
+    slots: Sequence[int], counts: Sequence[int], max_slots: int = _GROUP_SLOTS, max_keys: int = _GROUP_KEYS
+) -> Iterator[list[int]]:
     """Group the slots to open together: many small ones, or a single large one.
 
     Multi-key commands on an open slot may get TRYAGAIN, so no slot should stay open for long.
@@ -54,7 +56,7 @@ def group_slots(slots: Sequence[int], counts: Sequence[int]) -> Iterator[list[in
     group: list[int] = []
     keys = 0
     for slot, count in zip(slots, counts, strict=True):
-        if group and (len(group) >= _GROUP_SLOTS or keys + count > _GROUP_KEYS):
+        if group and (len(group) >= max_slots or keys + count > max_keys):
             yield group
             group, keys = [], 0
         group.append(slot)

@@ -29,6 +29,8 @@ class MigrateOptions:
     timeout_ms: int = 60000
     batch_keys: int | None = None
     replace: bool = False
+    key_by_key: bool = False
+    """Whether to use MIGRATE even between nodes that can move slots atomically."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.network.client import Command
 from shoal.cli.topology.discovery import expect_text
-from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes, slots_in
+from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes
+from shoal.cluster.slot_sets import bits_of, slots_of
 
 
 class SlotGuard:
@@ -69,12 +70,12 @@ class SlotGuard:
         source = next(line for line in view if line.is_myself)
         if not source.is_primary:
             raise UnavailableError(f"{route.source.address} has become a replica")
-        owned, marks = set(slots_in(source.ranges)), dict(source.migrating)
+        owned, marks = source.slot_bits, dict(source.migrating)
 
         def is_ours(slot: int) -> bool:
             before = self._marks_before.get((route.source_id, slot))
             allowed = {route.target_id} if opened else {route.target_id, before, None}
-            return slot in owned and marks.get(slot) in allowed
+            return bool(owned >> slot & 1) and marks.get(slot) in allowed
 
         ours = [slot for slot in slots if is_ours(slot)]
         target = next((line for line in view if line.id == route.target_id), None)
@@ -90,7 +91,8 @@ def _undo(before: Sequence[NodeEntry], slots: set[int]) -> list[Command]:
     commands: list[Command] = []
     for line in before:
         commands += [
-            ("CLUSTER", "SETSLOT", slot, "NODE", line.id) for slot in slots_in(line.ranges) if slot in slots
+            ("CLUSTER", "SETSLOT", slot, "NODE", line.id)
+            for slot in slots_of(line.slot_bits & bits_of(slots))
         ]
         commands += [
             ("CLUSTER", "SETSLOT", slot, "MIGRATING", peer) for slot, peer in line.migrating if slot in slots

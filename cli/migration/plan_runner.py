@@ -16,6 +16,7 @@ from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import read_state, sees_whole_cluster
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.slot_plans import Move
@@ -30,6 +31,21 @@ _MAX_ATTEMPTS = 5
 
 async def run_plan(cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions) -> int:
     """Run all moves and print the report. Returns 1 if another tool took some of the slots."""
+    result = await move_slots(cluster, moves, printer, options)
+    printer.document(result)
+    return 1 if result["taken_by_others"] else 0
+
+
+def report_dry_run(moves: Sequence[Move], printer: Printer) -> int:
+    printer.line("Simulated only: nothing was moved.")
+    printer.document({"moved_slots": 0, "moved_keys": 0, "moves": describe_moves(moves)})
+    return 0
+
+
+async def move_slots(
+    cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions
+) -> dict[str, Json]:
+    """Run all moves, print a summary, and return the fields for `--json`."""
     started = time.monotonic()
     runner = PlanRunner(cluster, printer, options)
     await runner.execute(moves)
@@ -40,16 +56,15 @@ async def run_plan(cluster: Cluster, moves: Sequence[Move], printer: Printer, op
     if lost:
         _report_taken(cluster.view, lost, printer)
     printer.ok(f"Moved {runner.slots_moved} slots with {runner.keys_moved} keys in {seconds:.1f} s.")
-    printer.document(
-        {
-            "moved_slots": runner.slots_moved,
-            "moved_keys": runner.keys_moved,
-            "seconds": round(seconds, 3),
-            "moves": describe_moves(moves),
-            "taken_by_others": [list(pair) for pair in slot_ranges(sorted(lost))],
-        }
-    )
-    return 1 if lost else 0
+    return {
+        "moved_slots": runner.slots_moved,
+        "moved_keys": runner.keys_moved,
+        "moved_bytes": runner.bytes_moved,
+        "moved_atomically": runner.slots_moved_atomically,
+        "seconds": round(seconds, 3),
+        "moves": describe_moves(moves),
+        "taken_by_others": [list(pair) for pair in slot_ranges(sorted(lost))],
+    }
 
 
 class PlanRunner:
@@ -63,6 +78,8 @@ class PlanRunner:
         self._taken: set[int] = set()
         self.slots_moved = 0
         self.keys_moved = 0
+        self.bytes_moved = 0
+        self.slots_moved_atomically = 0
 
     async def execute(self, moves: Sequence[Move]) -> None:
         """Run the moves. On failure, print the commands that resume them, then raise."""
@@ -86,6 +103,8 @@ class PlanRunner:
             finally:
                 self.slots_moved += mover.slots_moved
                 self.keys_moved += mover.keys_moved
+                self.bytes_moved += mover.bytes_moved
+                self.slots_moved_atomically += mover.slots_moved_atomically
                 self._taken |= mover.guard.taken
         for refusal in mover.guard.refused.values():
             raise refusal
@@ -98,9 +117,15 @@ class PlanRunner:
         with trio.move_on_after(TAKEOVER_TIMEOUT):
             while True:
                 try:
-                    view = await self._cluster.load()
+                    await self._cluster.load()
+                    running = await running_migrations(self._cluster)
+                    view = await self._cluster.load()  # a migration may have ended since the last view
                     moves = moves_left(before, view, left)
-                    if moves is not None and await self._all_serve(view):
+                    if moves is not None and not running and await self._all_serve(view):
+                        # The nodes may have finished a migration while we could not watch it.
+                        self.slots_moved += sum(map(len, left.values())) - sum(
+                            len(move.slots) for move in moves
+                        )
                         return moves
                 except (UnavailableError, ReplyError):
                     pass  # another node is failing or restarting
@@ -146,6 +171,10 @@ def moves_left(
         if target not in {node.id for node in now.primaries}:
             had = [slot for node in before.nodes if node.id == target for slot in node.slots]
             successors = {owners.get(slot, "") for slot in had}
+            if not had:
+                successors = {node.id for node in before.replicas_of(target)} & {
+                    node.id for node in now.primaries
+                }
             successor = successors.pop() if len(successors) == 1 else ""
         if slots and not (successor and owners.keys() >= set(slots)):
             return None

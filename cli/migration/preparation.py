@@ -8,6 +8,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import OpenSlot, check, find_open_slots
+from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.slot_plans import Move
 
@@ -18,8 +19,9 @@ async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
     """Refuse a cluster with disagreement or uncovered slots. Return the open slots that can be resumed.
 
     A run that was interrupted near its end may leave nodes that have yet to learn the new owner, or a stale
-    mark on the source. Both are dealt with first.
+    mark on the source. One that was killed may leave an atomic migration running. These are dealt with first.
     """
+    await wait_for_migrations(cluster, printer, AGREEMENT_TIMEOUT)
     await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
     await _close_finished(cluster)
     view = cluster.view

@@ -19,7 +19,7 @@ class ProgressDisplay(Protocol):
     """Receives progress reports. Leaving the context manager ends the display."""
 
     def begin(self, slots: int, keys: int) -> None: ...
-    def keys(self, count: int) -> None: ...
+    def keys(self, count: int, size: int = 0) -> None: ...
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None: ...
     def warn(self, text: str) -> None: ...
     def __enter__(self) -> ProgressDisplay: ...
@@ -29,16 +29,27 @@ class ProgressDisplay(Protocol):
 
 
 class PlainProgress:
-    """Prints a line for each group of slots moved."""
+    """Prints a line for each group of slots moved, and the progress within a group that takes long."""
 
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
+        self._started = self._printed = time.monotonic()
+        self._keys = self._all_keys = self._bytes = 0
 
     def begin(self, slots: int, keys: int) -> None:
+        self._all_keys += keys
         self._printer.line(f"Moving {slots} slots with about {keys} keys.")
 
-    def keys(self, count: int) -> None:
-        """Do nothing: `moved` prints the key count."""
+    def keys(self, count: int, size: int = 0) -> None:
+        self._keys += count
+        self._bytes += size
+        now = time.monotonic()
+        if now - self._printed >= _REPORT_EVERY_SECONDS and self._keys > 0 and self._bytes > 0:
+            self._printed = now
+            left = (now - self._started) * max(self._all_keys - self._keys, 0) / self._keys
+            self._printer.line(
+                f"Copied {self._keys}/{self._all_keys} keys{_size(self._bytes)}, about {left:.0f} s left"
+            )
 
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
         ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(slots))
@@ -58,14 +69,14 @@ class PlainProgress:
 
 
 class BarProgress:
-    """Shows slots, keys, keys per second and remaining time, redrawn in place."""
+    """Shows slots, keys, bytes, keys per second and remaining time, redrawn in place."""
 
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
         self._bar: RichProgress | None = None
         self._task: TaskID | None = None
         self._started = 0.0
-        self._slots = self._all_slots = self._keys = self._all_keys = 0
+        self._slots = self._all_slots = self._keys = self._all_keys = self._bytes = 0
 
     def begin(self, slots: int, keys: int) -> None:
         from rich.progress import BarColumn, TextColumn, TimeElapsedColumn, TimeRemainingColumn
@@ -84,8 +95,9 @@ class BarProgress:
         self._task = self._bar.add_task(self._description(), total=slots * _SLOT_COST + keys)
         self._bar.start()
 
-    def keys(self, count: int) -> None:
+    def keys(self, count: int, size: int = 0) -> None:
         self._keys += count
+        self._bytes += size
         self._advance(count)
 
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
@@ -110,10 +122,17 @@ class BarProgress:
 
     def _description(self) -> str:
         rate = self._keys / max(time.monotonic() - self._started, 0.001)
-        return f"{self._slots}/{self._all_slots} slots, {self._keys}/{self._all_keys} keys, {rate:.0f} keys/s"
+        keys = f"{self._keys}/{self._all_keys} keys{_size(self._bytes)}"
+        return f"{self._slots}/{self._all_slots} slots, {keys}, {rate:.0f} keys/s"
 
 
 _SLOT_COST = 4
+_REPORT_EVERY_SECONDS = 2.0
+
+
+def _size(size: int) -> str:
+    """Only atomic migrations from a Shoal node report their bytes."""
+    return f", {size / 1e6:.1f} MB" if size else ""
 
 
 def progress_for(printer: Printer) -> ProgressDisplay:

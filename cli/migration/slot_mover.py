@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from shoal.cli.errors import ReplyError, UnavailableError
+from shoal.cli.migration.atomic_mover import AtomicMover, NotAtomicError, common_dialect
 from shoal.cli.migration.batches import group_slots
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route_between
 from shoal.cli.migration.other_tools import SlotGuard
@@ -13,18 +14,22 @@ from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_ok
+from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.key_counts import count_keys
 from shoal.cli.topology.slot_plans import Move
+from shoal.cluster.slots import SLOT_COUNT
 
 _CONCURRENT_SOURCES = 4
 _LANES = 2
+_KEYS_PER_MIGRATION = 500_000
+"""Limits the memory for two copies of the keys, and the work that an interruption undoes."""
 
 
 class SlotMover:
     """Executes moves on a loaded cluster. `remaining` always has the slots that are left, by target.
 
-    A slot is always either owned by one node or open between two, so an interrupted move can simply be
-    repeated:
+    Slots move atomically where possible (see atomic_mover.py), and otherwise key by key. A slot is then
+    always either owned by one node or open between two, so an interrupted move can simply be repeated:
 
     1. IMPORTING on the target. It must accept clients before the source redirects them with ASK.
     2. MIGRATING on the source. It now creates no new keys in the slot, so the key count only falls.
@@ -41,12 +46,15 @@ class SlotMover:
 
     def __init__(self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay) -> None:
         self._cluster = cluster
+        self._options = options
         self._progress = progress
         self._key_mover = KeyMover(options, cluster.credentials, progress)
         self.guard = SlotGuard(cluster.view)
         self.remaining: dict[str, set[int]] = {}
         self.keys_moved = 0
         self.slots_moved = 0
+        self.bytes_moved = 0
+        self.slots_moved_atomically = 0
 
     async def execute(self, moves: Sequence[Move]) -> None:
         """Run the moves one target at a time, with that target's sources running concurrently.
@@ -65,16 +73,50 @@ class SlotMover:
             await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
 
     async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
-        """Run one move on two connections, so that the source works while we process a reply."""
-        move, counts = work
-        groups = group_slots(move.slots, counts)
+        move, counts = work[0], dict(zip(work[0].slots, work[1], strict=True))
+        if not self._options.key_by_key:
+            try:
+                await self._move_atomically(move, counts)
+            except NotAtomicError as refusal:
+                self._progress.warn(f"Moving slots key by key instead of atomically. {refusal}")
+        left = self.remaining[move.target] - self.guard.taken
+        if slots := [slot for slot in move.slots if slot in left]:
+            await self._move_key_by_key(move, slots, counts)
+
+    async def _move_atomically(self, move: Move, counts: Mapping[int, int]) -> None:
+        """Move the slots that are not open. An open slot has keys on both nodes."""
+        cluster = self._cluster
+        route = route_between(cluster, move.source, move.target, cluster.connection(move.source))
+        dialect = await common_dialect(cluster, route)
+        if dialect is None:
+            return
+        mover = AtomicMover(
+            route, dialect, cluster.credentials, self._progress, self._options.timeout_ms / 1000
+        )
+        stable = sorted(counts.keys() - {opened.slot for opened in find_open_slots(cluster.view)})
+        for group in group_slots(stable, [counts[slot] for slot in stable], SLOT_COUNT, _KEYS_PER_MIGRATION):
+            if slots := await self.guard.filter_ours(route, group, opened=False):
+                try:
+                    migration = await mover.move(slots, sum(counts[slot] for slot in slots))
+                except NotAtomicError:
+                    await mover.wait_until_idle(stable)
+                    raise
+                self.keys_moved += migration.copied_keys
+                self.bytes_moved += migration.copied_bytes
+                self.slots_moved_atomically += len(slots)
+                self._record_moved(route, slots, migration.copied_keys)
+                await mover.wait_until_idle(slots)
+
+    async def _move_key_by_key(self, move: Move, slots: Sequence[int], counts: Mapping[int, int]) -> None:
+        """Use two connections, so that the source works while we process a reply."""
+        groups = group_slots(slots, [counts[slot] for slot in slots])
 
         async def lane(_: int) -> None:
             address = self._cluster.connection(move.source).address
             async with connected(address, self._cluster.credentials) as source:
                 route = route_between(self._cluster, move.source, move.target, source)
-                for slots in groups:
-                    await self._move_group(route, slots)
+                for group in groups:
+                    await self._move_group(route, group)
 
         await for_each(range(_LANES), lane)
 
@@ -89,10 +131,13 @@ class SlotMover:
         self.guard.refused |= {slot: why for slot, why in drained.refused.items() if slot in ours}
         done = await self._assign(route, [slot for slot in ours if slot not in drained.refused])
         await self._abandon(route, self.guard.taken.intersection(opened))
-        self.remaining[route.target_id].difference_update(done)
-        self.slots_moved += len(done)
         if done:
-            self._progress.moved(done, drained.keys, str(route.source.address), str(route.target.address))
+            self._record_moved(route, done, drained.keys)
+
+    def _record_moved(self, route: Route, slots: Sequence[int], keys: int) -> None:
+        self.remaining[route.target_id].difference_update(slots)
+        self.slots_moved += len(slots)
+        self._progress.moved(slots, keys, str(route.source.address), str(route.target.address))
 
     async def _mark_target(self, route: Route, slots: Sequence[int]) -> None:
         """Mark the slots as importing. Repeating a mark is harmless."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
@@ -48,7 +49,7 @@ async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> list
     present = [
         (key, mine, theirs)
         for key, mine, theirs in zip(keys, *metadata, strict=True)
-        if b"none" not in (mine[0], theirs[0])
+        if not (_is_missing(mine[0]) or _is_missing(theirs[0]))
     ]
     alike = [(key, mine[0]) for key, mine, theirs in present if mine == theirs]
     contents = await for_each(both, lambda node: _contents(node, alike))
@@ -59,6 +60,11 @@ async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> list
             if expiries[0] != expiries[1]:
                 equal.remove(key)
     return [key for key, _, _ in present if key not in equal]
+
+
+def _is_missing(kind: Reply) -> bool:
+    """The source redirects for the keys of the batch that did move."""
+    return kind == b"none" or (isinstance(kind, ReplyError) and kind.code == "ASK")
 
 
 async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:

@@ -79,7 +79,7 @@ def collect_facts(
     view: Topology, counts: KeyCounts, successors: Mapping[str, str] | None = None
 ) -> list[SlotFacts]:
     """The facts about each slot that was counted. A node that was replaced counts as its successor."""
-    owners = view.owners()
+    owners = view.owners(among=bits_of(counts))
     successors = successors or {}
     unreachable = {lost.line.id for lost in view.unreachable} - successors.keys()
     migrating: dict[int, dict[str, str]] = {}

@@ -25,6 +25,7 @@ Source: clusterUpdateSlotsConfigWith in Redis 7.0 for lost slots, and getNodeByQ
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 import trio
 
@@ -54,10 +55,10 @@ class Repairer:
 
     def __init__(self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay) -> None:
         self._cluster = cluster
-        self._options = options
+        self._options = replace(options, key_by_key=True)  # a broken slot has keys on both nodes
         self._progress = progress
         self._key_mover = KeyMover(options, cluster.credentials, progress)
-        self._owned = {node.id: set(node.slots) for node in cluster.view.primaries}
+        self._owned = {node.id: node.line.slot_bits for node in cluster.view.primaries}
         self.failures: dict[int, CliError] = {}
         self.slots_repaired = 0
         self.keys_moved = 0
@@ -106,7 +107,7 @@ class Repairer:
     def _protect(self, node: str, repair: Repair) -> Iterator[Command]:
         if node in repair.yielding:
             yield ("CLUSTER", "SETSLOT", repair.slot, "STABLE")
-            if repair.slot in self._owned[node]:
+            if self._owned[node] >> repair.slot & 1:
                 yield ("CLUSTER", "DELSLOTS", repair.slot)
             yield ("CLUSTER", "SETSLOT", repair.slot, "IMPORTING", repair.owner)
 
@@ -159,8 +160,10 @@ class Repairer:
     async def _wait_until_serving(self) -> None:
         nodes = self._cluster.view.primaries
         links = {node.address: self._cluster.connection(node.id) for node in nodes}
-        with trio.move_on_after(_SERVING_TIMEOUT):
+        with trio.move_on_after(_SERVING_TIMEOUT) as waiting:
             await wait_until(links, lambda state: state.get("cluster_state") == "ok")
+        if waiting.cancelled_caught:
+            await self._cluster.load()  # replace the interrupted connections
 
     async def _finish_moves(self, repairs: Sequence[Repair]) -> None:
         """Complete interrupted migrations."""

@@ -62,14 +62,17 @@ class Cluster:
         return self.view
 
     async def wait_for_agreement(self, timeout: float) -> bool:
-        """Reload until all nodes report the same owners. Returns False after `timeout` seconds."""
-        with trio.move_on_after(timeout):
-            while True:
-                view = await self.load()
-                if len({node.slot_owners() for node in view.nodes}) == 1:
-                    return True
-                await trio.sleep(_AGREEMENT_POLL)
-        return False
+        """Reload until all nodes report the same owners. Returns False after `timeout` seconds.
+
+        The timeout does not interrupt a load, which would leave its connections unusable.
+        """
+        started = trio.current_time()
+        while len({node.slot_owners() for node in (await self.load()).nodes}) > 1:
+            waited = trio.current_time() - started
+            if waited >= timeout:
+                return False
+            await trio.sleep(min(_AGREEMENT_POLL + waited / 2, timeout - waited))
+        return True
 
     async def aclose(self) -> None:
         for connection in self._connections.values():

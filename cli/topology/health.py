@@ -7,8 +7,7 @@ from dataclasses import dataclass
 
 from shoal.cli.topology.key_counts import KeyCounts
 from shoal.cli.topology.views import SlotRange, Topology
-from shoal.cluster.slot_sets import ALL_SLOTS, ranges_of, slots_of
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, ranges_to_bits, slots_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +56,8 @@ def check(view: Topology, counts: KeyCounts | None = None) -> Health:
 
 
 def _multiple_owners(view: Topology, counts: KeyCounts) -> dict[int, list[str]]:
-    claimants = view.owners()
     suspects = {slot for slot, holders in counts.items() if holders}.union(slots_of(view.contested_bits))
+    claimants = view.owners(among=bits_of(suspects))
     owners = {slot: {*claimants.get(slot, ()), *counts.get(slot, ())} for slot in suspects}
     return {
         slot: [str(node.address) for node in view.primaries if node.id in ids]
@@ -87,25 +86,21 @@ def _disagreements(view: Topology) -> list[str]:
     common, agreeing = Counter(views.values()).most_common(1)[0]
     if agreeing == len(views):
         return []
-    expected = _owner_by_slot(common)
+    expected = {node_id: ranges_to_bits(ranges) for node_id, ranges in common}
     sentences: list[str] = []
     for node in view.nodes:
         if views[node.id] == common:
             continue
-        believed = _owner_by_slot(views[node.id])
-        differing = [slot for slot in range(SLOT_COUNT) if believed.get(slot) != expected.get(slot)]
-        slot = differing[0] if differing else 0
+        believed, differing = {line.id: line.slot_bits for line in node.view}, 0
+        for node_id in expected.keys() | believed.keys():
+            differing |= expected.get(node_id, 0) ^ believed.get(node_id, 0)
+        slot = next(slots_of(differing), 0)
         sentences.append(
-            f"{node.address} sees {len(differing)} slots otherwise than most nodes; slot {slot}: "
-            f"{believed.get(slot, 'nobody')} instead of {expected.get(slot, 'nobody')}"
+            f"{node.address} sees {differing.bit_count()} slots otherwise than most nodes; slot {slot}: "
+            f"{_owner_of(slot, believed)} instead of {_owner_of(slot, expected)}"
         )
     return sentences
 
 
-def _owner_by_slot(owners: tuple[tuple[str, tuple[SlotRange, ...]], ...]) -> dict[int, str]:
-    return {
-        slot: node_id
-        for node_id, ranges in owners
-        for first, last in ranges
-        for slot in range(first, last + 1)
-    }
+def _owner_of(slot: int, owned: dict[str, int]) -> str:
+    return next((node_id for node_id, bits in owned.items() if bits >> slot & 1), "nobody")

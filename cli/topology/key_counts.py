@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list
 from shoal.cli.topology.views import LiveNode
+from shoal.cluster.slots import SLOT_COUNT, key_slot
 
 _COUNT_AT_ONCE = 2048
+_MEASURE_AT_ONCE = 128
+_SAMPLES_PER_SLOT = 8
 
 KeyCounts = Mapping[int, Mapping[str, int]]
 """Slot -> id of a primary that holds keys of it -> number of keys."""
@@ -25,17 +29,40 @@ async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
     return counts
 
 
+async def estimate_bytes(node: Client, slots: Sequence[int]) -> list[int]:
+    """Estimate the memory of each slot from its key count and a sample of its keys."""
+    counts = dict(zip(slots, await count_keys(node, slots), strict=True))
+    occupied, sizes = [slot for slot in slots if counts[slot]], dict.fromkeys(slots, 0)
+    for start in range(0, len(occupied), _MEASURE_AT_ONCE):
+        group = occupied[start : start + _MEASURE_AT_ONCE]
+        listed = await node.call_many(
+            [("CLUSTER", "GETKEYSINSLOT", slot, _SAMPLES_PER_SLOT) for slot in group]
+        )
+        samples = [
+            [key for key in expect_list(keys, "listing keys") if isinstance(key, bytes)] for keys in listed
+        ]
+        usages = iter(await node.call_many([("MEMORY", "USAGE", key) for keys in samples for key in keys]))
+        for slot, keys in zip(group, samples, strict=True):
+            sampled = sum(expect_integer(next(usages) or 0, "measuring a key") for _ in keys)
+            sizes[slot] = sampled * counts[slot] // max(len(keys), 1)
+    return list(sizes.values())
+
+
 async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
-    """Count the keys of these slots on all primaries."""
+    """Count the keys of these slots on all primaries. Slots without keys are left out."""
     primaries = [node for node in cluster.view.primaries if node.keys]
 
-    async def count(node: LiveNode) -> list[int]:
-        return await count_keys(cluster.connection(node.id), slots)
+    async def count(node: LiveNode) -> Mapping[int, int]:
+        link = cluster.connection(node.id)
+        if node.keys < _COUNT_AT_ONCE and len(slots) == SLOT_COUNT:
+            (keys,) = await link.call_many([("KEYS", "*")])  # faster than asking for each slot
+            if isinstance(keys, list):
+                return Counter(key_slot(key) for key in keys if isinstance(key, bytes))
+        return dict(zip(slots, await count_keys(link, slots), strict=True))
 
-    columns = await for_each(primaries, count)
-    held: dict[int, dict[str, int]] = {slot: {} for slot in slots}
-    for node, column in zip(primaries, columns, strict=True):
-        for slot, keys in zip(slots, column, strict=True):
+    held: dict[int, dict[str, int]] = {}
+    for node, counts in zip(primaries, await for_each(primaries, count), strict=True):
+        for slot, keys in counts.items():
             if keys:
-                held[slot][node.id] = keys
+                held.setdefault(slot, {})[node.id] = keys
     return held

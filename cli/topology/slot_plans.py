@@ -159,6 +159,16 @@ def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Se
     ]
 
 
+def plan_drain(source: str, slots: Sequence[int], targets: Sequence[str]) -> list[Move]:
+    """Divide a node's slots evenly among the targets."""
+    edges = [len(slots) * index // len(targets) for index in range(len(targets) + 1)]
+    return [
+        Move(source, target, tuple(slots[start:end]))
+        for target, (start, end) in zip(targets, pairwise(edges), strict=True)
+        if start < end
+    ]
+
+
 def plan_rebalance(
     slots: Mapping[str, Sequence[int]], weights: Mapping[str, Fraction], threshold_percent: float
 ) -> list[Move]:

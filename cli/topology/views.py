@@ -11,7 +11,7 @@ from itertools import chain
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, Address
-from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.slot_sets import ALL_SLOTS, ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 SlotRange = tuple[int, int]
@@ -263,11 +263,11 @@ class Topology:
             claimed |= node.line.slot_bits
         return contested
 
-    def owners(self) -> dict[int, tuple[str, ...]]:
+    def owners(self, among: int = ALL_SLOTS) -> dict[int, tuple[str, ...]]:
         """Map each slot to the ids of the primaries that claim it. A healthy cluster has one per slot."""
         owners: dict[int, tuple[str, ...]] = {}
         for node in self.primaries:
-            claims = dict.fromkeys(slots_in(node.line.ranges), (node.id,))
+            claims = dict.fromkeys(slots_in(ranges_of(node.line.slot_bits & among)), (node.id,))
             contested = {slot: (*owners[slot], node.id) for slot in owners.keys() & claims.keys()}
             owners.update(claims)
             owners.update(contested)

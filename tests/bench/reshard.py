@@ -1,7 +1,8 @@
-"""`python -m tests.bench.reshard`: how fast slots move with their keys.
+"""`python -m tests.bench.reshard`: how fast slots move with their keys, while a client reads and writes them.
 
-Moves 1,000 slots, each with 200 keys of 100 bytes, between two primaries of a fresh cluster. It measures
-`redis-cli --cluster reshard` on Redis and on Shoal, and `shoal reshard` on Shoal.
+Each case moves the slots back and forth between two of three primaries. The time of a tool includes its
+startup. For the cost per slot of SETSLOT and MIGRATE, use `--keys-per-slot 6 --cases redis-cli/redis
+redis-cli/shoal`.
 """
 
 from __future__ import annotations
@@ -12,117 +13,147 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from itertools import count, islice
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from random import Random
 from statistics import median
+from typing import NamedTuple
 
 from shoal.cluster.slots import key_slot
-from shoal.node.resp.writer import encode_command
 from tests.bench.load import cpu_seconds
-from tests.bench.servers import REDIS, SHOAL
+from tests.bench.migration_load import client, p99
+from tests.bench.servers import PROGRAMS, REDIS, SHOAL, connected, send_all
 from tests.peers import REDIS7_CLI
-from tests.processes.cluster_load import Connection
 from tests.processes.local_cluster import CLI
-from tests.processes.nodes import HOST, Node, running_cluster
+from tests.processes.migration.atomic import is_idle, start
+from tests.processes.mixed_cluster import id_of, slots_view
+from tests.processes.nodes import Node, running_cluster, wait_until
 
-SLOTS = 1000
-KEYS_PER_SLOT = 200
 VALUE = b"x" * 100
-COMMANDS_AT_ONCE = 1000
 GIVE_UP_AFTER_SECONDS = 600
-TARGETS = {"redis-cli, Shoal": 0.5, "shoal, Shoal": 1.0}
-"""The minimum keys per second, as a fraction of redis-cli's rate on Redis."""
+CLIENT_REST_SECONDS = 0.0002
+"""A client that never rests would take one core away from the nodes."""
+TARGETS = {"redis-cli/redis": 25, "atomic/valkey": 1}
+"""How many times as fast as these cases `atomic/shoal` must be."""
+MAX_PAUSE_MS = 50
 
-Tool = Callable[[Node, Node], list[str]]
+Tool = Callable[[Node, Node, int], None]
+
+
+class Run(NamedTuple):
+    seconds: float
+    cpu_seconds: float
+    longest_wait_ms: float
+
+
+def _atomic(source: Node, target: Node, slots: int) -> None:
+    start(source, target, 0, slots - 1)
+    deadline = time.monotonic() + GIVE_UP_AFTER_SECONDS
+    while not is_idle(source) and time.monotonic() < deadline:
+        time.sleep(0.01)
+
+
+def _redis_cli(source: Node, target: Node, slots: int) -> None:
+    ids = "--cluster-from", id_of(source), "--cluster-to", id_of(target)
+    _run(REDIS7_CLI, "--cluster", "reshard", source.address, *ids, "--cluster-slots", slots, "--cluster-yes")
+
+
+def _shoal(source: Node, target: Node, slots: int, options: tuple[str, ...] = ()) -> None:
+    _run(
+        *CLI,
+        "reshard",
+        source.address,
+        "--to",
+        target.address,
+        "--ranges",
+        f"0-{slots - 1}",
+        "--yes",
+        *options,
+    )
+
+
+def _run(*command: object) -> None:
+    subprocess.run(
+        list(map(str, command)), stdout=subprocess.DEVNULL, timeout=GIVE_UP_AFTER_SECONDS, check=True
+    )
+
+
+CASES: dict[str, tuple[Tool, tuple[str, ...]]] = {
+    "redis-cli/redis": (_redis_cli, REDIS),
+    "redis-cli/shoal": (_redis_cli, SHOAL),
+    "key-by-key/shoal": (partial(_shoal, options=("--key-by-key",)), SHOAL),
+    "shoal/shoal": (_shoal, SHOAL),
+    "atomic/valkey": (_atomic, PROGRAMS["valkey9"].command),
+    "atomic/shoal": (_atomic, SHOAL),
+}
+"""By tool and nodes. `atomic` is CLUSTER MIGRATESLOTS, until the source has deleted its keys."""
+
+
+def measure(tool: Tool, server: tuple[str, ...], keys: list[bytes], slots: int, runs: int) -> list[Run]:
+    """The client writes the values that the keys already have, so the digest must not change."""
+    sample = Random(0).choices(keys, k=1000)
+    commands = [command for key in sample for command in ((b"SET", key, VALUE), (b"GET", key))]
+    measured = []
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        running_cluster(Path(folder), 3, 0, "--enable-debug-command", "local", command=server) as nodes,
+    ):
+        source, target = nodes[:2]
+        with connected(source.port) as connection:
+            send_all(connection, ((b"SET", key, VALUE) for key in keys))
+        digest = source.ask("DEBUG", "DIGEST")
+        for _ in range(runs):
+            wait_until(
+                lambda: all(slots_view(node) == slots_view(nodes[0]) for node in nodes), "the nodes agree"
+            )
+            with client(source.port, commands, CLIENT_REST_SECONDS) as observed:
+                before, started = sum(cpu_seconds(node.pid) for node in nodes), time.monotonic()
+                tool(source, target, slots)
+                seconds, used = (
+                    time.monotonic() - started,
+                    sum(cpu_seconds(node.pid) for node in nodes) - before,
+                )
+            assert observed.errors.keys() <= {"MOVED", "ASK"}, observed.errors
+            assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (0, len(keys))
+            measured.append(Run(seconds, used, 1000 * max(observed.seconds)))
+            source, target = target, source
+        assert source.ask("DEBUG", "DIGEST") == digest
+    return measured
 
 
 def main() -> int:
     """Print the figures; exit status 1 if Shoal misses a target."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench.reshard", description=__doc__)
+    parser.add_argument("--cases", nargs="+", choices=list(CASES), default=list(CASES))
+    parser.add_argument("--slots", type=int, default=1000)
+    parser.add_argument("--keys-per-slot", type=int, default=200)
     parser.add_argument("--runs", type=int, default=3, help="how often each is measured")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
     options = parser.parse_args()
-    cases: dict[str, tuple[tuple[str, ...], Tool]] = {
-        "redis-cli, Redis 7.0": (REDIS, _redis_cli),
-        "redis-cli, Shoal": (SHOAL, _redis_cli),
-        "shoal, Shoal": (SHOAL, _shoal),
-    }
-    measured: dict[str, list[tuple[float, float]]] = {name: [] for name in cases}
-    for _ in range(options.runs):
-        for name, (server, tool) in cases.items():
-            measured[name].append(measure(server, tool))
-    rates = {name: SLOTS * KEYS_PER_SLOT / median(s for s, _ in runs) for name, runs in measured.items()}
-    shares = {name: rate / rates["redis-cli, Redis 7.0"] for name, rate in rates.items()}
+    tags = {key_slot(b"%d" % number): number for number in range(200_000)}
+    keys = [
+        b"{%d}:%d" % (tags[slot], n) for slot in range(options.slots) for n in range(options.keys_per_slot)
+    ]
+    measured = {name: measure(*CASES[name], keys, options.slots, options.runs) for name in options.cases}
+    rates = {name: len(keys) / median(run.seconds for run in runs) for name, runs in measured.items()}
+    shares = {name: rate / rates[options.cases[0]] for name, rate in rates.items()}
+    pauses = {name: p99([run.longest_wait_ms for run in runs]) for name, runs in measured.items()}
     if options.json:
         print(json.dumps({"runs": measured, "keys_per_second": rates, "shares": shares}, indent=2))
     else:
-        print_table(measured, rates, shares)
-    return int(any(shares[name] < target for name, target in TARGETS.items()))
-
-
-def measure(server: tuple[str, ...], tool: Tool) -> tuple[float, float]:
-    """Return the duration of the move and the CPU time of both nodes, in seconds."""
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        running_cluster(Path(folder), 3, command=server) as nodes,
-    ):
-        source, target = nodes[:2]
-        fill(source)
-        before = sum(cpu_seconds(node.pid) for node in (source, target))
-        started = time.monotonic()
-        done = subprocess.run(
-            tool(source, target), capture_output=True, text=True, timeout=GIVE_UP_AFTER_SECONDS, check=False
-        )
-        seconds = time.monotonic() - started
-        used = sum(cpu_seconds(node.pid) for node in (source, target)) - before
-        moved = target.ask("DBSIZE")
-        if done.returncode or moved != SLOTS * KEYS_PER_SLOT:
-            raise RuntimeError(f"{moved} keys moved:\n{done.stdout[-2000:]}\n{done.stderr[-2000:]}")
-        return seconds, used
-
-
-def fill(node: Node) -> None:
-    """Put the keys into the first slots of the first node."""
-    connection = Connection((HOST, node.port))
-    keys = _keys()
-    while part := list(islice(keys, COMMANDS_AT_ONCE)):
-        connection.send(b"".join(encode_command((b"SET", key, VALUE)) for key in part))
-        for _ in part:
-            connection.receive()
-    connection.close()
-
-
-def _keys() -> Iterator[bytes]:
-    tags = {key_slot(b"%d" % number): b"%d" % number for number in islice(count(), 200_000)}
-    for slot in range(SLOTS):
-        for number in range(KEYS_PER_SLOT):
-            yield b"{%s}:%d" % (tags[slot], number)
-
-
-def _redis_cli(source: Node, target: Node) -> list[str]:
-    ids = ("--cluster-from", source.ask("CLUSTER", "MYID"), "--cluster-to", target.ask("CLUSTER", "MYID"))
-    return [
-        str(REDIS7_CLI), "--cluster", "reshard", source.address, *ids,
-        "--cluster-slots", str(SLOTS), "--cluster-yes",
-    ]  # fmt: skip
-
-
-def _shoal(source: Node, target: Node) -> list[str]:
-    ids = ("--from", source.ask("CLUSTER", "MYID"), "--to", target.ask("CLUSTER", "MYID"))
-    return [*CLI, "reshard", source.address, *ids, "--slots", str(SLOTS), "--yes"]
-
-
-def print_table(
-    measured: dict[str, list[tuple[float, float]]], rates: dict[str, float], shares: dict[str, float]
-) -> None:
-    """Print the results as Markdown."""
-    print(f"{SLOTS} slots with {SLOTS * KEYS_PER_SLOT} keys of {len(VALUE)} bytes, one primary to another\n")
-    print("| tool, nodes | seconds | keys/s | share | both nodes' CPU seconds |")
-    print("|---|---|---|---|---|")
-    for name, runs in measured.items():
-        seconds, used = (median(column) for column in zip(*runs, strict=True))
-        print(f"| {name} | {seconds:.1f} | {rates[name]:,.0f} | {shares[name]:.2f} | {used:.1f} |")
+        print("| Tool/nodes | Seconds | Keys/s | Ratio | Nodes' CPU seconds | Longest wait, ms (p99) |")
+        print("|---|--:|--:|--:|--:|--:|")
+        for name, runs in measured.items():
+            seconds, used, _ = map(median, zip(*runs, strict=True))
+            print(
+                f"| {name} | {seconds:.2f} | {rates[name]:,.0f} | {shares[name]:.2f} "
+                f"| {used:.2f} | {pauses[name]:.0f} |"
+            )
+    if "atomic/shoal" not in rates:
+        return 0
+    is_slow = any(rates["atomic/shoal"] < factor * rates.get(name, 0) for name, factor in TARGETS.items())
+    return int(is_slow or pauses["atomic/shoal"] >= MAX_PAUSE_MS)
 
 
 if __name__ == "__main__":

@@ -58,7 +58,7 @@ def shoal_while(triggers: Triggers, *arguments: object) -> Outcome:
 
 
 def reshard(source: str, target: str) -> tuple[str, ...]:
-    return ("reshard", source, "--to", target, "--ranges", "0-5", "--yes")
+    return ("reshard", source, "--to", target, "--ranges", "0-5", "--yes", "--key-by-key")
 
 
 def test_slots_taken_by_another_tool_are_skipped_and_reported(cluster: list[str]) -> None:

@@ -64,7 +64,7 @@ def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
         check_can_export(session, slots)
         if slots & named:
             raise CommandError("ERR Slot ranges in migrations overlap")
-        if len(rest) < 2 or rest[0].upper() != b"NODE":
+        if len(rest) < 2 or _keyword(rest[0]) != b"NODE":
             raise CommandError(SYNTAX_ERROR)
         has_credentials = len(rest) >= 5 and rest[2].upper() == b"AUTH"
         wanted.append((slots, find_target(view, rest[1]), rest[3:5] if has_credentials else ()))
@@ -169,9 +169,14 @@ def _select_jobs(migrations: SlotMigrations, args: Sequence[bytes]) -> list[Job]
 # --- arguments -----------------------------------------------------------------------------------------
 
 
+def _keyword(arg: bytes) -> bytes:
+    """valkey-cli 9.1 sends SLOTSRANGE with the zero byte that ends a string in C."""
+    return arg.upper().removesuffix(b"\0")
+
+
 def take_ranges(args: tuple[bytes, ...]) -> tuple[int, tuple[bytes, ...]]:
     """Parse a leading `SLOTSRANGE first last ...`. Returns the slot set and the remaining arguments."""
-    if args[0].upper() != b"SLOTSRANGE":
+    if _keyword(args[0]) != b"SLOTSRANGE":
         raise CommandError(SYNTAX_ERROR)
     end = next((at for at in range(1, len(args), 2) if parse_integer(args[at]) is None), len(args))
     if end == 1:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from shoal.cluster.handoff_records import Handoff, Stage, format_handoffs
 from shoal.cluster.handoffs import recorded_slots
 from shoal.cluster.slot_sets import slots_of
+from shoal.cluster.view import Node
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
@@ -73,10 +74,9 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     source = view.nodes.get(sender)
     if source is None or source.is_myself:
         raise CommandError("ERR Target node does not know the source node")
-    if migrations.is_suspended or slots & (recorded_slots(view, *Stage) | ~source.slot_bits):
-        # An earlier migration of these slots may be about to end.
+    if obstacle := _passing_obstacle(session, source, slots):
         if session.steady_ms - session.created_ms > session.server.config.cluster_node_timeout // 2:
-            raise CommandError("ERR Target node is busy, or does not agree about current slot ownership")
+            raise CommandError(f"ERR Target node {obstacle}")
         migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
         return NO_REPLY
     for slot in slots_of(slots):
@@ -86,6 +86,18 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
             )
     migrations.establish(session, name, slots, source)
     return Status(protocol.OK_FROM_SHOAL)
+
+
+def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:
+    """Why an import cannot start now, although it may in a moment."""
+    migrations, view = migrations_of(session), cluster_of(session).view
+    if slots & ~source.slot_bits:
+        return "does not agree about current slot ownership"
+    if slots & recorded_slots(view, *Stage):
+        return "has another migration of these slots"
+    if not migrations.journal.has_all_replicas:
+        return "has a replica that is not in sync"
+    return "is paused" if migrations.is_suspended else ""
 
 
 def _follow_valkey(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Reply:

@@ -125,9 +125,10 @@ def test_writes_with_a_replica_survive_resharding_and_a_killed_primary(tmp_path:
 def reshard(cluster: LocalCluster) -> None:
     """Move slots between primaries, first to last, as a user would."""
     source, target = cluster.node_id(cluster.ports[0]), cluster.node_id(cluster.ports[2])
-    args = ("--from", source, "--to", target, "--slots", MOVED_SLOTS, "--yes")
-    done = shoal("reshard", f"{HOST}:{cluster.ports[1]}", *args)
-    assert done.returncode == 0, done.stdout + done.stderr
+    args = ("--from", source, "--to", target, "--slots", MOVED_SLOTS // 2, "--yes")
+    for method in ([], ["--key-by-key"]):
+        done = shoal("reshard", f"{HOST}:{cluster.ports[1]}", *args, *method)
+        assert done.returncode == 0, done.stdout + done.stderr
 
 
 def kill_and_start_again(cluster: LocalCluster, port: int) -> None:

@@ -48,8 +48,12 @@ class Exporter(Transfer):
         self._requests: deque[bytes] = deque()
 
     def steps(self) -> Steps:
-        while self.job.slots & recorded_slots(self._view, *Stage):
-            yield WAIT  # the slots have only just arrived
+        while self.job.slots & recorded_slots(self._view, *Stage) or not self._journal.has_all_replicas:
+            if self._state_ms > reply_timeout_ms(self._context):
+                raise MigrationError(
+                    "A replica is not in sync, or the last migration of the slots has not ended"
+                )
+            yield WAIT
         with self._links.open(self._peer) as link:
             yield from self._establish(link)
             yield from self._send_snapshot(link)

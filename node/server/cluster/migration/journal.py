@@ -104,14 +104,22 @@ class Journal:
         return self._cluster.save_error
 
     @property
+    def has_all_replicas(self) -> bool:
+        """Whether all working replicas are connected and have finished their sync."""
+        return self._is_replicated("", 0)
+
     def is_confirmed(self) -> bool:
         """Whether the records of earlier turns are on disk and on all working replicas."""
-        return not self.save_error and self.is_published and self._is_replicated(*self._position)
+        if self.save_error or self._stream.is_frozen or not self.is_published:
+            return False
+        if self._position[0] != self._stream.history.replid:
+            self._position = self._request_acks()  # after a failover, other replicas may be behind
+        return self._is_replicated(*self._position)
 
     def confirm_records(self) -> Steps:
         """Wait until the records would survive a restart or a failover."""
         yield AT_ONCE  # nodes.conf is saved at the end of the turn
-        while not self.is_confirmed:
+        while not self.is_confirmed():
             yield WAIT
 
     def confirm_data(self) -> Steps:
@@ -119,8 +127,10 @@ class Journal:
         aof, position = self._aof, self._aof.position
         replicated = self.wait_for_replicas()
         next(replicated, None)  # the replicas work while the disk does
+        is_requested = False
         while aof.state is not AofMode.OFF and not (aof.is_whole and aof.synced >= position):
-            if aof.is_whole and not (aof.pending_fsyncs or aof.error):
+            if aof.is_whole and not aof.error and not (is_requested and aof.pending_fsyncs):
+                is_requested = True
                 self._context.effects.append(FsyncAofInBackground())
             yield WAIT
         yield from replicated

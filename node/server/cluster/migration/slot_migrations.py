@@ -130,7 +130,7 @@ class SlotMigrations:
             and not self._view.awaiting_failover
             and (record is None or record.stage is not Stage.ACCEPTED)
             and not slots & ~Shard.of(self._view, source).slots
-            and self.journal.is_confirmed
+            and self.journal.is_confirmed()
         )
 
     def _add_job(self, name: str, slots: int, peer: str, *, is_export: bool) -> Job:

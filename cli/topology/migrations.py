@@ -1,0 +1,119 @@
+"""Read a node's atomic slot migrations, with the commands of Valkey 9 or those of Redis 8.4."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from enum import Enum
+
+import trio
+
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.network.client import Client
+from shoal.cli.network.replies import Reply
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, expect_list
+from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.slots import SLOT_COUNT
+
+_POLL_SECONDS = 0.05
+
+
+class Dialect(Enum):
+    """A set of commands. The value is the one that lists the migrations."""
+
+    VALKEY = ("CLUSTER", "GETSLOTMIGRATIONS")
+    REDIS = ("CLUSTER", "MIGRATION", "STATUS", "ALL")
+
+
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """One node's report on a migration. Only Shoal counts keys and bytes."""
+
+    name: str
+    slots: int
+    source: str
+    target: str
+    state: str
+    message: str
+    copied_keys: int
+    copied_bytes: int
+
+    @property
+    def has_succeeded(self) -> bool:
+        return self.state in ("success", "completed")
+
+    @property
+    def is_running(self) -> bool:
+        return not self.has_succeeded and self.state not in ("failed", "cancelled", "canceled")
+
+
+async def find_dialect(node: Client) -> Dialect | None:
+    """Two nodes can migrate slots if they have the same dialect. Shoal's transfer is that of Valkey."""
+    for dialect in Dialect:
+        (reply,) = await node.call_many([dialect.value])
+        if isinstance(reply, list):
+            return dialect
+    return None
+
+
+async def read_migrations(node: Client, dialect: Dialect) -> list[Migration]:
+    entries = expect_list(await node.call(*dialect.value), "listing slot migrations")
+    return [_parse(entry) for entry in entries if isinstance(entry, list)]
+
+
+def _parse(entry: list[Reply]) -> Migration:
+    fields = {
+        name: value for name, value in zip(entry[::2], entry[1::2], strict=False) if isinstance(name, bytes)
+    }
+
+    def text(*names: bytes) -> str:
+        return next((text_of(value) for value in map(fields.get, names) if isinstance(value, bytes)), "")
+
+    def number(name: bytes) -> int:
+        return value if isinstance(value := fields.get(name), int) else 0
+
+    pairs = re.findall(r"([0-9]{1,5})-([0-9]{1,5})", text(b"slot_ranges", b"slots"))
+    return Migration(
+        name=text(b"name", b"id"),
+        slots=ranges_to_bits((int(a), int(b)) for a, b in pairs if int(a) <= int(b) < SLOT_COUNT),
+        source=text(b"source_node", b"source"),
+        target=text(b"target_node", b"dest"),
+        state=text(b"state"),
+        message=text(b"message", b"last_error").strip(),
+        copied_keys=number(b"copied_keys"),
+        copied_bytes=number(b"copied_bytes"),
+    )
+
+
+async def running_migrations(cluster: Cluster) -> list[Migration]:
+    """The migrations in progress on any primary, each listed once."""
+
+    async def read(node: Client) -> list[Migration]:
+        dialect = await find_dialect(node)
+        return [] if dialect is None else await read_migrations(node, dialect)
+
+    lists = await for_each([cluster.connection(node.id) for node in cluster.view.primaries], read)
+    running = sorted(
+        (each for found in lists for each in found if each.is_running), key=lambda each: each.message
+    )
+    return list({each.name: each for each in running}.values())
+
+
+async def wait_for_migrations(cluster: Cluster, printer: Printer, timeout: float) -> list[Migration]:
+    """Wait while migrations make progress, then reload the view. Returns those that stall for `timeout`."""
+    running = await running_migrations(cluster)
+    if running:
+        printer.step(f"Waiting for {len(running)} slot migrations in progress...")
+        deadline = trio.current_time() + timeout
+        while running and trio.current_time() < deadline:
+            await trio.sleep(_POLL_SECONDS)
+            copied, running = _copied_bytes(running), await running_migrations(cluster)
+            if _copied_bytes(running) != copied:
+                deadline = trio.current_time() + timeout
+        await cluster.load()
+    return running
+
+
+def _copied_bytes(migrations: list[Migration]) -> int:
+    return sum(each.copied_bytes for each in migrations)

@@ -1,0 +1,78 @@
+"""Runs a real `shoal` command against simulated nodes, on their clock."""
+
+from __future__ import annotations
+
+import io
+import json
+from functools import cache
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+import trio
+import trio.testing
+
+from shoal.cli.arguments import build_parser
+from shoal.cli.console.output import Printer
+from shoal.cli.dispatch import bind_command
+from shoal.cli.network.client import Credentials
+from tests.sim.nodes.cluster import Cluster
+
+_parser = cache(build_parser)
+
+
+class _Clock(trio.abc.Clock):
+    """Whenever all of the tool's tasks sleep, the cluster runs until the first one is due."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    def start_clock(self) -> None:
+        pass
+
+    def current_time(self) -> float:
+        return self._cluster.scheduler.now / 1000
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        self._cluster.run(1 + int(1000 * min(max(deadline - self.current_time(), 0), 1)))
+        return 0
+
+
+class _Stream:
+    """Stands in for a `trio.SocketStream`."""
+
+    def __init__(self, cluster: Cluster, host: str, port: int) -> None:
+        self._socket, self._input = cluster.network.connect("127.0.0.1", (host, port)), []
+        self._socket.on_data = self._input.append
+        self.socket = SimpleNamespace(getpeername=lambda: (host, port))
+
+    async def send_all(self, data: bytes) -> None:
+        self._socket.send(data)
+
+    async def receive_some(self, size: int) -> bytes:
+        while self._socket.is_open and not self._input:  # noqa: ASYNC110 - sleeping runs the cluster
+            await trio.sleep(0.008)
+        return self._input.pop(0) if self._input else b""
+
+    async def aclose(self) -> None:
+        self._socket.close()
+
+
+def run_tool(cluster: Cluster, command: str, *arguments: object) -> tuple[int, dict[str, Any]]:
+    """Run `shoal COMMAND SEED ARGUMENTS --json`. Returns the exit status and the document."""
+
+    async def connect(host: str, port: int) -> _Stream:
+        return _Stream(cluster, host, port)
+
+    host, port = cluster.alive[0].address
+    options, out = _parser().parse([command, f"{host}:{port}", *map(str, arguments)]), io.StringIO()
+    (options.seed,) = options.seeds
+    trio._core._run._r.seed(cluster.rng.random())  # trio shuffles its tasks; this is its hook for Hypothesis
+    with (
+        patch.object(trio, "open_tcp_stream", connect),
+        patch.object(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
+    ):
+        status = trio.run(
+            bind_command(options, Credentials(), Printer(as_json=True, out=out)), clock=_Clock(cluster)
+        )
+    return status, json.loads(out.getvalue())

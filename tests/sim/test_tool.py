@@ -1,0 +1,136 @@
+"""`shoal` on simulated nodes. SHOAL_REPAIRS sets the number of generated broken clusters."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+
+import pytest
+
+from shoal.cli.errors import CliError
+from shoal.cli.migration.key_mover import KeyMover
+from shoal.node.server.effects import SendToPeer
+from tests.cli.breakage import Breakage
+from tests.sim.migration.test_features import KEY, Move
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT
+from tests.sim.nodes.tool import run_tool
+
+
+def break_and_fix(seed: int) -> None:
+    """In some runs the bus is cut meanwhile, so that the nodes cannot correct each other."""
+    replicas = (int(seed % 8 == 0), 0, 0)
+    cluster = Cluster(seed, replicas, cluster_node_timeout=2000, cluster_require_full_coverage=seed % 2 == 0)
+    breakage = Breakage([partial(cluster.ask_all, shard[0]) for shard in cluster.shards], cluster.rng)
+    if seed % 3 == 0:
+        hosts = [node.host for node in cluster.nodes]
+        cluster.network.cut(hosts, hosts, BUS_PORT)
+    breakage.apply()
+    cluster.network.heal()
+    status, report = run_tool(cluster, "fix", "--search-multiple-owners", "--yes")
+    assert status == 0, report["errors"] + report["warnings"]
+    cluster.run(1200)  # every node pings every other, which must not undo the repair
+    assert cluster.is_settled()
+    breakage.check_repaired()
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_REPAIRS", "20"))))
+def test_fix_repairs_a_generated_broken_cluster(seed):
+    break_and_fix(seed)
+
+
+def test_a_fix_that_drops_stray_keys_is_found(monkeypatch):
+    monkeypatch.setattr(KeyMover, "_migrate", lambda mover, route, keys, replace: ("FLUSHALL",))
+    with pytest.raises(AssertionError):
+        for seed in range(20):
+            break_and_fix(seed)
+
+
+@pytest.mark.parametrize("side", ["source", "target"])
+@pytest.mark.parametrize("message", [b"SNAPSHOT-EOF", b"GRANTED"])
+def test_reshard_continues_after_a_failover(side, message):
+    move = Move((1, 1, 0))
+    victim = getattr(move, side)
+
+    def kill(node, step):
+        if victim.is_alive and isinstance(step, SendToPeer) and message in step.data:
+            move.scheduler.after(5, victim.kill)
+
+    move.source.before_step = kill
+    status, report = run_tool(move, "reshard", "--to", move.target.id, "--ranges", "0-9", "--yes")
+    assert (status, report["moved_slots"]) == (0, 10)
+    assert move.owner_of(0) in move.shards[1] and move.ask(move.owner_of(0), "GET", KEY) == "value"
+
+
+def test_reshard_waits_for_the_migration_of_a_killed_run():
+    move = Move(rdb_key_save_delay=200_000)
+    move.start()
+    status, report = run_tool(move, "reshard", "--to", move.target.id, "--ranges", "0-19", "--yes")
+    assert (status, report["moved_atomically"]) == (0, 10)
+
+
+def test_reshard_moves_key_by_key_if_the_target_refuses():
+    move = Move()
+    move.ask(move.target, "ACL", "SETUSER", "default", "-cluster|syncslots")
+    status, report = run_tool(move, "reshard", "--to", move.target.id, "--ranges", "0-9", "--yes")
+    assert (status, report["moved_keys"], report["moved_atomically"]) == (0, 1, 0)
+    assert "NOPERM" in report["warnings"][0]
+
+
+@pytest.mark.parametrize("shard", [0, 1])
+def test_reshard_moves_key_by_key_if_a_replica_cannot_sync(shard):
+    move = Move((1, 1, 0))
+    move.ask_all(
+        move.shards[shard][0],
+        [("ACL", "SETUSER", "default", "-psync"), ("CLIENT", "KILL", "TYPE", "replica")],
+    )
+    status, report = run_tool(move, "reshard", "--to", move.target.id, "--ranges", "0-9", "--yes")
+    assert (status, report["moved_keys"], report["moved_atomically"]) == (0, 1, 0)
+    assert "not in sync" in report["warnings"][0]
+
+
+@pytest.mark.parametrize(("by", "key_counts"), [("keys", [4, 4, 4]), ("bytes", [1, 1, 10])])
+def test_rebalance_evens_out_keys_or_bytes(by, key_counts):
+    cluster = Cluster(0)
+    sizes = [100_000, 100_000, *[10_000] * 10]
+    cluster.ask_all(cluster.nodes[0], [("SET", tag_of(slot), "x" * size) for slot, size in enumerate(sizes)])
+    assert run_tool(cluster, "rebalance", "--by", by)[0] == 0
+    assert sorted(cluster.ask(node, "DBSIZE") for node in cluster.nodes) == key_counts
+
+
+def test_del_node_drains_the_node_first():
+    move = Move((1, 0, 0))
+    removed = move.source.id
+    planned = run_tool(move, "del-node", removed, "--dry-run")[1]
+    assert run_tool(move, "reshard", "--to", move.target.id, "--slots", 9, "--from", removed, "--dry-run")[1][
+        "moves"
+    ]
+    assert move.owner_of(0) is move.source
+    status, report = run_tool(move, "del-node", removed, "--yes")
+    assert (status, report["removed"], report["moved_keys"], report["moves"]) == (
+        0,
+        removed,
+        1,
+        planned["moves"],
+    )
+    assert move.ask(move.owner_of(0), "GET", KEY) == "value"
+    assert all(removed not in node.view.nodes for node in move.nodes[1:])
+
+
+def test_check_names_the_slots_and_the_command_that_repairs_them():
+    move = Move()
+    move.ask_all(
+        move.source, [("CLUSTER", "SETSLOT", slot, "MIGRATING", move.target.id) for slot in (3, 4, 5)]
+    )
+    problem = {"slots": [[3, 5]], "problem": "are open", "command": f"shoal fix {move.source.host}:6379"}
+    assert run_tool(move, "check")[1]["problems"] == [problem]
+
+
+def test_fix_leaves_an_undecided_handoff_alone_and_check_names_the_way_out():
+    move = Move()
+    move.hold_in_handoff()
+    move.target.kill()
+    with pytest.raises(CliError, match="being migrated"):
+        run_tool(move, "fix", "--yes", "--fix-with-unreachable-masters", "--timeout", 200)
+    status, report = run_tool(move, "check")
+    assert status == 1 and report["problems"][-1]["command"].endswith(f"CLUSTER FORGET {move.target.id}")
