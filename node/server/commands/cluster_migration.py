@@ -21,8 +21,7 @@ if TYPE_CHECKING:
     from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 
 ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
-_RANGE = block("range", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
-_TASKS = one_of("tasks", Arg("task-id", token="ID"), token("ALL"))
+_BOUNDS = Arg("start-slot", "integer"), Arg("end-slot", "integer")
 _WRONG_ARITY = "ERR wrong number of arguments for 'cluster|migration' command"
 _UNKNOWN_ARGUMENT = "ERR unknown argument"
 
@@ -46,11 +45,19 @@ def migrations_of(session: ServerSession) -> SlotMigrations:
     summary="Starts to move slots with their keys from this node to others.",
     arguments=(
         block(
-            "migration",
-            token("SLOTSRANGE"),
-            _RANGE,
-            Arg("node-id", token="NODE"),
-            block("credentials", token("AUTH"), Arg("username"), Arg("password"), optional=True),
+            "migration-group",
+            Arg("slotsrange-token", "pure-token", token="SLOTSRANGE"),
+            block("range", *_BOUNDS, multiple=True),
+            Arg("node-token", "pure-token", token="NODE"),
+            Arg("node-id"),
+            Arg(
+                "auth",
+                "block",
+                token="AUTH",
+                optional=True,
+                since="9.2.0",
+                arguments=(Arg("username"), Arg("password")),
+            ),
             multiple=True,
         ),
     ),
@@ -77,12 +84,11 @@ def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
 @command(
     "CLUSTER|GETSLOTMIGRATIONS",
     arity=2,
-    flags=Flag.ADMIN | Flag.STALE,
+    flags=ADMIN,
     group="cluster",
     since="9.0.0",
     complexity="O(N) for N migrations.",
     summary="Returns the current and recent slot migrations of this node, newest first.",
-    tips=("nondeterministic_output",),
 )
 def cluster_getslotmigrations(session: ServerSession) -> Reply:
     return [job.valkey_status() for job in reversed(migrations_of(session).jobs.values())]
@@ -121,9 +127,14 @@ def cluster_cancelslotmigrations(session: ServerSession) -> Reply:
     arguments=(
         one_of(
             "subcommand",
-            block("import", token("IMPORT"), _RANGE),
-            block("cancel", token("CANCEL"), _TASKS),
-            block("status", token("STATUS"), _TASKS),
+            block("import", *_BOUNDS, token="IMPORT", multiple=True),
+            Arg("cancel", "oneof", token="CANCEL", arguments=(Arg("task-id", token="ID"), token("ALL"))),
+            Arg(
+                "status",
+                "oneof",
+                token="STATUS",
+                arguments=(Arg("task-id", token="ID", optional=True), token("ALL", optional=True)),
+            ),
         ),
     ),
 )

@@ -14,7 +14,6 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.view import Node
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.commands.cluster import cluster_of
@@ -38,19 +37,19 @@ class _Request(NamedTuple):
 @command(
     "CLUSTER|SYNCSLOTS",
     arity=-3,
-    flags=ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI,
+    flags=ADMIN,
     group="cluster",
     since="9.0.0",
     complexity="O(N) for N slots.",
     summary="Carries the messages between the two nodes of a slot migration.",
-    arguments=(Arg("message"), Arg("argument", optional=True, multiple=True)),
+    internal=True,
 )
 def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
     if session.is_primary_link:
         return _follow_valkey(session, kind.upper(), args)
     migrations, view = migrations_of(session), cluster_of(session).view
     match kind.upper():
-        case protocol.ESTABLISH:
+        case protocol.ESTABLISH if not session.in_exec:
             return _establish(session, args)
         case protocol.EXPORT:
             target, name, slots = _parse(args)

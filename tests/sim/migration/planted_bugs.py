@@ -52,9 +52,5 @@ def skip_the_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "confirm_data", Journal.wait_for_replicas)
 
 
-def let_the_greater_epoch_win(patch: MonkeyPatch) -> None:
-    patch.setattr(handoffs, "adjust_claim", lambda context, claimant, epoch, contested, won: won)
-
-
 def drop_records_early(patch: MonkeyPatch) -> None:
     patch.setattr(handoffs, "_uninformed", lambda context, handoff: [])

@@ -57,10 +57,8 @@ def test_a_seed_determines_the_run():
             "lost|both shards serve",
         ),
         (bugs.skip_the_fsync, 1, "power-cut", b"GRANTED", TARGET, "keys are lost"),
-        (bugs.let_the_greater_epoch_win, 5, "late-claim", b"GRANTED", TARGET, "lost|stuck"),
         (bugs.drop_records_early, 5, "late-claim", b"GRANTED", TARGET, "lost|stuck|duplicated"),
     ],
-    ids=lambda value: getattr(value, "__name__", ""),
 )
 def test_a_planted_bug_is_found(monkeypatch, plant, seed, fault, message, host, violation):
     with pytest.raises(Violation, match=violation):

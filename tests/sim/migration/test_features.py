@@ -8,10 +8,11 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.config_file import NodesConfError, format_config, parse_config
+from shoal.cluster.messages import MessageType, Ping
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.effects import SendToPeer
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import BUS_PORT, Node
 
 TAG, STAYING = tag_of(0), tag_of(100)
 KEY = f"{TAG}key"
@@ -171,6 +172,29 @@ def test_no_timeout_ends_the_pause_but_forgetting_the_target_does():
     move.ask(move.source, "CLUSTER", "FORGET", move.target.id)
     move.run_until(lambda: move.status()["state"] == "failed", "the source gives up")
     assert move.ask(move.source, "GET", KEY) == "value"
+
+
+def test_the_target_keeps_the_slots_although_the_source_takes_a_greater_epoch():
+    move, owned = Move(), set()
+    move.network.cut([move.target.host], [node.host for node in move.nodes], BUS_PORT)
+    move.start()
+    move.run_until(lambda: move.target.view.myself.slot_bits & 1, "the target claims the slots")
+    for node in (move.source, move.nodes[2], move.source):
+        move.ask(node, "CLUSTER", "BUMPEPOCH")
+        move.run(100)
+    assert move.source.view.myself.config_epoch > move.target.view.myself.config_epoch
+    move.target.after_turn = lambda node: owned.add(node.view.myself.slot_bits & 1)
+    assert move.finish()["state"] == "success" and owned == {1}
+
+
+def test_a_claim_from_before_the_grant_does_not_end_the_handoff():
+    move = Move()
+    move.hold_in_handoff()
+    header = move.target.cluster.machine.header()
+    stale = header._replace(slots=b"\xff" + header.slots[1:])
+    move.network.connect("delayed", (move.source.host, BUS_PORT)).send(Ping(MessageType.PONG, stale))
+    move.run(20)
+    assert move.owner_of(0) is move.source
 
 
 def test_a_target_that_lost_its_data_does_not_claim_the_slots():
