@@ -51,6 +51,8 @@ def _execute(context: Context, request: AdminRequest) -> str:
             "This master came back without its data and waits for a replica that has them to take over"
         )
     match request:
+        case SetSlotMigrating() | SetSlotImporting() | SetSlotStable() | SetSlotNode():
+            setslot.set_slot(context, request)
         case Meet():
             _meet(context, request)
         case Forget(node_id):
@@ -61,8 +63,6 @@ def _execute(context: Context, request: AdminRequest) -> str:
             _delete_slots(context, slots)
         case FlushSlots():
             _flush_slots(context)
-        case SetSlotMigrating() | SetSlotImporting() | SetSlotStable() | SetSlotNode():
-            setslot.set_slot(context, request)
         case Replicate(node_id):
             _replicate(context, node_id)
         case Failover(mode):

@@ -54,6 +54,10 @@ from shoal.cluster.events import (
     PublishToCluster,
     RecordHandoff,
     ReplicationProgress,
+    SetSlot,
+    SetSlotImporting,
+    SetSlotMigrating,
+    SetSlotNode,
     SettingsChanged,
     SlotChangedByPrimary,
     Tick,
@@ -145,6 +149,8 @@ class ClusterMachine:
         if not self._started:
             self._start()
         match event:
+            case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
+                return self._set_slot(event)
             case Tick():
                 self._on_tick()
             case MessageReceived():
@@ -184,6 +190,18 @@ class ClusterMachine:
         self._after_event()
         return context.finish()
 
+    def _set_slot(self, request: SetSlot) -> list[Effect]:
+        """Resharding sends five of these per slot. Only a change of owner can trigger other rules."""
+        context, owners = self._context, self._context.view.slot_owner
+        owner = owners[request.slot]
+        reply = admin.handle(context, request)
+        if owners[request.slot] is owner:
+            self._emit_changes()
+        else:
+            self._after_event()
+        context.emit(reply)
+        return context.finish()
+
     def _after_event(self) -> None:
         """Apply the rules that any event can trigger."""
         context = self._context
@@ -196,6 +214,10 @@ class ClusterMachine:
             handoffs.advance(context)
         cluster_state.update_state(context)
         gossip.announce_changes(context)
+        self._emit_changes()
+
+    def _emit_changes(self) -> None:
+        context = self._context
         open_slots.replicate(context)
         if context.topology_changed:
             context.emit(TopologyChanged())

@@ -33,6 +33,11 @@ def bits_of(slots: Iterable[int]) -> int:
     return bits
 
 
+def without(bits: int, removed: int) -> int:
+    """`bits & ~removed`, but faster, because it avoids a negative number."""
+    return bits ^ (bits & removed) if removed else bits
+
+
 def slots_of(bits: int) -> Iterator[int]:
     """The slots of a slot set, ascending."""
     if bits.bit_count() > FEW_SLOTS:
@@ -47,6 +52,9 @@ def slots_of(bits: int) -> Iterator[int]:
 @lru_cache(CACHED_SETS)
 def ranges_of(bits: int) -> tuple[tuple[int, int], ...]:
     """A slot set as ascending inclusive ranges."""
+    highest = bits.bit_length() - 1
+    if bits and bits == 1 << highest:
+        return ((highest, highest),)
     digits = f"{bits:b}"[::-1]
     return tuple((run.start(), run.end() - 1) for run in _find_runs(digits))
 

@@ -13,7 +13,15 @@ from dataclasses import field
 
 from shoal.cluster.handoff_records import Handoff
 from shoal.cluster.messages import MessageType, NodeFlag, node_flags
-from shoal.cluster.slot_sets import FEW_SLOTS, NO_SLOTS, bits_to_bitmap, ranges_of, ranges_to_bits, slots_of
+from shoal.cluster.slot_sets import (
+    FEW_SLOTS,
+    NO_SLOTS,
+    bits_to_bitmap,
+    ranges_of,
+    ranges_to_bits,
+    slots_of,
+    without,
+)
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.lazy_dataclasses import dataclass
 
@@ -239,7 +247,7 @@ class ClusterView:
 
     def assign(self, bits: int, node: Node) -> None:
         """Make `node` the owner of the slots in `bits`, taking them from their current owners."""
-        self.unassign(bits & ~node.slot_bits)
+        self.unassign(without(bits, node.slot_bits))
         node.slot_bits |= bits
         self.assigned_bits |= bits
         self._mark_owner(bits, node)
@@ -252,14 +260,13 @@ class ClusterView:
             return
         for node in self.nodes.values():
             if node.slot_bits & bits:
-                node.slot_bits &= ~bits
+                node.slot_bits = without(node.slot_bits, bits)
                 self._refresh(node)
-        self.assigned_bits &= ~bits
-        self.unclaimed_bits &= ~bits
+        self.assigned_bits ^= bits
         self._mark_owner(bits, None)
 
     def _mark_owner(self, bits: int, node: Node | None) -> None:
-        self.unclaimed_bits &= ~bits
+        self.unclaimed_bits = without(self.unclaimed_bits, bits)
         if bits.bit_count() <= FEW_SLOTS:
             for slot in slots_of(bits):
                 self.slot_owner[slot] = node

@@ -15,7 +15,15 @@ from functools import partial
 
 import trio
 
-from shoal.cluster.effects import CloseLink, Connect, LogLine, PersistConfig, Send
+from shoal.cluster.effects import (
+    CloseLink,
+    Connect,
+    LogLine,
+    PersistConfig,
+    ReplicateOpenSlots,
+    Send,
+    TopologyChanged,
+)
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.view import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
@@ -220,6 +228,8 @@ class NodeRuntime:
         match effect:
             case Send():
                 self.bus.send(effect)
+            case TopologyChanged() | ReplicateOpenSlots() if self.server.cluster is not None:
+                self.server.cluster.apply(effect)  # listed early, because each SETSLOT has them
             case LogLine(level, text):
                 self.log.write(level, text)
             case PersistConfig(fsync):

@@ -30,6 +30,8 @@ from tests.processes.migration.atomic import is_idle, start
 from tests.processes.mixed_cluster import id_of, slots_view
 from tests.processes.nodes import Node, running_cluster, wait_until
 
+DIRECTIVES = ("--enable-debug-command", "local", "--cluster-node-timeout", "60000")
+"""DEBUG DIGEST blocks a node, which must not count as a failure."""
 VALUE = b"x" * 100
 GIVE_UP_AFTER_SECONDS = 600
 CLIENT_REST_SECONDS = 0.0002
@@ -97,7 +99,7 @@ def measure(tool: Tool, server: tuple[str, ...], keys: list[bytes], slots: int, 
     measured = []
     with (
         tempfile.TemporaryDirectory() as folder,
-        running_cluster(Path(folder), 3, 0, "--enable-debug-command", "local", command=server) as nodes,
+        running_cluster(Path(folder), 3, 0, *DIRECTIVES, command=server) as nodes,
     ):
         source, target = nodes[:2]
         with connected(source.port) as connection:
@@ -114,7 +116,7 @@ def measure(tool: Tool, server: tuple[str, ...], keys: list[bytes], slots: int, 
                     time.monotonic() - started,
                     sum(cpu_seconds(node.pid) for node in nodes) - before,
                 )
-            assert observed.errors.keys() <= {"MOVED", "ASK"}, observed.errors
+            assert observed.errors.keys() <= {"MOVED", "ASK"}, (server, len(measured), observed.errors)
             assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (0, len(keys))
             measured.append(Run(seconds, used, 1000 * max(observed.seconds)))
             source, target = target, source

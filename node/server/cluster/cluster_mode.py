@@ -44,7 +44,7 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.handoffs import hidden_slots, paused_slots
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.slot_sets import slots_of
+from shoal.cluster.slot_sets import ranges_of, without
 from shoal.cluster.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
@@ -155,7 +155,9 @@ class ClusterMode:
 
     def _report_progress(self) -> None:
         """Give the machine the current replication progress before its next event."""
-        progress = replace(self._replication.progress(), primary=self._followed)
+        progress = self._replication.progress()
+        if self._followed is not None:
+            progress = replace(progress, primary=self._followed)
         if progress != self._progress:
             self._progress = progress
             self._context.effects += self._step(progress)
@@ -234,20 +236,21 @@ class ClusterMode:
         assert served is not None
         if gates.cluster_ok != view.state_ok:
             gates.cluster_ok = view.state_ok
-        is_primary = view.myself.is_primary
-        arriving = view.importing_bits if is_primary else 0
-        stable = view.myself.slot_bits & ~view.migrating_bits & ~arriving if is_primary else 0
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
-        stable &= ~(gates.exported_slots | gates.paused_slots)
-        was_stable, was_arriving = self._served_bits
-        self._served_bits = stable, arriving
-        for slot in slots_of(was_stable & ~stable | was_arriving & ~arriving):
-            served[slot] = NOT_SERVED
-        for slot in slots_of(stable & ~was_stable):
-            served[slot] = SERVED
-        for slot in slots_of(arriving & ~was_arriving):
-            served[slot] = SERVED_IF_ASKED
+        owned, arriving = (view.myself.slot_bits, view.importing_bits) if view.myself.is_primary else (0, 0)
+        stable = without(owned, gates.exported_slots | gates.paused_slots | view.migrating_bits | arriving)
+        if (stable, arriving) == self._served_bits:
+            return
+        (was_stable, was_arriving), self._served_bits = self._served_bits, (stable, arriving)
+        changed = (stable ^ was_stable) | (arriving ^ was_arriving)
+        for level, slots in (
+            (NOT_SERVED, changed),
+            (SERVED, changed & stable),
+            (SERVED_IF_ASKED, changed & arriving),
+        ):
+            for first, last in ranges_of(slots):
+                served[first : last + 1] = bytes([level]) * (last + 1 - first)
 
     def _apply_handoffs(self) -> None:
         gates, keyspace = self._context.gates, self._context.keyspace
@@ -270,9 +273,11 @@ class ClusterMode:
         Nothing is sent during a manual failover, when the offset must not advance. No change is missed:
         SETSLOT is paused like a write, and replicas see changes from the bus themselves.
         """
-        replication = self._replication
-        if replication.stream.is_frozen or not all(
-            replica.knows_open_slots for replica in replication.stream.attached
+        stream = self._replication.stream
+        if (
+            not stream.is_recording
+            or stream.is_frozen
+            or not all(replica.knows_open_slots for replica in stream.attached)
         ):
             return
         self._propagation.send_to_replicas([open_slot_encoding.command(request) for request in requests])
