@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -42,7 +44,9 @@ async def run_del_node(
         if dry_run:
             return report_dry_run(moves, printer)
         drained: dict[str, Json] = {}
-        if moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
+        if moves and not (yes or sys.stdin.isatty()):
+            printer.line("Add --yes to move these slots.")
+        elif moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
             drained = await move_slots(cluster, moves, printer, options)
         if any(node.id in (each.source, each.target) for each in await running_migrations(cluster)):
             raise CliError(

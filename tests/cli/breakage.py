@@ -73,4 +73,4 @@ class Breakage:
             assert "[" not in nodes, nodes
             assert not keys or run([("GET", key) for key in keys]) == keys
             found += keys
-        assert sorted(found) == sorted(self.keys)
+        assert sorted(found) == sorted(self.keys), "keys are lost or duplicated"

@@ -41,7 +41,7 @@ def test_fix_repairs_a_generated_broken_cluster(seed):
 
 def test_a_fix_that_drops_stray_keys_is_found(monkeypatch):
     monkeypatch.setattr(KeyMover, "_migrate", lambda mover, route, keys, replace: ("FLUSHALL",))
-    with pytest.raises(AssertionError):
+    with pytest.raises(AssertionError, match="keys are lost"):
         for seed in range(20):
             break_and_fix(seed)
 

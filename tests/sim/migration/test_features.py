@@ -366,3 +366,10 @@ def test_a_damaged_record_in_nodes_conf_is_not_ignored():
     for damaged in [*cut, text.replace(b"leaving", b"left"), text.replace(b":0-9", b":9-0")]:
         with pytest.raises(NodesConfError):
             parse_config(damaged)
+
+
+def test_without_an_aof_both_sides_save_a_snapshot_afterwards():
+    move = Move(save=((3600, 1),))
+    move.start()
+    move.finish()
+    assert [node.server.rdb.save_scheduled for node in move.nodes] == [True, True, False]

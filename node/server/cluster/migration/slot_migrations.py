@@ -233,8 +233,9 @@ class SlotMigrations:
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
         if job.state is not State.SUCCESS:  # a success is recorded as a move of slots
             context.record(Kind.MIGRATION, f"gave up a migration: {job.message}", job.slots)
-        if job.state is State.SUCCESS and context.config.save and not context.config.appendonly:
-            self._rdb.save_scheduled = True  # the last snapshot has the wrong slots
+        has_changed_data = job.state is State.SUCCESS or not job.is_export
+        if has_changed_data and context.config.save and not context.config.appendonly:
+            self._rdb.save_scheduled = True  # the last snapshot may have the wrong slots
         finished = [each.name for each in self.jobs.values() if each not in self.running]
         for name in finished[: max(len(finished) - context.config.cluster_slot_migration_log_max_len, 0)]:
             del self.jobs[name]
