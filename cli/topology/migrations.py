@@ -59,10 +59,10 @@ async def find_dialect(node: Client) -> Dialect | None:
 
 async def read_migrations(node: Client, dialect: Dialect) -> list[Migration]:
     entries = expect_list(await node.call(*dialect.value), "listing slot migrations")
-    return [_parse(entry) for entry in entries if isinstance(entry, list)]
+    return [parse_migration(entry) for entry in entries if isinstance(entry, list)]
 
 
-def _parse(entry: list[Reply]) -> Migration:
+def parse_migration(entry: list[Reply]) -> Migration:
     fields = {
         name: value for name, value in zip(entry[::2], entry[1::2], strict=False) if isinstance(name, bytes)
     }
