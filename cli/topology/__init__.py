@@ -1,9 +1,9 @@
 """The cluster as the tool sees it: nodes, roles and slot owners.
 
 - views.py: CLUSTER NODES as values. Start here.
-- discovery.py, key_counts.py, readiness.py: reading the state of all nodes.
-- health.py, reports.py: the checks of `shoal check`, and their output.
-- slot_plans.py: which node should get which slots.
+- discovery.py, key_counts.py, migrations.py, readiness.py: reading the state of all nodes.
+- health.py, advice.py, reports.py: the checks of `shoal check`, and their output.
+- slot_plans.py, load_plans.py: which node should get which slots.
 - creation.py, agreement.py, rejoin.py: joining nodes with CLUSTER MEET.
 
 This package may import `network` and `console`.

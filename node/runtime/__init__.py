@@ -3,6 +3,7 @@
 - `main.py` and `startup.py` start `shoal-server`. Read them, then `node.py`, which performs the effects.
 - `launcher.py` forks several nodes for a local cluster.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.
+- `migration_driver.py` runs atomic slot migrations.
 - `apply_config.py` applies the directives that need a socket, a file or the process.
 - `shutdown.py` handles SHUTDOWN and signals. `host.py` answers the server's questions about the process.
 - `network/`, `disk/` and `process/` hold the sockets, the files and the process-wide services.

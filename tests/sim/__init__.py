@@ -1,1 +1,1 @@
-"""A deterministic cluster simulator. Start with world.py."""
+"""A deterministic cluster simulator. Start with world.py, or with `nodes` for complete nodes."""
