@@ -7,6 +7,7 @@ Start with main.py. It parses the options in arguments.py, and dispatch.py calls
 - `shell`: `shoal cli`.
 - `local`: the processes and files of `shoal up`.
 - `repair`, `migration`: repairing and moving slots.
+- `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
 - `topology`: discovering, checking and forming a cluster.
 - `network`, `console`: talking to one server, and to the user.
 

@@ -39,6 +39,7 @@ def build_parser() -> SubcommandParser:
     _add_node_commands(commands)
     _login_options(add_shell_command(commands))
     _add_inspecting_commands(commands)
+    _add_observing_commands(commands)
     _add_moving_commands(commands)
     _add_membership_commands(commands)
     _add_data_commands(commands)
@@ -191,6 +192,56 @@ def _add_inspecting_commands(commands: argparse._SubParsersAction[argparse.Argum
     _seed(call, alone=False)
     call.add_argument(
         "argv", nargs=argparse.REMAINDER, metavar="COMMAND", help="the command and its arguments"
+    )
+
+
+def _add_observing_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    dashboard = _command(
+        commands,
+        "dashboard",
+        "serve a live, read-only web page about a cluster",
+        "  shoal dashboard\n  shoal dashboard 10.0.0.1:7000 --port 9000",
+    )
+    dashboard.add_argument("--host", default="127.0.0.1", help="address to listen on (default 127.0.0.1)")
+    dashboard.add_argument(
+        "--port", type=port_or_zero, default=8379, help="port of the page (default 8379; 0: a free port)"
+    )
+    dashboard.add_argument(
+        "--allow-host", action="append", default=[], metavar="NAME", help="another name that browsers may use"
+    )
+    top = _command(
+        commands,
+        "top",
+        "watch a cluster's nodes, hot keys and events in the terminal",
+        "  shoal top\n  shoal top 10.0.0.1:7000 --json        one report",
+    )
+    events = _command(
+        commands,
+        "events",
+        "list the failures, votes and slot moves of all nodes",
+        "  shoal events --last 20\n  shoal events 10.0.0.1:7000 --follow --json        one event per line",
+    )
+    events.add_argument("-f", "--follow", action="store_true", help="keep printing new events")
+    events.add_argument(
+        "-n", "--last", type=natural, default=100, metavar="N", help="how many past events (default 100)"
+    )
+    for parser in (dashboard, top, events):
+        _seed(parser)
+    why = _command(
+        commands,
+        "why",
+        "explain the state of a node, slot or key; exit status 1 if it has a problem",
+        "  shoal why 7001                        why is this node down, or not replaced?\n"
+        "  shoal why user:1000 10.0.0.1:7000     why is this key redirected or refused?\n"
+        "  shoal why 7001 --as slot\n"
+        "  shoal why cluster                     all problems",
+    )
+    why.add_argument(
+        "subject", metavar="NODE|SLOT|KEY|cluster", help="a node can be named by its port, address or id"
+    )
+    _seed(why, alone=False)
+    why.add_argument(
+        "--as", dest="kind", choices=("node", "slot", "key"), help="what it is (default: the first that fits)"
     )
 
 

@@ -32,6 +32,7 @@ from shoal.cli.local.nodes import ServerCommand
 from shoal.cli.local.settings import initial_settings, refuse_lone_password
 from shoal.cli.local.state import FIRST_PORT, default_directory, directory_of_node, implied_directory
 from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.tls import TlsOptions
 
@@ -58,6 +59,8 @@ def bind_command(options: Namespace, credentials: Credentials, printer: Printer)
             return _bind_membership(options, credentials, printer)
         case "reshard" | "rebalance" | "del-node" | "fix" | "import" | "restore":
             return _bind_migration(options, credentials, printer)
+        case "dashboard" | "top" | "events" | "why":
+            return _bind_observing(options, credentials, printer)
         case "check-rdb" | "check-aof":
             return _bind_file_check(options, printer)
     common = options.seed, credentials, printer
@@ -195,6 +198,21 @@ def _bind_file_check(options: Namespace, printer: Printer) -> Work:
     if options.command == "check-rdb":
         return partial(check_rdb.run_check_rdb, path, printer)
     return partial(check_aof.run_check_aof, path, printer, fix=options.fix, yes=options.yes)
+
+
+def _bind_observing(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+    from shoal.cli.commands import dashboard, events, top, why  # imported late, to keep `shoal up` fast
+
+    common = options.seed, credentials, printer
+    match options.command:
+        case "dashboard":
+            listen = Address(options.host, options.port)
+            return partial(dashboard.run_dashboard, *common, listen=listen, names=options.allow_host)
+        case "events":
+            return partial(events.run_events, *common, last=options.last, follow=options.follow)
+        case "why":
+            return partial(why.run_why, *common, text=options.subject, kind=options.kind)
+    return partial(top.run_top, *common)
 
 
 def _bind_call(options: Namespace, credentials: Credentials, printer: Printer) -> Work:

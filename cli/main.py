@@ -66,11 +66,13 @@ def _run(options: argparse.Namespace, printer: Printer) -> int:
     from shoal.cli.dispatch import bind_command, choose_directory
     from shoal.cli.network.client import Credentials
     from shoal.cli.node_names import resolve_node_options
-    from shoal.cli.seeds import choose_seed
+    from shoal.cli.seeds import choose_seed, seeds_for_subject
     from shoal.cli.tls_choice import choose_tls
 
     if "dir" in options:
         options.dir = choose_directory(options)
+    if options.command == "why" and not options.seeds and options.kind in (None, "node"):
+        options.seeds = seeds_for_subject(options.subject)
     password = ask_password("") if options.askpass else options.password
     credentials = Credentials(options.user, password, tls=choose_tls(options))
     if "seeds" in options:

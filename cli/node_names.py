@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import socket
 from argparse import Namespace
-from ipaddress import ip_address
 
 import trio
 
-from shoal.cli.network.addresses import Address, parse_seeds
+from shoal.cli.network.addresses import Address, is_ip, parse_seeds
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.discovery import open_cluster
 
@@ -26,7 +25,7 @@ async def resolve_node_options(options: Namespace, credentials: Credentials) -> 
             (address,) = parse_seeds(text).addresses
         except ValueError:
             return text  # the command reports it
-        if _is_ip(address.host) and _is_ip(options.seed.host):
+        if is_ip(address.host) and is_ip(options.seed.host):
             return str(address)
         if not known:
             async with open_cluster(options.seed, credentials) as cluster:
@@ -49,11 +48,3 @@ async def resolve(host: str) -> set[str]:
     except (OSError, UnicodeError):
         return set()
     return {str(address[0]) for *_, address in found}
-
-
-def _is_ip(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.state import only_running_cluster
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
 
 
@@ -23,6 +24,15 @@ async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Add
         except ConnectionLostError as failure:
             first = first or failure
     raise first or CliError("no address was given")
+
+
+def seeds_for_subject(subject: str) -> Sequence[Address]:
+    """`shoal why ADDRESS` asks that node. In the local cluster any node will do, so that it may be down."""
+    address = obvious_address(subject)
+    with suppress(CliError):
+        if (cluster := only_running_cluster()) and address in cluster.addresses:
+            return ()
+    return () if address is None else (address,)
 
 
 def _find_local() -> Sequence[Address]:

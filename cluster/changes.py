@@ -50,7 +50,7 @@ def differences(before: Mapping[str, Outline], after: Mapping[str, Outline]) -> 
             yield from _node_changes(node, new, before)
     for node, old in before.items():
         if old.slots & ~owned:
-            yield Note(Kind.SLOTS, node, f"{node} left slots without an owner", old.slots & ~owned)
+            yield Note(Kind.SLOTS, node, f"Former slots of {node} have no owner", old.slots & ~owned)
         if node not in after:
             yield Note(Kind.MEMBER, node, f"{node} was removed from the cluster")
 

@@ -4,6 +4,7 @@
 - Membership: create, add_node, del_node.
 - Slots: reshard, rebalance, fix.
 - All nodes: check, info, call, set_timeout.
+- Watching: dashboard, top, events, why.
 - Data: import_keys, backup, restore, check_rdb, check_aof.
 
 Each has a `run_*` function that returns the exit status. Start with check.py, a short and typical one.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, ip_address
 from urllib.parse import unquote, urlsplit
 
 MAX_PORT = 65535
@@ -49,6 +49,21 @@ def parse_address(text: str) -> Address:
     if not _is_host(host) or not _is_port(port):
         raise ValueError(f"{text!r} is not an address: write HOST:PORT, such as 127.0.0.1:7000")
     return Address(host, int(port))
+
+
+def obvious_address(text: str) -> Address | None:
+    """Parse `IP:PORT` or `localhost:PORT`. Anything else, such as `user:1000`, may be a key."""
+    host, _, port = text.rpartition(":")
+    host = LOCAL_HOST if host == "localhost" else host.removeprefix("[").removesuffix("]")
+    return Address(host, int(port)) if is_ip(host) and _is_port(port) else None
+
+
+def is_ip(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def parse_seeds(text: str) -> Seeds:

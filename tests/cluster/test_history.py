@@ -46,7 +46,7 @@ def test_changes_of_slots_name_both_owners() -> None:
         (f"{B} claimed slots", 0b1000),
         (f"{C} joined the cluster", 0),
         (f"{C} became a replica of {B}", 0),
-        (f"{A} left slots without an owner", 0b0010),
+        (f"Former slots of {A} have no owner", 0b0010),
         (f"{A} was removed from the cluster", 0),
     ]
 

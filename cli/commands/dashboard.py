@@ -1,0 +1,49 @@
+"""`shoal dashboard`: serve the live web page."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from ipaddress import ip_address
+
+import trio
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError
+from shoal.cli.live.monitor import Monitor
+from shoal.cli.live.web import build_http_server
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
+from shoal.cli.observe.observer import observing
+
+
+async def run_dashboard(
+    seed: Address, credentials: Credentials, printer: Printer, *, listen: Address, names: Sequence[str]
+) -> int:
+    """Runs until it is interrupted."""
+    with _listen(listen) as listener:
+        ip, port, *_ = listener.getsockname()
+        async with (
+            observing(seed, credentials, with_traffic=True) as observer,
+            trio.open_nursery() as nursery,
+        ):
+            monitor = Monitor(observer)
+            nursery.start_soon(build_http_server(monitor, [listen.host, *names]).serve, listener)
+            if not ip_address(ip).is_loopback:
+                printer.warning(
+                    "The page has no login. Anyone who reaches it sees the nodes and the hot keys."
+                )
+            url = f"http://{Address(listen.host or ip, port)}/"
+            printer.line(f"The dashboard is at {url} (Ctrl-C stops it)")
+            printer.document({"url": url})
+            while True:
+                await monitor.update()
+
+
+def _listen(address: Address) -> socket.socket:
+    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
+    try:
+        return socket.create_server((address.host, address.port), family=family)
+    except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
+        reason = str(problem.args[-1]).partition(" (")[0]
+        raise CliError(f"cannot listen on {address}: {reason}; choose another --host or --port") from problem

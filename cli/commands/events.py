@@ -1,0 +1,59 @@
+"""`shoal events`: the events of all nodes in one list."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, replace
+
+from shoal.cli.console.output import Printer, escape
+from shoal.cli.console.terminal import print_stderr
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
+from shoal.cli.observe.observer import Observer, observing
+from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.timeline import Event
+from shoal.cli.observe.wording import describe_event, listing
+
+
+async def run_events(
+    seed: Address, credentials: Credentials, printer: Printer, *, last: int, follow: bool
+) -> int:
+    async with observing(seed, credentials) as observer:
+        events = observer.timeline.events
+        first = max(len(events) - last, 0)
+        if follow:
+            await _follow(observer, printer, skipped=events[:first])
+    for gap in _gaps(observer.survey):
+        printer.warning(gap)
+    rows = [describe_event(event, observer.survey) for event in events[first:]]
+    for row in rows:
+        printer.line(str(row))
+    printer.document({"events": [asdict(row) for row in rows]})
+    return 0
+
+
+async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) -> None:
+    """Print each event once, and again for the slots that it gains. JSON has one object per line."""
+    lines = Printer(out=printer.out)
+    printed = {event: event.note.slots for event in skipped}
+    gaps: list[str] = []
+    while True:
+        known, gaps = gaps, _gaps(observer.survey)
+        for gap in gaps:
+            if gap not in known:
+                print_stderr(escape(gap))
+        events = observer.timeline.events
+        for event in events:
+            if printed.get(event) != event.note.slots:
+                news = event.note._replace(slots=event.note.slots & ~printed.get(event, 0))
+                row = describe_event(replace(event, note=news), observer.survey)
+                lines.line(json.dumps(asdict(row)) if printer.as_json else str(row))
+        printed = {event: event.note.slots for event in events}
+        await observer.next_round()
+
+
+def _gaps(survey: Survey) -> list[str]:
+    gaps = [f"{member} does not answer." for member in survey.members.values() if member.reading is None]
+    if without := [member for member, reading in survey.live.items() if reading.events is None]:
+        gaps.append(f"No past events from {listing(without)}. --follow shows how their views change.")
+    return gaps

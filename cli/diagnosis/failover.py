@@ -1,0 +1,127 @@
+"""Why no replica takes over."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import is_down
+from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.wording import duration, listing, slot_names
+from shoal.cluster.history import Kind
+
+_ELECTION_TIMEOUTS = 5
+"""Elections repeat after about four node timeouts."""
+
+
+def lost_majority(survey: Survey) -> Iterator[Finding]:
+    voters = survey.owners
+    quorum = len(voters) // 2 + 1
+    down = [voter for voter in voters if is_down(survey, voter)]
+    reached = {
+        member: sum(voter not in down and not reading.has_flagged(voter.id) for voter in voters)
+        for member, reading in survey.live.items()
+    }
+    minority = [member for member, count in reached.items() if count < quorum]
+    if not voters or not minority:
+        return
+    rule = f"Serving clients and electing a replica both need {quorum} of the {len(voters)} primaries"
+    nodes = [member.id for member in (*minority, *down)]
+    if len(minority) < len(reached):
+        summary = f"The majority of the primaries cannot be reached from {listing(minority)}."
+        yield Finding("minority", summary, [rule], "Restore the cluster bus.", nodes, can_stop_cluster=True)
+        return
+    heirs = [heir for voter in down if (heir := _best_replica(survey, voter))]
+    advice = "Bring the missing primaries back." if down else "Restore the cluster bus."
+    if heirs:
+        advice += f" If they are gone for good, send CLUSTER FAILOVER TAKEOVER to {listing(heirs)}."
+    evidence = [
+        rule,
+        f"No node reaches more than {max(reached.values())}",
+        f"Down: {listing(down)}" if down else "",
+    ]
+    summary = "The majority of the primaries is lost, so no replica can take over."
+    yield Finding("majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True)
+
+
+def _best_replica(survey: Survey, primary: Member) -> Member | None:
+    running = [replica for replica in survey.replicas_of(primary) if replica in survey.live]
+    return max(running, key=lambda replica: survey.live[replica].number("slave_repl_offset"), default=None)
+
+
+def stalled_failovers(survey: Survey) -> Iterator[Finding]:
+    for primary in survey.owners:
+        peers = survey.peers_of(primary).values()
+        if not any(peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0 for peer in peers):
+            continue
+        replicas = [replica for replica in survey.replicas_of(primary) if not is_down(survey, replica)]
+        if not replicas:
+            fix = f"shoal fix {survey.topology.seed} --fix-with-unreachable-primaries"
+            yield Finding(
+                "no-replica",
+                f"{primary} is marked as failed, and has no running replica.",
+                [f"No other node can serve {slot_names(primary.slots)}"],
+                f"Bring it back. To give up its keys instead: {fix}"
+                if is_down(survey, primary)
+                else "Reconnect it.",
+                [primary.id],
+                can_stop_cluster=True,
+            )
+        for replica in replicas:
+            if replica.reading is not None:
+                yield _obstacle(survey, primary, replica, replica.reading)
+
+
+def _obstacle(survey: Survey, primary: Member, replica: Member, reading: Reading) -> Finding:
+    advice = f"Bring {primary} back, or send CLUSTER FAILOVER FORCE to {replica}."
+    evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
+    if "nofailover" in replica.line.flags:
+        cause, reason = "failover-disabled", "cluster-replica-no-failover is set"
+    elif _is_too_old(reading, evidence):
+        cause, reason = "replica-too-old", "its data is too old"
+        evidence = [_age_of_data(reading), *evidence]
+        advice += " The latter loses the writes that the replica has missed."
+    else:
+        cause, reason = "election", "it has not won an election yet"
+        advice = "Wait for the next attempt. It needs the votes of a majority of the primaries."
+        for voter in survey.live.values():
+            evidence += voter.recent(Kind.VOTE_REFUSED, replica.id, _ELECTION_TIMEOUTS * voter.node_timeout)[
+                -1:
+            ]
+    summary = f"{replica} does not take over from {primary}: {reason}."
+    return Finding(cause, summary, evidence, advice, [primary.id, replica.id], can_stop_cluster=True)
+
+
+def _is_too_old(reading: Reading, own_reasons: list[str]) -> bool:
+    if reading.events is not None:
+        return any("cannot take over" in reason for reason in own_reasons)
+    limit = _validity_seconds(reading)
+    return bool(limit) and not 0 <= reading.number("master_link_down_since_seconds") <= limit
+
+
+def _validity_seconds(reading: Reading) -> float:
+    """How long a replica may be disconnected, or 0 if there is no limit. See `shoal.cluster.election`."""
+    factor = reading.number("cluster-replica-validity-factor")
+    return factor and reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
+
+
+def _age_of_data(reading: Reading) -> str:
+    seconds, limit = reading.number("master_link_down_since_seconds"), _validity_seconds(reading)
+    if seconds < int(limit):
+        return "It has not been in sync with this primary since it started"
+    allowed = f", and cluster-replica-validity-factor allows {duration(limit)}" if limit else ""
+    return f"It has been disconnected for {duration(seconds)}{allowed}"
+
+
+def not_serving(survey: Survey) -> Iterator[Finding]:
+    """For a cluster that is down although no other rule says why."""
+    if waiting := [member for member, reading in survey.live.items() if not reading.is_ok]:
+        yield Finding(
+            "not-serving",
+            f"Clients get CLUSTERDOWN from {listing(waiting)}.",
+            ["After a restart or a failure, nodes wait for the result of a possible election"],
+            f"Wait for two node timeouts. If this lasts: shoal events {survey.topology.seed}",
+            [member.id for member in waiting],
+            can_stop_cluster=True,
+        )

@@ -1,0 +1,83 @@
+"""Problems with a node's disk, memory or clock."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from math import inf
+from statistics import median_high
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.wording import duration, size
+from shoal.cluster.history import Kind
+
+CLOCK_TOLERANCE_SECONDS = 5
+CLOCK_MEMORY_SECONDS = 600
+_DISK_STATUS = {
+    "aof_last_write_status": "It refuses writes with MISCONF until it can write the AOF",
+    "rdb_last_bgsave_status": "Its last snapshot failed, so it may refuse writes with MISCONF",
+    "aof_last_bgrewrite_status": "Its last AOF rewrite failed",
+    "cluster_config_save_status": "It cannot save nodes.conf",
+}
+
+
+def disk_errors(survey: Survey) -> Iterator[Finding]:
+    for member, reading in survey.live.items():
+        evidence = [text for text in reading.recent(Kind.DISK, member.id) if "snapshot" not in text]
+        if reading.fields.get("rdb_last_bgsave_status") == "err":
+            evidence += [text for text in reading.recent(Kind.DISK, member.id, inf) if "snapshot" in text][
+                -1:
+            ]
+        evidence += [text for name, text in _DISK_STATUS.items() if reading.fields.get(name) == "err"]
+        if not evidence:
+            continue
+        if any(re.search("No space left|quota exceeded", text) for text in evidence):
+            cause, summary = "disk-full", f"The disk of {member} is full."
+            advice = "Free space in its data directory. The node needs no restart."
+        else:
+            cause, summary = "disk-error", f"{member} cannot write to its disk."
+            advice = "Check the free space and the permissions of its data directory. Its log has the error."
+        withholds_votes = any("nodes.conf" in text for text in evidence)
+        yield Finding(cause, summary, evidence, advice, [member.id], can_stop_cluster=withholds_votes)
+
+
+def full_memory(survey: Survey) -> Iterator[Finding]:
+    for member, reading in survey.live.items():
+        used = reading.number("used_memory") - reading.number("mem_not_counted_for_evict")
+        limit = reading.number("maxmemory")
+        if member.slots and 0 < limit <= used and reading.fields.get("maxmemory_policy") == "noeviction":
+            yield Finding(
+                "memory-full",
+                f"{member} has reached maxmemory.",
+                [f"It uses {size(used)} of {size(limit)}, and refuses most writes with OOM"],
+                "Raise maxmemory, choose a maxmemory-policy that evicts, or move slots to other nodes.",
+                [member.id],
+            )
+
+
+def wrong_clocks(survey: Survey) -> Iterator[Finding]:
+    """Clocks are compared with the median of the nodes, because the tool's own clock may be wrong too."""
+    offsets = {member: each.clock - each.time for member, each in survey.live.items() if each.clock}
+    usual = median_high(offsets.values()) if offsets else 0
+    tolerance = CLOCK_TOLERANCE_SECONDS + max((each.round_trip for each in survey.live.values()), default=0)
+    for member, reading in survey.live.items():
+        skew = offsets.get(member, usual) - usual
+        evidence = reading.recent(Kind.CLOCK, member.id, CLOCK_MEMORY_SECONDS)[-1:]
+        if abs(skew) > tolerance:
+            evidence.append(f"It is {duration(abs(skew))} {'ahead of' if skew > 0 else 'behind'} other nodes")
+        if skew > tolerance:
+            cause, state, effect = "clock-ahead", "is ahead", "early"
+        elif any("set back" in text for text in evidence):
+            cause, state, effect = "clock-set-back", "was set back", "late"
+        elif skew < -tolerance:
+            cause, state, effect = "clock-set-back", "is behind", "late"
+        else:
+            continue
+        yield Finding(
+            cause,
+            f"The clock of {member} {state}.",
+            [*evidence, f"Keys can expire {effect}, because an expiry is a point in time"],
+            "Keep the clocks of all hosts in sync with NTP.",
+            [member.id],
+        )

@@ -1,0 +1,98 @@
+"""Problems with the ownership of slots."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import is_down
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.wording import listing, slot_names
+from shoal.cli.topology.health import find_open_slots
+
+
+def equal_epochs(survey: Survey) -> Iterator[Finding]:
+    by_epoch: defaultdict[int, list[Member]] = defaultdict(list)
+    for member in survey.live:
+        if member.line.ranges:
+            by_epoch[member.line.config_epoch].append(member)
+    for epoch, members in by_epoch.items():
+        if len(members) > 1:
+            yield Finding(
+                "equal-epochs",
+                f"{listing(members)} have the same config epoch, {epoch}.",
+                [
+                    "The greater epoch wins a slot, so a conflict between them cannot be decided",
+                    "Primaries repair this as soon as they exchange a packet",
+                ],
+                "Restore the cluster bus between them. Move no slots until then.",
+                [member.id for member in members],
+            )
+
+
+def uncovered_slots(survey: Survey) -> Iterator[Finding]:
+    if survey.uncovered:
+        yield Finding(
+            "uncovered-slot",
+            f"No node owns {slot_names(survey.uncovered)}.",
+            ["Clients get CLUSTERDOWN for these keys, and with cluster-require-full-coverage for all keys"],
+            f"Assign an owner: shoal fix {survey.topology.seed}"
+            if survey.owners
+            else "Form a cluster with shoal create, or join one with shoal add-node.",
+            slots=survey.uncovered,
+            can_stop_cluster=True,
+        )
+
+
+def open_routes(survey: Survey) -> dict[tuple[str, str], int]:
+    """The open slots, by the ids of their source and their target."""
+    routes: defaultdict[tuple[str, str], int] = defaultdict(int)
+    for opened in find_open_slots(survey.topology):
+        routes[opened.source, opened.target] |= 1 << opened.slot
+    return routes
+
+
+def open_slots(survey: Survey) -> Iterator[Finding]:
+    for (source, target), slots in open_routes(survey).items():
+        yield Finding(
+            "open-slot",
+            survey.with_names(f"The move of {slot_names(slots)} from {source} to {target} is still open."),
+            ["Clients can get ASK for keys that the source lacks, and TRYAGAIN for several keys"],
+            f"If no reshard is running, finish the move: shoal fix {survey.topology.seed}",
+            [source, target],
+            slots,
+        )
+
+
+def stalled_migrations(survey: Survey) -> Iterator[Finding]:
+    for job in survey.migrations:
+        target = survey.members.get(job.target)
+        if target is not None and is_down(survey, target):
+            yield Finding(
+                "stalled-migration",
+                f"The migration of {slot_names(job.slots)} waits for {target}.",
+                [f"Its state is {job.state}", job.message],
+                f"Bring {target} back. For other ways out: shoal check {survey.topology.seed}",
+                [job.source, job.target],
+                job.slots,
+            )
+
+
+def stale_views(survey: Survey) -> Iterator[Finding]:
+    stale: defaultdict[int, list[Member]] = defaultdict(list)
+    for member, reading in survey.live.items():
+        wrong = 0
+        for owner in survey.owners:
+            wrong |= owner.slots & ~(reading.lines[owner.id].slot_bits if owner.id in reading.lines else 0)
+        if wrong:
+            stale[wrong].append(member)
+    for slots, members in stale.items():
+        yield Finding(
+            "stale-view",
+            f"The owner of {slot_names(slots)} is out of date on {listing(members)}.",
+            ["Clients that ask there are not sent to the owner"],
+            f"Check the cluster bus. If it works: shoal fix {survey.topology.seed}",
+            [member.id for member in members],
+            slots,
+        )

@@ -1,0 +1,103 @@
+"""What `shoal why` is asked about, and which findings and events concern it."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import obvious_address
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.wording import listing, slot_names
+from shoal.cluster.history import Note
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.slots import SLOT_COUNT, key_slot
+
+_MIN_ID_PREFIX = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    kind: str
+    facts: list[str]
+    nodes: frozenset[str]
+    slots: int
+
+    def is_affected(self, finding: Finding, survey: Survey) -> bool:
+        if finding.can_stop_cluster and not all(reading.is_ok for reading in survey.live.values()):
+            return True
+        return self._overlaps(finding.slots, has_node=not self.nodes.isdisjoint(finding.nodes))
+
+    def appears_in(self, note: Note) -> bool:
+        return self._overlaps(
+            note.slots, has_node=note.node in self.nodes or any(map(note.text.count, self.nodes))
+        )
+
+    def _overlaps(self, slots: int, *, has_node: bool) -> bool:
+        if slots and self.kind in ("slot", "key"):
+            return bool(slots & self.slots)
+        return has_node or bool(slots & self.slots) or self.kind == "cluster"
+
+
+def find_subject(survey: Survey, text: str, kind: str | None) -> Subject:
+    """Without a kind, `text` is the first that fits: the cluster, a node, a slot or a key."""
+    is_slot = text.isascii() and text.isdigit() and len(text) <= 5 and int(text) < SLOT_COUNT
+    if kind is None and text == "cluster":
+        count = f"{len(survey.live)} of {len(survey.members)} nodes answer."
+        return Subject("cluster", [count], frozenset(survey.members), ALL_SLOTS)
+    matches = [member for member in survey.members.values() if _is_named(member, text)]
+    if kind == "node" or (kind is None and (matches or obvious_address(text))):
+        if len(matches) != 1:
+            raise CliError(
+                f"{text} does not name one node; give one of {listing(matches or survey.members.values())}, "
+                "or add --as slot or --as key"
+            )
+        hint = [f"For slot {text}, add --as slot."] if is_slot and kind is None else []
+        return Subject(
+            "node", [_role(survey, matches[0]), *hint], _shard(survey, matches[0]), matches[0].slots
+        )
+    if kind == "slot" and not is_slot:
+        raise CliError(f"{text!r} is not a slot; give a number from 0 to {SLOT_COUNT - 1}")
+    if is_slot and kind != "key":
+        return _slot_subject(survey, "slot", int(text), [])
+    slot = key_slot(os.fsencode(text))
+    return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.'])
+
+
+def _is_named(member: Member, text: str) -> bool:
+    addresses = [member.announced, *([member.reading.node.address] if member.reading else [])]
+    is_prefix = len(text) >= _MIN_ID_PREFIX and member.id.startswith(text.lower())
+    is_named = any(text in (str(address), str(address.port)) for address in addresses)
+    return is_prefix or is_named or obvious_address(text) in addresses
+
+
+def _shard(survey: Survey, member: Member) -> frozenset[str]:
+    return frozenset(other.id for other in survey.members.values() if other.shard == member.shard)
+
+
+def _role(survey: Survey, member: Member) -> str:
+    if member.line.primary_id:
+        return f"{member} is a replica of {survey.with_names(member.line.primary_id)}."
+    if not member.slots:
+        return f"{member} is a primary without slots."
+    replicas = listing(survey.replicas_of(member))
+    backup = f"It is replicated by {replicas}." if replicas else "It has no replica."
+    return f"{member} is the primary of {slot_names(member.slots)}. {backup}"
+
+
+def _slot_subject(survey: Survey, kind: str, slot: int, facts: list[str]) -> Subject:
+    owner = survey.owner_of(slot)
+    if owner is None:
+        return Subject(kind, [*facts, f"Slot {slot} has no owner."], frozenset(), 1 << slot)
+    facts = [
+        *facts,
+        f"Slot {slot} is owned by {owner}.",
+        f"Other nodes redirect clients with MOVED {slot} {owner.announced}. A cluster client follows that.",
+    ]
+    if target := dict(owner.line.migrating).get(slot):
+        facts.append(survey.with_names(f"The owner redirects with ASK to {target} for keys that it lacks."))
+    for job in survey.migrations:
+        if job.slots >> slot & 1:
+            facts.append(survey.with_names(f"The slot is moving to {job.target} ({job.state})."))
+    return Subject(kind, facts, _shard(survey, owner), 1 << slot)

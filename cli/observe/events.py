@@ -1,0 +1,69 @@
+"""The events of one node: parsed from CLUSTER EVENTS, or derived from two of its views. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from shoal.cli.network.replies import Reply
+from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
+from shoal.cli.topology.views import NodeEntry
+from shoal.cluster import changes
+from shoal.cluster.history import CAPACITY, Kind, Note
+from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.slots import SLOT_COUNT
+
+_KINDS = {kind.value: kind for kind in Kind}
+
+
+@dataclass(frozen=True, slots=True)
+class NodeEvent:
+    """The times of the first and the last occurrence are Unix seconds on the tool's clock."""
+
+    note: Note
+    first: float
+    last: float
+    id: int = 0
+    cursor: int = 0
+
+
+def parse_events(reply: Reply, now: float) -> Iterator[NodeEvent]:
+    """Kinds that this version does not know are skipped."""
+    for position, fields in enumerate(map(as_map, as_list(reply)[-CAPACITY:])):
+        kind, node, text = (as_text(fields.get(name)) for name in (b"kind", b"node", b"text"))
+        first, last = (now - as_number(fields.get(name)) / 1000 for name in (b"age-ms", b"idle-ms"))
+        event_id, cursor = (int(as_number(fields.get(name))) for name in (b"id", b"cursor"))
+        if kind in _KINDS and first > 0:
+            note = Note(_KINDS[kind], node, text, _parse_slots(fields.get(b"slots")))
+            first += position * 1e-6  # keeps the node's order within a millisecond
+            yield NodeEvent(note, min(first, now), min(last, now), event_id, cursor)
+
+
+def _parse_slots(reply: Reply) -> int:
+    pairs = re.findall(rb"([0-9]{1,5})-([0-9]{1,5})", reply) if isinstance(reply, bytes) else []
+    return ranges_to_bits((int(a), int(b)) for a, b in pairs if int(a) <= int(b) < SLOT_COUNT)
+
+
+def derive_notes(before: Sequence[NodeEntry], after: Sequence[NodeEntry]) -> Iterator[Note]:
+    old_flags = {line.id: line.flags for line in before}
+    for line in after:
+        added = line.flags - old_flags.get(line.id, line.flags)
+        removed = old_flags.get(line.id, line.flags) - line.flags
+        if "fail" in added:
+            yield changes.failed(line.id)
+        elif "fail?" in added:
+            yield changes.suspected(line.id)
+        elif removed & {"fail", "fail?"}:
+            yield changes.recovered(line.id)
+    yield from changes.differences(_outline(before), _outline(after))
+
+
+def _outline(view: Sequence[NodeEntry]) -> dict[str, changes.Outline]:
+    return {
+        line.id: changes.Outline(
+            line.host and f"{line.host}:{line.port}", line.primary_id or "", line.config_epoch, line.slot_bits
+        )
+        for line in view
+        if "handshake" not in line.flags
+    }

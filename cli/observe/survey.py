@@ -1,0 +1,112 @@
+"""The readings of all nodes, combined into one picture of the cluster. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import Address
+from shoal.cli.observe.reading import Reading
+from shoal.cli.topology.migrations import Migration
+from shoal.cli.topology.views import NodeEntry, Topology, node_address
+from shoal.cluster.slot_sets import ALL_SLOTS
+
+_NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
+
+
+@dataclass(eq=False)
+class Member:
+    """A node of the cluster. `line` is its own, or else the newest that another node has."""
+
+    line: NodeEntry
+    announced: Address
+    reading: Reading | None
+    failure: CliError | None = None
+    """Why it cannot be read at its announced address."""
+    stranger: str = ""
+    """The id of another node that answers there."""
+    slots: int = 0
+
+    @property
+    def id(self) -> str:
+        return self.line.id
+
+    @property
+    def shard(self) -> str:
+        return self.line.primary_id or self.id
+
+    def __str__(self) -> str:
+        if self.reading is not None:
+            return str(self.reading.node.address)
+        return str(self.announced) if self.line.is_addressable and not self.stranger else self.id[:8]
+
+
+class Survey:
+    """The cluster that `root` belongs to. Servers that are not its members are ignored.
+
+    If no node answers, `root` is an old reading, and supplies the last known members.
+    """
+
+    def __init__(self, root: Reading, results: Mapping[Address, Reading | CliError | None]) -> None:
+        self.root = root
+        by_id = {each.node.id: each for each in results.values() if isinstance(each, Reading)}
+        views = [root, *(by_id[node_id] for node_id in root.lines if node_id in by_id)]
+        lines: dict[str, NodeEntry] = {}
+        for line in (line for view in views for line in view.lines.values()):
+            lines[line.id] = max(lines.get(line.id, line), line, key=lambda each: each.config_epoch)
+        members = [_find_member(line, by_id.get(line.id), root, results) for line in lines.values()]
+        self.uncovered = ALL_SLOTS
+        for member in sorted(members, key=lambda each: (-each.line.config_epoch, each.reading is None)):
+            member.slots = member.line.slot_bits & self.uncovered
+            self.uncovered &= ~member.slots
+        self.members = {member.id: member for member in sorted(members, key=lambda each: each.announced)}
+        self.live = {member: member.reading for member in self.members.values() if member.reading is not None}
+        self.owners = [member for member in self.members.values() if member.slots]
+        self.topology = Topology(root.node.address, tuple(reading.node for reading in self.live.values()))
+
+    @property
+    def migrations(self) -> list[Migration]:
+        """The atomic migrations in progress, each as its source reports it."""
+        running: dict[str, Migration] = {}
+        for member, reading in self.live.items():
+            for job in reading.migrations:
+                if job.is_running and (job.source == member.id or job.name not in running):
+                    running[job.name] = job
+        return list(running.values())
+
+    def owner_of(self, slot: int) -> Member | None:
+        return next((member for member in self.owners if member.slots >> slot & 1), None)
+
+    def replicas_of(self, primary: Member) -> list[Member]:
+        return [member for member in self.members.values() if member.line.primary_id == primary.id]
+
+    def peers_of(self, member: Member) -> dict[Member, Reading]:
+        """The other nodes that answer and know it."""
+        return {
+            peer: view for peer, view in self.live.items() if peer is not member and member.id in view.lines
+        }
+
+    def with_names(self, text: str) -> str:
+        """Replace node ids with addresses."""
+        return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
+
+
+def _find_member(
+    line: NodeEntry,
+    reading: Reading | None,
+    root: Reading,
+    results: Mapping[Address, Reading | CliError | None],
+) -> Member:
+    member = Member(
+        line if reading is None else reading.node.line, node_address(line, root.node.address), reading
+    )
+    there = results.get(member.announced)
+    if not isinstance(there, Reading):
+        member.failure = there
+    elif there.node.id == line.id:
+        member.reading, member.line = there, there.node.line
+    else:
+        member.stranger = there.node.id
+    return member

@@ -1,0 +1,64 @@
+"""Merges the events of all nodes. What several nodes recorded at about the same time is one event. No I/O."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from shoal.cli.observe.events import NodeEvent
+from shoal.cluster.history import REPEATING, Kind, Note
+
+CAPACITY = 4096
+MERGE_SECONDS = 10
+
+
+@dataclass(slots=True, eq=False)
+class Event:
+    note: Note
+    time: float
+    witnesses: dict[str, int]
+    """The ids of the nodes that recorded it, each with its own id for the event."""
+
+
+class Timeline:
+    def __init__(self) -> None:
+        self._by_subject: dict[str, list[Event]] = {}
+        self._events: list[Event] = []
+
+    @property
+    def events(self) -> list[Event]:
+        """Oldest first."""
+        return sorted(self._events, key=lambda event: event.time)
+
+    def add(self, witness: str, seen: NodeEvent) -> None:
+        """Adding an event of CLUSTER EVENTS again only updates its slots."""
+        similar = self._by_subject.setdefault(_subject(seen.note), [])
+        matches = [event for event in similar if _is_same(event, witness, seen)]
+        if not matches:
+            similar.append(Event(seen.note, seen.first, {witness: seen.id}))
+            self._events.append(similar[-1])
+            self._trim()
+            return
+        event = min(matches, key=lambda event: (witness not in event.witnesses, abs(event.time - seen.first)))
+        if witness not in event.witnesses:
+            event.witnesses[witness], event.time = seen.id, min(event.time, seen.first)
+        text = max(event.note.text, seen.note.text, key=len)
+        event.note = event.note._replace(text=text, slots=event.note.slots | seen.note.slots)
+
+    def _trim(self) -> None:
+        if len(self._events) > 2 * CAPACITY:
+            self._events, self._by_subject = self.events[-CAPACITY:], {}
+            for event in self._events:
+                self._by_subject.setdefault(_subject(event.note), []).append(event)
+
+
+def _subject(note: Note) -> str:
+    """The texts of a FAIL differ, because only a node that counted the reports can name their senders."""
+    return note.node if note.kind is Kind.FAIL else note.text
+
+
+def _is_same(event: Event, witness: str, seen: NodeEvent) -> bool:
+    if abs(event.time - seen.first) > MERGE_SECONDS:
+        return False
+    if witness not in event.witnesses or seen.note.kind in REPEATING:
+        return True
+    return seen.id > 0 and event.witnesses[witness] == seen.id

@@ -1,0 +1,114 @@
+"""Hot slots from CLUSTER SLOT-STATS, and hot keys from HOTKEYS GET."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+import trio
+
+from shoal.cli.network.client import Command
+from shoal.cli.network.replies import Reply
+from shoal.cli.observe.fields import as_list, as_map, as_number
+from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.slots import SLOT_COUNT
+
+BUSIEST = 64
+BLOCK_SLOTS = 512
+ROUNDS_PER_SWEEP = 4
+
+
+@dataclass(frozen=True, slots=True)
+class HotKey:
+    name: bytes
+    rate: float
+    unit: str
+
+
+def parse_hot_keys(reply: Reply) -> list[HotKey] | None:
+    """Read Valkey's or Redis's reply, hottest first. None means that the node does not track keys now."""
+    if not isinstance(reply, list):
+        return None
+    entries = [as_map(entry) for entry in reply]
+    if entries and b"tracking-active" in entries[0]:
+        return _parse_session(entries[0])
+    return [
+        HotKey(name, as_number(entry.get(b"qps")), "ops/s")
+        for entry in entries
+        if isinstance(name := entry.get(b"key"), bytes)
+    ]
+
+
+def _parse_session(session: dict[bytes, Reply]) -> list[HotKey] | None:
+    if not session[b"tracking-active"]:
+        return None
+    seconds = max(as_number(session.get(b"collection-duration-ms")), 1) / 1000
+    metric, unit = (b"by-cpu-time-us", "µs/s") if b"by-cpu-time-us" in session else (b"by-net-bytes", "B/s")
+    totals = as_map(session.get(metric))
+    return [HotKey(name, as_number(total) / seconds, unit) for name, total in totals.items()]
+
+
+def smooth(before: Sequence[HotKey], now: Sequence[HotKey]) -> list[HotKey]:
+    """A moving average. A quiet node takes so few samples that one second alone ranks keys by chance."""
+    rates: defaultdict[tuple[bytes, str], float] = defaultdict(float)
+    for key in (*before, *now):
+        rates[key.name, key.unit] += key.rate / 2
+    keys = [HotKey(name, rate, unit) for (name, unit), rate in rates.items() if rate >= 0.5]
+    return sorted(keys, key=lambda key: -key.rate)[:BUSIEST]
+
+
+class SlotMeter:
+    """Turns one node's cumulative counters into rates.
+
+    Reading all slots every second would load both ends. Reading only the greatest totals would miss a slot
+    that has just become hot. So each round reads the greatest totals and a part of the other slots.
+    """
+
+    def __init__(self, ask: Callable[[Command], Awaitable[Reply]]) -> None:
+        self._ask = ask
+        self._round = 0
+        self._totals: dict[int, tuple[float, float]] = {}
+        """Each slot's counter, and when it was read."""
+        self._complete_at: float | None = None
+        """When the slots that are not in `_totals` were last known to be at zero."""
+        self._rates: dict[int, float] = {}
+
+    async def measure(self, owned: int, suspects: Iterable[int]) -> dict[int, float] | None:
+        """Return microseconds of CPU time per second by slot, or None if the node does not count them."""
+        now = trio.current_time()
+        totals = await self._read("ORDERBY", "cpu-usec", "LIMIT", BUSIEST)
+        if not totals:
+            return None
+        is_complete = len(totals) < BUSIEST or not min(totals.values())
+        if is_complete:
+            self._rates = {}
+        else:
+            for first, last in [*self._next_blocks(owned), *((slot, slot) for slot in suspects)]:
+                totals |= await self._read("SLOTSRANGE", first, last)
+        for slot, total in totals.items():
+            before, then = self._totals.get(slot, (0, self._complete_at))
+            if then is not None and now > then:
+                self._rates[slot] = (total - before) / (now - then)
+        if is_complete:
+            self._totals, self._complete_at = {}, now
+        self._totals |= {slot: (total, now) for slot, total in totals.items()}
+        is_owned = f"{owned:0{SLOT_COUNT}b}"[::-1]
+        return {slot: rate for slot, rate in self._rates.items() if rate > 0 and is_owned[slot] == "1"}
+
+    def _next_blocks(self, owned: int) -> list[tuple[int, int]]:
+        """A rate needs two readings, so all blocks are due if there has been none."""
+        blocks = [(first, first + BLOCK_SLOTS - 1) for first in range(0, SLOT_COUNT, BLOCK_SLOTS)]
+        due = blocks[self._round % ROUNDS_PER_SWEEP :: ROUNDS_PER_SWEEP]
+        if not self._totals:
+            due = blocks
+        self._round += 1
+        return [block for block in due if owned & ranges_to_bits([block])]
+
+    async def _read(self, *selection: str | int) -> dict[int, float]:
+        totals = {}
+        for entry in as_list(await self._ask(("CLUSTER", "SLOT-STATS", *selection))):
+            match entry:
+                case [int(slot), fields] if 0 <= slot < SLOT_COUNT:
+                    totals[slot] = as_number(as_map(fields).get(b"cpu-usec"))
+        return totals

@@ -1,0 +1,1 @@
+"""`shoal why`, `shoal events`, `shoal top` and `shoal dashboard`, on real nodes."""

@@ -1,0 +1,180 @@
+"""The page in headless Chromium. Screenshots go to the tests' temporary directories."""
+
+from __future__ import annotations
+
+import socket
+from base64 import b64decode
+from contextlib import closing
+from http.client import HTTPConnection
+from itertools import product
+from urllib.parse import urlsplit
+
+import pytest
+from selenium.webdriver import ActionChains, Keys
+
+from shoal import Cluster
+from shoal.cluster.slots import key_slot
+from tests.cli.conftest import shoal
+from tests.observing.tools import CHROMEDRIVER, CHROMIUM, PATIENT, chromium, dashboard, emulate, skewed_load
+from tests.peers import needs
+from tests.ports import HOST
+from tests.processes.nodes import wait_until
+
+pytestmark = [pytest.mark.processes, needs(CHROMIUM, CHROMEDRIVER)]
+
+
+class Page:
+    def __init__(self, browser) -> None:
+        self.browser = browser
+
+    def evaluate(self, expression: str, *arguments: object):
+        return self.browser.execute_script(f"return {expression}", *arguments)
+
+    def text(self, selector: str) -> str:
+        return self.evaluate("document.querySelector(arguments[0])?.textContent ?? ''", selector)
+
+    def wait_for(self, selector: str, text: str) -> None:
+        wait_until(lambda: text in self.text(selector), f"{selector} shows {text}")
+
+    def press(self, *keys: str) -> None:
+        ActionChains(self.browser).send_keys(*keys).perform()
+
+    def save(self, path) -> None:
+        shot = self.browser.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
+        path.write_bytes(b64decode(shot["data"]))
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(password="secret", config=PATIENT) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def url(cluster):
+    with dashboard(cluster.url, "--allow-host", "Ops.example") as url:
+        yield url
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def page(browser, url):
+    emulate(browser, 1280)
+    browser.get(url)
+    page = Page(browser)
+    page.wait_for("#state", "healthy")
+    loaded_at = page.evaluate("performance.timeOrigin")
+    yield page
+    assert page.evaluate("performance.timeOrigin") == loaded_at, "the page was reloaded"
+    assert set(page.evaluate("performance.getEntriesByType('resource').map(each => each.name)")) == {
+        f"{url}state"
+    }
+    assert browser.get_log("browser") == []
+
+
+def call(node, *command):
+    with node.client() as client:
+        return client.execute_command(*command)
+
+
+def test_traffic_shows_at_both_widths_and_in_both_schemes(cluster, page, tmp_path):
+    key = "<img src=x onerror=alert(1)>" + "long" * 50
+    with skewed_load(cluster, key):
+        page.wait_for("#hot-keys code", key)
+        page.wait_for("#hot-slots code", str(key_slot(key.encode())))
+        cell = f"#heat i[data-slot='{key_slot(key.encode()) // 16 * 16}'][style*='--hot']"
+        wait_until(lambda: page.evaluate("document.querySelector(arguments[0])", cell), "the cell is hot")
+        page.press(Keys.TAB, Keys.ENTER)
+    assert page.text("#state") == "paused"
+    assert page.evaluate("document.images.length") == 0
+    for width, scheme in product((1280, 400), ("light", "dark")):
+        emulate(page.browser, width, scheme)
+        page.save(tmp_path / f"{width}-{scheme}.png")
+        boxes = "[...document.querySelectorAll('html, .card')]"
+        assert (
+            page.evaluate(f"{boxes}.filter(box => box.scrollWidth > box.clientWidth).map(box => box.id)")
+            == []
+        )
+        red = int(page.evaluate(r"getComputedStyle(document.body).backgroundColor.match(/\d+/)[0]"))
+        assert (red < 128) == (scheme == "dark")
+
+
+def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path):
+    wait_until(
+        lambda: page.press(Keys.TAB) or page.evaluate("document.activeElement === ring"), "Tab gets there"
+    )
+    page.press(Keys.ARROW_LEFT)
+    assert page.text("#centre b") == "16383"
+    for key in ("é/x", "a{b}{c}", "{}{b}", "{{b}}"):
+        page.press("/", key, Keys.TAB)
+        assert page.text("#route").endswith(
+            f" {key_slot(key.encode())} → {HOST}:{cluster.primary_of(key).port}"
+        )
+    page.press(Keys.TAB, Keys.ENTER, Keys.ENTER)
+    order = sorted(cluster.nodes, key=lambda node: -node.port)
+    assert page.evaluate("[...nodes.rows].map(row => row.dataset.node)") == [node.id for node in order]
+    page.press(Keys.TAB * page.evaluate("columns.cells.length"), Keys.ENTER)
+    assert order[0].id in page.text("dialog[open]")
+    page.save(tmp_path / "details.png")
+    page.press(Keys.ESCAPE)
+    updated = page.text("#updated")
+    wait_until(lambda: page.text("#updated") != updated, "the next update")
+    assert page.evaluate("document.activeElement.textContent") == f"{HOST}:{order[0].port}"
+
+
+@pytest.mark.parametrize(
+    ("method", "host", "status"),
+    [
+        ("GET", "localhost:1", 200),
+        ("GET", "[::1]:8", 200),
+        ("GET", "ops.EXAMPLE", 200),
+        ("GET", "other.example", 403),
+        ("GET", "127.0.0.1.example:80", 403),
+        ("GET", "", 403),
+        ("POST", "localhost", 405),
+    ],
+)
+def test_only_reading_under_a_known_name_is_allowed(url, method, host, status):
+    assert urlsplit(url).hostname == HOST
+    with closing(HTTPConnection(HOST, urlsplit(url).port)) as connection:
+        connection.request(method, "/state", headers={"Host": host})
+        response = connection.getresponse()
+        assert response.status == status
+        assert b"secret" not in response.read()
+
+
+def test_a_port_in_use_is_reported(cluster):
+    with socket.create_server((HOST, 0)) as taken:
+        outcome = shoal("dashboard", cluster.url, "--port", taken.getsockname()[1])
+    assert outcome.status == 1
+    assert "Address already in use; choose another" in outcome.err
+
+
+def test_a_migration_and_a_failover_of_the_seed_appear_live(cluster, page, tmp_path):
+    source, target, _ = cluster.primaries
+    (heir,) = cluster.replicas_of(source)
+    cluster.pause(target)
+    call(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 1000, 2999, "NODE", target.id)
+    page.wait_for("#moves", f"Moving slots 1000-2999 from {HOST}:{source.port} to {HOST}:{target.port}")
+    page.save(tmp_path / "migration.png")
+    cluster.resume(target)
+    page.wait_for("#events", f"{target.port} received slots from {HOST}:{source.port} [1000-2999]")
+    wait_until(lambda: not page.text("#moves"), "the migration ends")
+    page.wait_for(f"tr[data-node='{source.id}']", "3,461")
+    ring = page.evaluate("arcs.firstChild.outerHTML")
+
+    for node in cluster.nodes:
+        call(node, "CONFIG", "SET", "cluster-node-timeout", 2000)
+    cluster.kill(source)
+    page.wait_for("#events", f"{heir.port} took over from {HOST}:{source.port}")
+    page.wait_for(f"tr[data-node='{heir.id}']", "primaryok3,461")
+    page.wait_for(f"tr[data-node='{source.id}']", "failed")
+    page.wait_for("#problems", f"{source.port} is down")
+    wait_until(lambda: page.evaluate("arcs.firstChild.outerHTML") == ring, "the shard keeps its colour")
+    page.press(Keys.TAB, Keys.TAB, Keys.ENTER)
+    page.save(tmp_path / "failover.png")

@@ -1,0 +1,102 @@
+"""`shoal top` in a terminal emulator, and without a terminal."""
+
+from __future__ import annotations
+
+import os
+import pty
+import re
+import select
+import signal
+import termios
+
+import pyte
+import pytest
+
+from shoal import Cluster
+from shoal.cluster.slots import key_slot
+from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
+from tests.cli.conftest import shoal
+from tests.observing.tools import PATIENT, running, skewed_load
+from tests.patience import DEADLINE_SECONDS, attempts
+from tests.processes.nodes import form_cluster
+
+pytestmark = pytest.mark.processes
+
+
+class Terminal:
+    def __init__(self) -> None:
+        self.ours, self.theirs = pty.openpty()
+        self.screen = pyte.Screen(80, 24)
+        self._stream = pyte.ByteStream(self.screen)
+        self.resize(80, 24)
+
+    def resize(self, columns: int, lines: int) -> None:
+        termios.tcsetwinsize(self.ours, (lines, columns))
+        self.screen.resize(lines, columns)
+
+    def read(self) -> str:
+        while select.select([self.ours], [], [], 0.1)[0]:
+            self._stream.feed(os.read(self.ours, 65536))
+        return "\n".join(self.screen.display)
+
+    def expect(self, pattern: str, *, after: str = "") -> None:
+        os.write(self.ours, after.encode())
+        assert any(re.search(pattern, self.read()) for _ in attempts()), self.read()
+
+    @property
+    def is_restored(self) -> bool:
+        self.read()
+        return bool(termios.tcgetattr(self.theirs)[3] & termios.ECHO) and not self.screen.cursor.hidden
+
+
+@pytest.fixture
+def terminal():
+    terminal = Terminal()
+    yield terminal
+    os.close(terminal.ours)
+    os.close(terminal.theirs)
+
+
+def test_a_session(terminal):
+    key = "\x1b]0;title\x07[red]{a}"
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.theirs)
+    env = {**os.environ, "TERM": "xterm-256color", "PYTHONUTF8": "1", "COLUMNS": "", "LINES": ""}
+    with (
+        Cluster(replicas=0, config=PATIENT) as cluster,
+        running("top", cluster.url, env=env, **streams) as top,
+    ):
+        first, second, busy = cluster.nodes
+        terminal.expect(rf"(?s)healthy.*> \S+:{first.port} +primary +ok +5,461.*q quit")
+        terminal.resize(120, 30)
+        top.send_signal(signal.SIGWINCH)
+        with skewed_load(cluster, key):
+            terminal.expect(rf"Hot keys *\n{key_slot(b'a')} .*" + re.escape(r"\x1b]0;title\x07[red]{a}"))
+            terminal.expect(rf"ops/s▼.*clients.*\n> \S+:{busy.port}", after="sss")
+            terminal.expect(rf"ops/s▲.*\n.*\n.*\n. \S+:{busy.port}", after="r")
+        assert terminal.screen.title == ""
+        terminal.expect(rf"Id +{second.id}", after="r\x1b[D\x1b[D\x1b[D\x1b[B\r")
+        terminal.expect(rf"Key: a_ slot {key_slot(b'a')} on \S+:{busy.port}", after="/aq\x7f")
+        terminal.expect(r"of 3 *\n *\nEvents", after="\re")
+        top.send_signal(signal.SIGTSTP)
+        assert any(terminal.is_restored for _ in attempts())
+        os.waitpid(top.pid, os.WUNTRACED)
+        top.send_signal(signal.SIGCONT)
+        assert any(not terminal.is_restored for _ in attempts())
+        for node in cluster.nodes:
+            cluster.kill(node)
+        terminal.expect(rf"(?s)unreachable.*{first.port} is down", after="w")
+        cluster.reset()
+        terminal.expect(r"(?s)healthy.*No problem found")
+        os.write(terminal.ours, b"q")
+        assert any(terminal.is_restored for _ in attempts())
+        assert top.wait(DEADLINE_SECONDS) == 0
+
+
+def test_a_user_with_few_rights_gets_a_report_over_tls(tmp_path):
+    authority = Authority(tmp_path / "ca")
+    with tls_nodes(tmp_path, authority, *TLS_CLUSTER) as (node,):
+        form_cluster([node], 1)
+        node.ask("ACL", "SETUSER", "viewer", "on", ">secret", "+cluster|nodes", "+dbsize", "+info")
+        outcome = shoal("top", node.address, *authority.options, "--user", "viewer", "-a", "secret")
+    assert re.search(rf"{node.address} +primary +ok +16,384", outcome.out), outcome
+    assert outcome.out.count(f"No data from {node.address}") == 2

@@ -1,0 +1,184 @@
+"""`shoal why` names the cause of staged problems."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, suppress
+
+import hiredis
+import pytest
+
+from shoal import Cluster
+from shoal.cli.embedded.ports import reserve_port
+from tests.cli.conftest import shoal
+from tests.observing.tools import PATIENT
+from tests.patience import attempts
+from tests.peers import REDIS7_SERVER, needs
+from tests.processes.launcher import SHOAL
+from tests.processes.nodes import ask, form_cluster, running_cluster, running_node, running_nodes
+from tests.processes.persistence.test_full_disk import fill_disk, on_small_disk
+
+pytestmark = pytest.mark.processes
+
+CLUSTER_MODE = (
+    "--cluster-enabled",
+    "yes",
+    "--cluster-node-timeout",
+    "1000",
+    "--repl-diskless-sync-delay",
+    "0",
+)
+BOTH = pytest.mark.parametrize(
+    "server",
+    [
+        pytest.param(SHOAL, id="shoal"),
+        pytest.param((str(REDIS7_SERVER),), id="redis", marks=needs(REDIS7_SERVER)),
+    ],
+)
+
+
+def expect(causes: list[str], *arguments: object) -> str:
+    """Wait until exactly these causes are named, and return the explanation."""
+    for _ in attempts():
+        outcome = shoal("why", *arguments, "--json")
+        findings = outcome.document.get("findings")
+        if findings is not None and [finding["cause"] for finding in findings] == causes:
+            assert outcome.status == bool(causes)
+            lines = [
+                text for each in findings for text in (each["summary"], *each["evidence"], each["advice"])
+            ]
+            return "\n".join([*outcome.document["facts"], *lines])
+    raise AssertionError(findings or outcome)
+
+
+@pytest.fixture
+def nodes(tmp_path, server):
+    """Three primaries, and a replica of the first."""
+    with running_nodes(
+        tmp_path, 4, *CLUSTER_MODE, "--cluster-node-timeout", "60000", command=server
+    ) as nodes:
+        form_cluster(nodes, 3)
+        yield nodes
+
+
+@pytest.fixture
+def closed_port():
+    with ExitStack() as stack:
+        yield reserve_port(stack)
+
+
+def configure(nodes, *settings):
+    for node in nodes:
+        node.ask("CONFIG", "SET", *settings)
+
+
+@BOTH
+def test_wrong_password_then_replica_too_old_then_majority_lost(nodes):
+    first, second, third, replica = nodes
+    replica.ask("CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+    replica.ask("CONFIG", "SET", "cluster-replica-validity-factor", 1, "repl-ping-replica-period", 1)
+    replica.ask("CLIENT", "KILL", "TYPE", "master")
+    assert "masterauth" in expect(["wrong-password"], replica.address)
+
+    assert any(int(replica.info()["master_link_down_since_seconds"]) > 3 for _ in attempts())
+    configure(nodes, "cluster-node-timeout", 1000)
+    first.kill()
+    text = expect(["replica-too-old", "node-down"], first.address, third.address)
+    assert f"CLUSTER FAILOVER FORCE to {replica.address}" in text
+    assert "allows 3 seconds" in text
+
+    second.kill()
+    text = expect(["majority-lost", "replica-too-old", "node-down", "node-down"], "a", third.address)
+    assert "2 of the 3 primaries" in text
+    assert f"CLUSTER FAILOVER TAKEOVER to {replica.address}" in text
+
+
+@BOTH
+def test_open_slot_then_uncovered_slot(nodes):
+    first, second, *_ = nodes
+    assert f"MOVED 3300 {first.address}" in expect([], "b", second.address)
+    second.ask("CLUSTER", "SETSLOT", 3300, "IMPORTING", first.ask("CLUSTER", "MYID"))
+    first.ask("CLUSTER", "SETSLOT", 3300, "MIGRATING", second.ask("CLUSTER", "MYID"))
+    assert f"ASK to {second.address}" in expect(["open-slot"], "b", first.address)
+    unaffected = shoal("why", 3301, first.address)
+    assert "[OK] No problem affects this slot.\n[WARNING] The cluster has other problems" in unaffected.out
+
+    first.ask("CLUSTER", "DELSLOTS", 7)
+    assert "No node owns slot 7." in expect(["uncovered-slot"], 7, second.address)
+
+
+@BOTH
+def test_wrong_announced_address_then_blocked_bus_port(nodes, closed_port):
+    first, second, third, _ = nodes
+    for port in (closed_port, second.port):
+        third.ask("CONFIG", "SET", "cluster-announce-port", port)
+        for seed in (third, first):
+            assert any(f":{port}, but" in expect(["wrong-address"], "a", seed.address) for _ in attempts())
+    third.ask("CONFIG", "SET", "cluster-announce-port", 0, "cluster-announce-bus-port", closed_port)
+    text = expect(["bus-blocked"], third.port, "--as", "node", first.address)
+    assert f"{third.address} is running, but its bus port {closed_port} is blocked" in text
+
+
+def test_wrong_secret_on_the_bus(tmp_path):
+    with running_cluster(tmp_path, 3, 0, "--cluster-secret", "a" * 16) as nodes:
+        configure(nodes, "cluster-node-timeout", 600_000)
+        nodes[1].ask("CONFIG", "SET", "cluster-secret", "b" * 16)
+        assert f"{nodes[1].address} and its peers" in expect(["wrong-password"], "cluster", nodes[0].address)
+
+
+def test_equal_epochs_in_a_partition():
+    with Cluster(replicas=0, config={"cluster-node-timeout": 1000}) as cluster:
+        first, second, _ = cluster.nodes
+        cluster.partition(first)
+        assert ask(first.port, "CLUSTER", "BUMPEPOCH") == ask(second.port, "CLUSTER", "BUMPEPOCH")
+        text = expect(["bus-blocked", "minority", "no-replica", "equal-epochs"], first.id, cluster.url)
+        assert "the same config epoch, 4" in text
+        cluster.heal()
+        expect([], "cluster", cluster.url)
+        assert "had the same config epoch" in shoal("events", cluster.url).out
+
+
+def test_clock_set_back():
+    with Cluster(primaries=1, replicas=0, config=PATIENT) as cluster:
+        cluster.advance(3600)
+        assert any("set forward" in shoal("events", cluster.url).out for _ in attempts())
+        expect([], "cluster", cluster.url)
+        cluster.reset()
+        assert "set back by 3600 seconds" in expect(["clock-set-back"], cluster.port, cluster.url)
+
+
+def test_full_disk(tmp_path):
+    with running_node(
+        tmp_path / "node",
+        *CLUSTER_MODE,
+        "--appendonly",
+        "yes",
+        command=on_small_disk(tmp_path / "node" / "0"),
+    ) as node:
+        form_cluster([node], 1)
+        filler = fill_disk(node)
+        node.ask("SET", "key", "x" * 10_000)
+        with suppress(hiredis.ReplyError):
+            node.ask("SAVE")
+        text = expect(["disk-full"], node.address)
+        assert "cannot write the AOF" in text
+        assert "cannot save a snapshot" in text
+        filler.unlink()
+        node.ask("SAVE")
+        expect([], node.address)
+
+
+def test_subjects(tmp_path):
+    with running_node(tmp_path, *CLUSTER_MODE) as node:
+        form_cluster([node], 1)
+        expect([], "cluster", node.address)
+        for text, options, answer in [
+            ("5", [], "Slot 5 is owned"),
+            ("5", ["--as", "key"], 'The key "5" belongs to slot 9974'),
+            ("user:1000", [], "belongs to slot 1649"),
+            ("\x1b[2J\udcff", [], r'The key "\x1b[2J\udcff"'),
+            ("16384", ["--as", "slot"], "is not a slot"),
+            ("nobody", ["--as", "node"], f"give one of {node.address}"),
+            ("127.0.0.1:1", [], "does not name one node"),
+        ]:
+            outcome = shoal("why", text, node.address, *options)
+            assert answer in outcome.out + outcome.err
