@@ -36,7 +36,7 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.portability import OWN_DIRECTIVES
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
-_ABBREVIATIONS = "AMD API CPU CSV TCP URL EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
+_ABBREVIATIONS = "AMD API CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
 _EXAMPLES = "GREET"
