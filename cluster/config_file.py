@@ -47,6 +47,14 @@ __all__ = [
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
 
+_HANDOFFS = "shoal-handoffs/"
+"""During an atomic slot migration, its records take the place of this node's own name, after this prefix.
+
+They must change atomically with the slots, and no new field works everywhere: Redis refuses one in a node's
+line, and Shoal 0.1 in the vars line. Every server replaces its own name with the configured one at startup.
+"""
+_TO_NAME, _FROM_NAME = str.maketrans(":,", "_/"), str.maketrans("_/", ":,")
+
 FLAG_NAMES = {
     "myself": NodeFlag.MYSELF,
     "master": NodeFlag.PRIMARY,
@@ -94,7 +102,7 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
     resolve_duplicate_slots(lines, warn)
     nodes = (*(line.node for line in lines), *missing_nodes(lines, warn))
     return SavedConfig(
-        nodes, *epochs, migrating=mine.migrating, importing=mine.importing, handoffs=_handoffs(text)
+        nodes, *epochs, migrating=mine.migrating, importing=mine.importing, handoffs=_handoffs(data)
     )
 
 
@@ -107,13 +115,13 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
     lines = []
     by_id = {node.id: node for node in saved.nodes}
     for node in saved.nodes:
+        if saved.handoffs and node.flags & NodeFlag.MYSELF:
+            node = replace(node, human_name=_HANDOFFS + format_handoffs(saved.handoffs).translate(_TO_NAME))
         words = [format_node(_portable(node, by_id), tls_cluster=tls_cluster)]
         if node.flags & NodeFlag.MYSELF:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
-    # Other servers skip this variable. It comes first, so that a truncated line cannot pass for a whole one.
-    handoffs = f" handoffs {format_handoffs(saved.handoffs)}" if saved.handoffs else ""
-    lines.append(f"vars{handoffs} currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}\n")
+    lines.append(f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}\n")
     return "\n".join(lines).encode("ascii")
 
 
@@ -229,13 +237,13 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     return current, last_vote
 
 
-def _handoffs(text: str) -> tuple[Handoff, ...]:
-    """The records of atomic slot migrations on the vars line."""
-    match = re.search(r"(?m)^[ \t]*vars\b.*?[ \t]handoffs[ \t]+(\S+)", text)
+def _handoffs(data: bytes) -> tuple[Handoff, ...]:
+    text = data.decode("latin-1")
+    match = re.search(rf",nodename={_HANDOFFS}([^,\s]*)\S*[ \t]+myself", text)
     if match is None:
         return ()
     try:
-        return parse_handoffs(match[1])
+        return parse_handoffs(match[1].translate(_FROM_NAME))
     except ValueError as problem:
         raise NodesConfError(text.count("\n", 0, match.start()) + 1, str(problem)) from None
 

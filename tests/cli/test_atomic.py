@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 from functools import partial
@@ -16,6 +15,7 @@ from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.migration.atomic import finish, pipeline
 from tests.processes.migration.test_atomic_peers import REDIS88, VALKEY, cluster_of
 from tests.processes.nodes import DEADLINE_SECONDS, SHOAL, running_cluster
+from tests.sizes import REAL_REPAIRS
 
 pytestmark = pytest.mark.processes
 
@@ -57,7 +57,7 @@ def test_progress_is_reported_and_ctrl_c_cancels_the_migration(tmp_path):
         assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (12, 0)
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_REAL_REPAIRS", "1"))))
+@pytest.mark.parametrize("seed", range(REAL_REPAIRS))
 def test_fix_repairs_a_generated_broken_cluster(tmp_path, seed):
     with running_cluster(tmp_path, 3, 0, "--cluster-require-full-coverage", ("yes", "no")[seed % 2]) as nodes:
         breakage = Breakage([partial(pipeline, node) for node in nodes], Random(seed))

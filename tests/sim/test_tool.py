@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from functools import partial
 
 import pytest
@@ -15,6 +14,7 @@ from tests.sim.migration.test_features import KEY, Move
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.tool import run_tool
+from tests.sizes import REPAIRS
 
 
 def break_and_fix(seed: int) -> None:
@@ -34,7 +34,7 @@ def break_and_fix(seed: int) -> None:
     breakage.check_repaired()
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_REPAIRS", "20"))))
+@pytest.mark.parametrize("seed", range(REPAIRS))
 def test_fix_repairs_a_generated_broken_cluster(seed):
     break_and_fix(seed)
 

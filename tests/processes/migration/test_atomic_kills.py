@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from contextlib import closing
 from random import Random
@@ -16,10 +15,10 @@ from tests.processes.history import History
 from tests.processes.migration.atomic import is_idle, start
 from tests.processes.nodes import HOST, SHOAL, Node, wait_until
 from tests.sim.nodes.cluster import tag_of
+from tests.sizes import MIGRATION_KILLS
 
 pytestmark = pytest.mark.processes
 
-KILLS = int(os.environ.get("SHOAL_MIGRATION_KILLS", "2"))
 KEYS = [f"{tag_of(number % 10)}{number}".encode() for number in range(2000)]
 STAGES = ("accepted", "leaving", "arriving", "given", "trimming")
 
@@ -39,7 +38,7 @@ def wait_for_agreement(nodes: list[Node]) -> None:
 
 def recorded_stages(*nodes: Node) -> list[str]:
     text = "".join((node.directory / "nodes.conf").read_text() for node in nodes)
-    return [stage for stage in STAGES if f":{stage}:" in text]
+    return [stage for stage in STAGES if f"_{stage}_" in text]
 
 
 def migrate_and_kill(shards: list[list[Node]], number: int) -> None:
@@ -88,7 +87,7 @@ def test_a_kill_loses_no_confirmed_write_and_leaves_nothing_behind(tmp_path):
                 time.sleep(0.01)
 
             load.write_all(KEYS)
-            for number in range(KILLS):
+            for number in range(MIGRATION_KILLS):
                 with in_background(write):
                     migrate_and_kill(shards, number)
                     wait_until(

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -172,12 +173,13 @@ def test_redis_replicates_an_import_and_loads_its_files(tmp_path):
         source.ask("CONFIG", "SET", "rdb-key-save-delay", 0)
         assert finish(source, target)["state"] == "success"
         assert [node.ask("DBSIZE") for node in nodes] == [0, 12, 0, 12]
-    assert ":arriving:" in (tmp_path / "copy" / "0" / "nodes.conf").read_text()
-    for appendonly in ("yes", "no"):
-        with running_node(
-            tmp_path / "copy", *mixed.OPTIONS, "--appendonly", appendonly, command=REDIS7
-        ) as redis:
-            assert redis.ask("DBSIZE")
+    assert "_arriving_" in (tmp_path / "copy" / "0" / "nodes.conf").read_text()
+    for number, (server, appendonly) in enumerate(product((REDIS7, REDIS88, VALKEY), ("yes", "no"))):
+        copy = shutil.copytree(tmp_path / "copy", tmp_path / f"copy-{number}")
+        with running_node(copy, *mixed.OPTIONS, "--appendonly", appendonly, command=server) as node:
+            node.ask("CLUSTER", "SAVECONFIG")
+            assert "_arriving_" not in (node.directory / "nodes.conf").read_text()
+            assert server != REDIS7 or node.ask("DBSIZE")  # later servers may drop keys of foreign slots
 
 
 def test_slots_move_over_tls(tmp_path):

@@ -362,8 +362,11 @@ def test_a_damaged_record_in_nodes_conf_is_not_ignored():
     move = Move()
     move.hold_in_handoff()
     text = format_config(move.source.nodes_conf.load())
-    cut = [text[:end] for end in range(text.index(b"vars"), text.index(b"lastVoteEpoch"))]
-    for damaged in [*cut, text.replace(b"leaving", b"left"), text.replace(b":0-9", b":9-0")]:
+    assert text.splitlines()[-1].split()[1::2] == [b"currentEpoch", b"lastVoteEpoch"]  # Shoal 0.1 needs this
+    saved = parse_config(text)
+    many = tuple(replace(saved.handoffs[0], name=f"{number:040}", slots=5 << number) for number in range(9))
+    assert parse_config(format_config(replace(saved, handoffs=many))).handoffs == many
+    for damaged in (text.replace(b"leaving", b"left"), text.replace(b"_0-9", b"_9-0")):
         with pytest.raises(NodesConfError):
             parse_config(damaged)
 

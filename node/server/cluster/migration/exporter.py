@@ -11,7 +11,7 @@ from shoal.cluster.handoffs import recorded_slots
 from shoal.cluster.view import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol
-from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
@@ -92,7 +92,7 @@ class Exporter(Transfer):
                 break
         self.job.copied_keys = snapshot.keys_written
         sent_ms = context.keyspace.steady_ms
-        yield AT_ONCE
+        yield min(self._rest_ms(snapshot), WAIT)
         while (left := sent_ms + self._rest_ms(snapshot) - context.keyspace.steady_ms) > 0:
             yield min(left, WAIT)
 

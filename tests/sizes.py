@@ -1,0 +1,7 @@
+"""The sizes of the tests that run only a sample by default."""
+
+import os
+
+REPAIRS = int(os.environ.get("SHOAL_REPAIRS", "20"))
+REAL_REPAIRS = int(os.environ.get("SHOAL_REAL_REPAIRS", "1"))
+MIGRATION_KILLS = int(os.environ.get("SHOAL_MIGRATION_KILLS", "2"))
