@@ -148,7 +148,7 @@ class MigrationDriver:
         with connection.scope:
             try:
                 sock = await dial(
-                    effect.host, effect.port, self._certificates.for_cluster, source_ip=source_ip
+                    effect.host, effect.port, self._certificates.for_slot_migration, source_ip=source_ip
                 )
             except (OSError, UnicodeError) as error:
                 connection.link.closed(f"unable to connect: {error}")

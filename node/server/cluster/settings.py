@@ -25,6 +25,11 @@ def bus_port_of(config: Config) -> int:
     return config.cluster_port or (config.tls_port if config.tls_cluster else config.port) + BUS_PORT_OFFSET
 
 
+def migrates_over_tls(config: Config) -> bool:
+    """An atomic migration carries the same data and password as replication, so either directive counts."""
+    return config.tls_cluster or config.tls_replication
+
+
 def check_cluster_ports(config: Config) -> None:
     """Raise DirectiveError if the TLS directives would send other nodes to a port that is not open."""
     if not config.cluster_enabled:

@@ -62,7 +62,9 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
             sender, name, slots = _parse(args)
             source = view.nodes.get(sender)
             is_refused = source is not None and migrations.refuse(name, slots, source)
-            return Status(protocol.REFUSED if is_refused else protocol.PENDING)
+            return Status(
+                protocol.reply_from(view.myself.id, protocol.REFUSED) if is_refused else protocol.PENDING
+            )
     raise CommandError("ERR CLUSTER SYNCSLOTS should only be used by slot migration clients")
 
 
@@ -84,7 +86,7 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
                 f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners"
             )
     migrations.establish(session, name, slots, source)
-    return Status(protocol.OK_FROM_SHOAL)
+    return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
 
 
 def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:

@@ -12,6 +12,7 @@ from tests.certificates import CLUSTER, TLS_CLUSTER, Authority, tls_nodes
 from tests.peers import REDIS7_SERVER, REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.ports import BUS_OFFSET, HOST, free_port
 from tests.processes.launcher import SHOAL
+from tests.processes.migration import atomic
 from tests.processes.nodes import Node, ask, form_cluster, running_nodes, wait_until
 
 pytestmark = pytest.mark.processes
@@ -108,3 +109,19 @@ def test_a_running_cluster_moves_to_tls_and_each_client_gets_its_kind_of_port(tm
         wait_until(lambda: is_in_sync(replica, primary.port), "the replica uses the plain port")
         primary.ask("CONFIG", "SET", "cluster-announce-tls-port", 443)
         assert ask(primary_tls, "CLUSTER", "SLOTS", tls=context)[0][2][1] == 443
+
+
+def test_tls_replication_alone_encrypts_an_atomic_migration(tmp_path, authority):
+    with running_nodes(tmp_path, 2, *CLUSTER, *authority.directives) as nodes:
+        source, target = nodes
+        target_tls = free_port()
+        for node, port in ((source, free_port()), (target, target_tls)):
+            node.ask("CONFIG", "SET", "tls-port", port, "tls-replication", "yes")
+        form_cluster(nodes, primaries=2)
+        source.ask("SET", KEY, "value")
+        source.ask("CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
+        atomic.start(source, target, SLOT, SLOT)
+        wait_until(lambda: atomic.migrations(target), "the source connects")
+        assert f"laddr={HOST}:{target_tls} " in target.ask("CLIENT", "LIST")
+        source.ask("CONFIG", "SET", "rdb-key-save-delay", 0)
+        assert atomic.finish(source, target)["state"] == "success"

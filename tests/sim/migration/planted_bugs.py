@@ -21,7 +21,7 @@ def send_writes_twice(patch: MonkeyPatch) -> None:
 
 
 def resume_after_a_timeout(patch: MonkeyPatch) -> None:
-    def assume_refusal(completion, record):
+    def assume_refusal(completion, job, record):
         yield 0
         return True
 

@@ -35,7 +35,7 @@ class Move(Cluster):
         self.start()
         self.run_until(lambda: len(self.target.server.keyspace), "a key arrives")
 
-    def hold_in_handoff(self) -> None:
+    def hold_in_handoff(self, *options) -> None:
         """Stop with the grant in transit."""
 
         def cut(node, step):
@@ -43,7 +43,7 @@ class Move(Cluster):
                 self.network.cut([self.source.host], [self.target.host])
 
         self.source.before_step = cut
-        self.start()
+        self.start(*options)
         self.run_until(lambda: self.status()["state"] == "failover-granted", "the grant is sent")
 
     def finish(self) -> dict:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.node.runtime.process.log import Log
+from shoal.node.server.cluster.settings import migrates_over_tls
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.directive_types import DirectiveError
 
@@ -36,13 +37,18 @@ class Certificates:
 
     @property
     def for_cluster(self) -> TlsContext | None:
-        """The context for dialling the cluster bus or a migration's target, or None for plain TCP."""
+        """The context for dialling the target of MIGRATE, or None for plain TCP."""
         return self.contexts.outbound if self._config.tls_cluster else None
 
     @property
     def for_replication(self) -> TlsContext | None:
         """The context for dialling the primary, or None for plain TCP."""
         return self.contexts.outbound if self._config.tls_replication else None
+
+    @property
+    def for_slot_migration(self) -> TlsContext | None:
+        """The context for dialling the other side of an atomic migration, or None for plain TCP."""
+        return self.contexts.outbound if migrates_over_tls(self._config) else None
 
     def load(self) -> None:
         """Apply the directives, at startup or in CONFIG SET. Raises DirectiveError."""

@@ -99,7 +99,7 @@ class Completion:
         while keyspace.steady_ms < due_ms:
             yield WAIT
         try:
-            is_refused = yield from self._ask(record)
+            is_refused = yield from self._ask(job, record)
         except MigrationError as error:
             message = f"Waiting for the target's decision. {error}"
             if message != job.message:
@@ -117,16 +117,16 @@ class Completion:
             self._journal.claim(orphaned)
         self._journal.drop(record.name)
 
-    def _ask(self, record: Handoff) -> Generator[int, None, bool]:
+    def _ask(self, job: Job, record: Handoff) -> Generator[int, None, bool]:
         """Whether the target's shard will never take the slots."""
         me, target = self._view.myself, peer_shard(self._view, record).primary
         if target is None or target is me:
             return True  # an operator has removed the target, or made it our replica
         with self._links.open(target) as link:
-            yield from link.log_in()
+            yield from link.log_in(job.credentials)
             reply = yield from link.call(protocol.request(protocol.OUTCOME, me.id, record.name, record.slots))
             if not isinstance(reply, hiredis.ReplyError):
-                return reply == protocol.REFUSED
+                return reply == protocol.reply_from(target.id, protocol.REFUSED)
             if not str(reply).startswith("ERR"):
                 raise MigrationError(str(reply))
             return (yield from valkey_outcome.has_refused(link, record, me.id))

@@ -37,10 +37,9 @@ class Exporter(Transfer):
         links: PeerLinks,
         job: Job,
         target: Node,
-        credentials: tuple[bytes, ...],
     ) -> None:
         super().__init__(context, journal, job, target)
-        self._links, self._credentials = links, credentials
+        self._links = links
         self._link: PeerLink | None = None
         """Set once the target has agreed."""
         self._is_shoal = False
@@ -62,13 +61,15 @@ class Exporter(Transfer):
 
     def _establish(self, link: PeerLink) -> Steps:
         job = self.job
-        yield from link.log_in(self._credentials)
+        yield from link.log_in(job.credentials)
         reply = yield from link.call(protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots))
         if not isinstance(reply, bytes):
             raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
-        self._link, self._is_shoal = link, reply == protocol.OK_FROM_SHOAL
+        self._link, self._is_shoal = link, reply.startswith(protocol.OK_FROM_SHOAL)
         if not self._is_shoal:
             self._context.keyspace.restores_as_commands = True
+        elif reply != protocol.reply_from(job.target, protocol.OK_FROM_SHOAL):
+            raise MigrationError(f"Connection lost to {job.target}: another node has its address")
         self._send(protocol.ACK)
 
     def _send_snapshot(self, link: PeerLink) -> Steps:

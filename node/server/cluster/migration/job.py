@@ -62,6 +62,8 @@ class Job:
     copied_bytes: int = 0
     buffered_bytes: int = 0
     """The size of the writes that wait to be sent."""
+    credentials: tuple[bytes, ...] = ()
+    """The user and password for the target, if the operator gave any."""
 
     def __str__(self) -> str:
         direction = f"to {self.target}" if self.is_export else f"from {self.source}"

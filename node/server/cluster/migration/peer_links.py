@@ -13,6 +13,7 @@ from shoal.cluster.routing import port_of
 from shoal.cluster.view import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
+from shoal.node.server.cluster.settings import migrates_over_tls
 from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import ClosePeerLink, OpenPeerLink, SendToPeer
 
@@ -111,7 +112,8 @@ class PeerLinks:
         context = self._context
         link = PeerLink(context, next(self._ids), peer)
         self.by_id[link.id] = link
-        context.effects.append(OpenPeerLink(link.id, peer.ip, port_of(peer, tls=context.config.tls_cluster)))
+        port = port_of(peer, tls=migrates_over_tls(context.config))
+        context.effects.append(OpenPeerLink(link.id, peer.ip, port))
         try:
             yield link
         finally:

@@ -22,7 +22,7 @@ FINISH = b"FINISH"
 # Shoal's additions
 
 OK_FROM_SHOAL = b"OK shoal"
-"""The reply to ESTABLISH that allows the following messages."""
+"""The reply to ESTABLISH that allows the following messages. The target appends its id."""
 RDB = b"RDB"
 """The next part of the snapshot."""
 CATCH_UP = b"CATCH-UP"
@@ -32,10 +32,17 @@ FAIL = b"FAIL"
 EXPORT = b"EXPORT"
 """Asks the source to start a migration, for CLUSTER MIGRATION IMPORT."""
 OUTCOME = b"OUTCOME"
-"""Asks the target whether the source may resume. The reply is REFUSED if it may, and PENDING otherwise."""
+"""Asks the target whether the source may resume. The reply is REFUSED if it may, and PENDING otherwise.
+
+The target appends its id to REFUSED. Any other node that has taken over its address would refuse too.
+"""
 REFUSED, PENDING = b"REFUSED", b"PENDING"
 
 ACK_EVERY_MS = 1000
+
+
+def reply_from(node_id: str, reply: bytes) -> bytes:
+    return b"%b %b" % (reply, node_id.encode())
 
 
 def message(*args: bytes) -> bytes:

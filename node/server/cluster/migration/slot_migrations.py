@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 
 from shoal.cluster.effects import Level
 from shoal.cluster.handoff_records import Stage
@@ -87,7 +87,8 @@ class SlotMigrations:
         self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = ()
     ) -> None:
         job = self._add_job(name, slots, target.id, is_export=True)
-        exporter = Exporter(self._context, self.journal, self.links, job, target, credentials)
+        job.credentials = credentials
+        exporter = Exporter(self._context, self.journal, self.links, job, target)
         self._exporters[job] = exporter
         self._observe_writes()
         self._run(job, self._migrate(exporter))
@@ -271,10 +272,15 @@ class SlotMigrations:
                         exporter.collect(argv)
 
     def _slot_of(self, argv: Sequence[bytes]) -> int | None:
-        entry = self._table.look_up(argv)
+        entry = self._table.look_up(argv) or self._original_table.look_up(argv)
         if entry is None or not entry.changes_data:
             return None
         return entry.slot(argv)
+
+    @cached_property
+    def _original_table(self) -> CommandTable:
+        """SETEX propagates as SET even if `rename-command` has removed that name."""
+        return CommandTable(())
 
     def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
         if self.is_suspended:
