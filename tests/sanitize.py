@@ -43,6 +43,11 @@ def build() -> None:
     subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | flags, check=True)
 
 
+def without_sanitizers() -> dict[str, str]:
+    """The environment for Redis and Valkey, which the preloaded libraries would crash."""
+    return os.environ | {"LD_PRELOAD": ""}
+
+
 def library(name: str) -> str:
     return subprocess.check_output(["gcc", f"-print-file-name={name}"], text=True).strip()
 

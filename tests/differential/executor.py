@@ -31,6 +31,7 @@ from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.resp.writer import encode, encode_command
 from tests.patience import DEADLINE_SECONDS
+from tests.sanitize import without_sanitizers
 
 Argument = bytes | str | int
 DATABASES = 16
@@ -186,7 +187,9 @@ def real_redis(program: Path, *options: str) -> Iterator[RealServer]:
             folder,
             *options,
         ]
-        process = subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT)
+        process = subprocess.Popen(
+            arguments, env=without_sanitizers(), stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT
+        )
         try:
             server = RealServer(_wait_for(path, process))
             try:

@@ -12,6 +12,7 @@ import redis
 
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_port
+from tests.sanitize import without_sanitizers
 
 
 @contextmanager
@@ -20,7 +21,7 @@ def real_server(program: Path, directory: Path, *options: str) -> Iterator[redis
     port = free_port()
     command = [program, "--port", str(port), "--bind", "127.0.0.1", "--dir", directory, "--save", ""]
     command += ["--enable-debug-command", "yes", "--loglevel", "warning", *options]
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+    process = subprocess.Popen(command, env=without_sanitizers(), stdout=subprocess.DEVNULL)
     try:
         with redis.Redis(port=port, socket_timeout=DEADLINE_SECONDS) as client:
             deadline = time.monotonic() + DEADLINE_SECONDS

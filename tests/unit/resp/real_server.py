@@ -10,6 +10,7 @@ from types import TracebackType
 
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS8_SERVER
+from tests.sanitize import without_sanitizers
 
 _PREFIX = b"-ERR Protocol error: "
 
@@ -24,7 +25,10 @@ class RedisServer:
 
     def __enter__(self) -> RedisServer:
         self.process = subprocess.Popen(
-            [*self.command, "--dir", str(self.folder)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+            [*self.command, "--dir", str(self.folder)],
+            env=without_sanitizers(),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
         )
         end = time.monotonic() + DEADLINE_SECONDS
         while not self._listens():
