@@ -202,6 +202,24 @@ def _accept_indirect_claim(context: Context, node: Node, config_epoch: int, slot
 # Roles
 
 
+def predates_promotion(context: Context, sender: Node, header: Header, link: Link) -> bool:
+    """Whether a primary sent this packet while it was still a replica.
+
+    How it arises: packets are ordered only within a link. After a pause, a node may read a new primary's
+    claim on one link before its older packets on the other.
+    Why it matters: the node would demote the primary, unassign its slots and refuse clients.
+    The rule: a demotion with an older config epoch counts only on the link that brought the claim.
+    Why it ends: a real demotion arrives on that link too, and the restriction ends when the link closes.
+    """
+    return (
+        header.replica_of is not None
+        and header.config_epoch < sender.config_epoch
+        and bool(sender.slot_bits & bitmap_to_bits(header.slots))
+        and sender.claimed_on != link.id
+        and sender.claimed_on in context.view.links
+    )
+
+
 def receive_role(context: Context, sender: Node, header: Header, shard_id: str | None) -> None:
     """Accept the role that a node reports for itself.
 

@@ -110,9 +110,10 @@ def _on_ping(
         gossip.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
-    ownership.receive_role(context, sender, header, message.extensions.shard_id)
-    ownership.receive_claim(context, sender, header, link)
-    epochs.resolve_collision(context, sender, header.config_epoch)
+    if not ownership.predates_promotion(context, sender, header, link):
+        ownership.receive_role(context, sender, header, message.extensions.shard_id)
+        ownership.receive_claim(context, sender, header, link)
+        epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
     election.update_rank(context)

@@ -376,3 +376,13 @@ def test_a_late_mark_that_names_a_replica_moves_to_its_primary() -> None:
     stage.step(ev.SlotChangedByPrimary(ev.SetSlotMigrating(5461, D)))
     stage.receive(D, stage.ping(D))
     assert stage.view.migrating[5461].id == A
+
+
+def test_a_packet_from_before_a_promotion_does_not_undo_it() -> None:
+    stage = Stage(B)
+    as_replica = stage.ping(D)
+    stage.receive(D, stage.ping(D, replica_of=None, flags=stage.members[A].flags, config_epoch=6))
+    stage.receive(D, as_replica, inbound=True)
+    assert stage.view.slot_owner[0] is stage.view.nodes[D]
+    stage.receive(D, as_replica)
+    assert stage.view.nodes[D].is_replica
