@@ -376,3 +376,10 @@ def test_without_an_aof_both_sides_save_a_snapshot_afterwards():
     move.start()
     move.finish()
     assert [node.server.rdb.save_scheduled for node in move.nodes] == [True, True, False]
+
+
+def test_the_step_that_reaches_a_large_value_sends_its_first_piece():
+    move = Move()
+    move.ask(move.source, "SET", KEY, "x" * 2_000_000)
+    move.hold_in_snapshot()
+    assert move.finish()["state"] == "success"

@@ -57,10 +57,10 @@ class SlotSnapshot:
     def step(self, budget: int = 0) -> bytes:
         """Return about `budget` or STEP_BYTES more bytes, plus the keys that were written early."""
         budget = budget or STEP_BYTES
+        if not self._commands.postponed and self._iterator.step(budget) and self._rdb is not None:
+            self._rdb.end()
         if self._commands.postponed:
             self._commands.write_postponed(budget)
-        elif self._iterator.step(budget) and self._rdb is not None:
-            self._rdb.end()
         part = b"" if self._rdb is None else self._rdb.take()
         return (protocol.message(protocol.RDB, part) if part else b"") + self._commands.take()
 
