@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, UNIT_FILES
+from tests.suite7.files import CLUSTER_FILES, PERSISTENCE_FILES, TLS_UNIT_FILES, UNIT_FILES
 from tests.suite7.known import Expectation, expectations, surprises
 from tests.suite7.output import STOPPED, cluster_outcome, unit_outcome
 
@@ -54,6 +54,6 @@ def test_unlisted_failures_and_listed_passes_are_reported() -> None:
 
 def test_the_list_has_every_file_and_a_reason_for_each_failure() -> None:
     expected = expectations()
-    by_runtest = {*UNIT_FILES, *PERSISTENCE_FILES}
+    by_runtest = {*UNIT_FILES, *TLS_UNIT_FILES, *PERSISTENCE_FILES}
     assert by_runtest <= set(expected) <= {*by_runtest, *CLUSTER_FILES}
     assert all(expected[name].tests for name in UNIT_FILES)

@@ -12,6 +12,7 @@ from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.migrate_ahead import record_listed
+from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
 DISABLED = "ERR This instance has cluster support disabled"
@@ -48,12 +49,13 @@ def cluster_of(session: ServerSession) -> ClusterMode:
     tips=("nondeterministic_output",),
 )
 def cluster_info(session: ServerSession) -> Reply:
-    cluster = cluster_of(session)
+    return Verbatim(cluster_info_text(session.server, cluster_of(session)))
+
+
+def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     text = reports.cluster_info(cluster.view, link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded)
-    assert session.server.slot_migrations is not None
-    return Verbatim(
-        text + b"cluster_slot_migration_active_tasks:%d\r\n" % len(session.server.slot_migrations.running)
-    )
+    assert server.slot_migrations is not None
+    return text + b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
 
 
 @command(

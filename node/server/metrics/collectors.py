@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 
 from shoal import __version__
-from shoal.cluster.reports import cluster_info
 from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.commands.cluster import cluster_info_text
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.info_sections import SECTIONS, average_ttl_ms
 from shoal.node.server.metrics import names
@@ -84,7 +84,7 @@ def _replicas(server: Server) -> Iterator[Metric]:
 
 def _cluster(server: Server) -> Iterator[Metric]:
     if server.cluster is not None:
-        for line in cluster_info(server.cluster.view).decode().splitlines():
+        for line in cluster_info_text(server, server.cluster).decode().splitlines():
             field, _, value = line.partition(":")
             if field.startswith("cluster_"):
                 name = names.RENAMED_CLUSTER_FIELDS.get(field, field)
