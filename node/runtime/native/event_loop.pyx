@@ -202,7 +202,7 @@ cdef class EventLoop:
 
     cdef int _send_replies(self) except -1:
         outgoing = self._outgoing[:]
-        del self._outgoing[:]
+        self._outgoing.clear()
         for session in outgoing:
             if not self._send_at_once(session) and not self._reactor.send(session):
                 self._needs_full_turn = True
@@ -222,7 +222,7 @@ cdef class EventLoop:
         self._writes += 1
         self._output_bytes += sent
         store(session, OUT_BYTES, len(data) - sent)
-        del out[:]
+        out.clear()
         if sent < len(data):
             out.append(data[sent:])
         return not out
