@@ -42,6 +42,8 @@ _LONG_COPY_BYTES = 64 * 1024
 
 COMMANDS_AT_ONCE = 256
 """The incremental parser's limit per feed, including empty commands."""
+RESTRICTED_COMMANDS_AT_ONCE = 8
+"""The same before authentication, so that a flood of blank lines costs no more than one of commands."""
 
 _MANY_ARGUMENTS = 16
 """If more arguments than this are missing, the buffered ones are parsed in bulk."""
@@ -313,7 +315,7 @@ class IncrementalParser:
         try:
             while position < len(self.buffer) or self._bulk_size >= 0:
                 if self.missing == 0:
-                    if begun == COMMANDS_AT_ONCE:
+                    if begun == (RESTRICTED_COMMANDS_AT_ONCE if self.restricted else COMMANDS_AT_ONCE):
                         self.stopped_early = True
                         return
                     begun += 1

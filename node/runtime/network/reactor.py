@@ -104,6 +104,7 @@ class Reactor:
             left = perf_counter()
             if server.wants_turn or lingers:
                 await trio.lowlevel.checkpoint()
+                lingers &= perf_counter() - left < LINGER_SECONDS  # busy tasks can use the time
             else:
                 await trio.lowlevel.wait_readable(self.epoll.fileno())
                 lingers = perf_counter() - left < LINGER_SECONDS

@@ -224,3 +224,10 @@ def test_an_empty_last_argument_is_incomplete_without_its_line_end() -> None:
     parser = CommandParser()
     assert parser.feed(b"*2\r\n$3\r\nGET\r\n$0\r\n") == []
     assert parser.feed(b"\r\n") == [[b"GET", b""]]
+
+
+def test_few_blank_lines_are_parsed_at_a_time_before_authentication():
+    parser = CommandParser()
+    parser.restrict(True)
+    assert parser.feed(b"\r\n" * 10 + PING) == [] and parser.has_more
+    assert parser.feed(b"") == [[b"PING"]]
