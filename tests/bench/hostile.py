@@ -81,7 +81,7 @@ def measure(port: int, pid: int, tls_port: int, options: Namespace) -> list[str]
         "memory": after["Used memory, MB"] < before["Used memory, MB"] + MAX_GROWTH_MB,
         "resident memory": after["Resident memory, MB"]
         < before["Resident memory, MB"] + MAX_RESIDENT_GROWTH_MB,
-        "the rate of connections": rate >= 0.95 * plan.connections_per_second,
+        "the rate of connections": min(rate, accepted / plan.seconds) >= 0.95 * plan.connections_per_second,
     }
     return [target for target, is_met in targets.items() if not is_met]
 

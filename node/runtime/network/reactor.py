@@ -47,6 +47,10 @@ SHORT_STAY_SECONDS, LONG_STAY_SECONDS = 0.001, 0.005
 stays longer while they have nothing to do.
 """
 
+ACCEPT_SECONDS = 0.0003
+"""During a flood of connections, accepting and serving alternate at this interval."""
+ONE_TURN_SECONDS = 0.00001
+
 IDLE_PASS_SECONDS = 0.0002
 """If the reactor is back within this time, the other tasks had nothing to do."""
 
@@ -89,6 +93,9 @@ class Reactor:
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
         self.epoll = select.epoll() if use_epoll else None
+        self._served_at = 0.0
+        self._is_awake = False
+        """Whether `run` will continue without waiting for a socket."""
         self._event_loop: EventLoop | None = None
         if self.epoll is not None and server.native_input is not None:
             self._event_loop = EventLoop(self, server.native_input, self.epoll.fileno())
@@ -99,20 +106,24 @@ class Reactor:
         trio.lowlevel.add_instrument(TaskTimer(server.statistics, trio.lowlevel.current_task()))
         if self.epoll is None:
             return
-        serve = self._serve if self._event_loop is None else self._event_loop.serve
         while True:
-            left = perf_counter()
-            if server.wants_turn or lingers:
+            left = self._served_at = perf_counter()
+            self._is_awake = server.wants_turn or lingers
+            if self._is_awake:
                 await trio.lowlevel.checkpoint()
                 lingers &= perf_counter() - left < LINGER_SECONDS  # busy tasks can use the time
             else:
                 await trio.lowlevel.wait_readable(self.epoll.fileno())
                 lingers = perf_counter() - left < LINGER_SECONDS
             is_alone = perf_counter() - left < IDLE_PASS_SECONDS and not server.is_saving
-            lingers = serve(LONG_STAY_SECONDS if is_alone else SHORT_STAY_SECONDS, lingers)
+            seconds = LONG_STAY_SECONDS if is_alone else SHORT_STAY_SECONDS
+            is_accepting = self._served_at != left
+            lingers = self._serve(ACCEPT_SECONDS if is_accepting else seconds, lingers)
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
+        if self._event_loop is not None:
+            return self._event_loop.serve(seconds, lingers)
         assert self.epoll is not None
         server = self.server
         until = perf_counter() + min(seconds, SHORT_STAY_SECONDS)  # any command may have woken another task
@@ -339,6 +350,14 @@ class Reactor:
             self._mute(connection)
 
     # --- connections -------------------------------------------------------------------------------
+
+    def accept_and_serve(self, sock: socket.socket) -> None:
+        """`accept`, then give the busy clients a turn. A flood of connections would otherwise delay them."""
+        self.accept(sock)
+        # A reactor that sleeps would not run the commands that this turn leaves over.
+        if self._is_awake and perf_counter() - self._served_at > ACCEPT_SECONDS:
+            self._serve(ONE_TURN_SECONDS, False)
+            self._served_at = perf_counter()
 
     def accept(
         self, sock: socket.socket, adopt: Callable[[socket.socket, Session], Connection] = Connection
