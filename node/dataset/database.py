@@ -361,9 +361,11 @@ class Database(StoredKeys):
     def drop_from_slot(self, slot: int, limit: int) -> list[bytes]:
         """Remove and return up to `limit` keys of a slot, expired or not. Nothing is counted or announced."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
-        remove = self._remove if self.keyspace.snapshots or self.expiring_hashes.count else self.store.remove
-        for key in keys:
-            remove(key)
+        if self.keyspace.snapshots or self.expiring_hashes.count or len(keys) < self.count_in_slot(slot):
+            for key in keys:
+                self._remove(key)
+        else:
+            self.store.remove_slot(slot)
         return keys
 
     def _remove(self, key: bytes) -> None:

@@ -94,6 +94,11 @@ cdef class KeyStore:
         cdef Place place = _existing(self, key)
         key_table.remove(&self.table, &place)
 
+    def remove_slot(self, int number, /):
+        cdef Slot* slot = _slot(self, number)
+        if slot is not NULL:
+            key_table.remove_slot(&self.table, slot)
+
     def last_access(self, key, /):
         cdef Entry* entry = _place(self, key).entry
         return None if entry is NULL else (entry.last_access_ms, entry.frequency)

@@ -39,6 +39,7 @@ cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_
 cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expiry_ms) except NULL
 cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) except -1
 cdef int remove(KeyTable* table, const Place* place) except -1
+cdef void remove_slot(KeyTable* table, Slot* slot) noexcept
 cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1
 cdef Slot* next_slot(const KeyTable* table, int number) noexcept
 cdef void release(KeyTable* table) noexcept

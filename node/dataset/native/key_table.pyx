@@ -64,6 +64,15 @@ cdef int remove(KeyTable* table, const Place* place) except -1:
     free_entry(place.entry)
 
 
+cdef void remove_slot(KeyTable* table, Slot* slot) noexcept:
+    """Delete all keys of a slot. A snapshot that still needs them keeps them, as after a flush."""
+    if slot.is_scheduled:
+        timer_heap.remove(&table.schedule, &slot.earliest, _slot_precedes)
+    table.expiry_count -= slot.expiries.size
+    _count_keys(table, slot, -slot.entries.size)
+    _close(table, slot)
+
+
 cdef Entry* _write(
     KeyTable* table, const Place* place, Slice payload, bint has_object, int64_t expiry_ms
 ) except NULL:
@@ -221,13 +230,17 @@ cdef Slot* _open_slot(KeyTable* table, int number) except NULL:
 
 
 cdef void _close_if_empty(KeyTable* table, Slot* slot) noexcept:
-    cdef int group = slot.number // GROUP_SLOTS
     if not slot.entries.size:
-        table.groups[group][slot.number % GROUP_SLOTS] = NULL
-        disown(slot)
+        _close(table, slot)
+
+
+cdef void _close(KeyTable* table, Slot* slot) noexcept:
+    cdef int group = slot.number // GROUP_SLOTS
+    table.groups[group][slot.number % GROUP_SLOTS] = NULL
     if not table.group_sizes[group]:
         PyMem_Free(table.groups[group])
         table.groups[group] = NULL
+    disown(slot)
 
 
 cdef inline void _count_keys(KeyTable* table, const Slot* slot, Py_ssize_t added) noexcept:

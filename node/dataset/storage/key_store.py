@@ -114,6 +114,11 @@ class KeyStore:
             if not self._access_times[group]:
                 self._access_times[group] = self._frequencies[group] = _NO_NUMBERS
 
+    def remove_slot(self, slot: int, /) -> None:
+        """Delete all keys of a slot."""
+        for key in list(self.tables[slot]):
+            self.remove(key)
+
     def last_access(self, key: bytes, /) -> tuple[int, int] | None:
         """Return the `steady_ms` of the last access and the LFU counter at that time."""
         group = key_slot(key) >> GROUP_SHIFT

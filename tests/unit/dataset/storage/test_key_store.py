@@ -212,3 +212,18 @@ def test_a_failed_allocation_leaves_the_store_intact(size):
             testcapi.remove_mem_hooks()
             store.check()
     assert allowed > 1 and len(store) == size + 1
+
+
+@pytest.mark.parametrize("limit", [7, 100])
+def test_dropping_a_slot_leaves_the_other_keys_and_their_expiries(limit):
+    keys, dropped = [b"{t}%d" % number for number in range(20)], []
+    database = database_with([*keys, b"other"])
+    for number, key in enumerate([*keys[::2], b"other"]):
+        database.set_expiry(key, database.keyspace.now_ms + 1 + number)
+    while part := database.drop_from_slot(key_slot(b"t"), limit):
+        dropped += part
+        database.store.check()
+    assert sorted(dropped) == sorted(keys)
+    assert (list(database.keys()), database.store.expiry_count) == ([b"other"], 1)
+    database.keyspace.now_ms += 100
+    assert database.expire_due(100) == 1
