@@ -127,8 +127,8 @@ class ClusterMode:
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)
         slots = tuple(self._context.keyspace.databases[0].occupied_slots())
-        if slots:
-            self.step(DataLoaded(slots))
+        # Also without keys: an empty primary must go silent before a replica can send PSYNC.
+        self.step(DataLoaded(slots))
         self.update_gates()
 
     @property

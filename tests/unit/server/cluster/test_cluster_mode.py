@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.messages import MessageType, Publish
+from shoal.cluster.messages import MessageType, NodeFlag, Publish
 from shoal.cluster.settings import ClusterSettings
-from tests.cluster.stage import A, B, C, D
+from shoal.cluster.view import SavedConfig
+from tests.cluster.stage import STANDARD, A, B, C, D
 from tests.unit.server.client import NOW_MS, World
 from tests.unit.server.cluster.test_pubsub import Member
 
@@ -30,3 +32,13 @@ def test_expired_failure_reports_are_not_counted() -> None:
     oldest_ms = member.server.keyspace.steady_ms - 2 * member.cluster.settings.node_timeout_ms
     member.cluster.view.nodes[D].fail_reports.update({B: oldest_ms, C: oldest_ms - 1})
     assert member.client()("CLUSTER", "COUNT-FAILURE-REPORTS", D) == 1
+
+
+def test_an_empty_primary_refuses_a_full_sync_before_its_first_tick() -> None:
+    world = World(cluster_enabled=True)
+    nodes = tuple(
+        replace(node, flags=node.flags | NodeFlag.MYSELF) if node.id == A else node for node in STANDARD
+    )
+    saved = SavedConfig(nodes, current_epoch=5, last_vote_epoch=0)
+    world.server.join_cluster(ClusterSettings(), Random(7), saved, NOW_MS).data_loaded()
+    assert world.client()("PSYNC", "?", -1).startswith("NOMASTERLINK")
