@@ -1,0 +1,1 @@
+"""`shoal torture`: its checkers, its network and complete runs."""
