@@ -6,7 +6,6 @@ afterwards.
 
 from __future__ import annotations
 
-import os
 import time
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +18,7 @@ from shoal.node.replication.stream import render
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_loader import AofLoader, LoadingFailed
+from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
 from shoal.node.runtime.process.garbage_collector import freeze_existing_objects
@@ -40,22 +40,24 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
             raise LoadingFailed(f"Can't open the append-only file: {error}") from None
     else:
         is_replica = starts_as_replica(server.config, saved)
-        await _load_in_slices(_load_last_snapshot(server, log, is_replica=is_replica), server)
+        await _load_in_slices(
+            _load_last_snapshot(server, log, aof.directory.disk, is_replica=is_replica), server
+        )
     freeze_existing_objects()
 
 
-def _load_last_snapshot(server: Server, log: Log, *, is_replica: bool) -> Slices[None]:
+def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: bool) -> Slices[None]:
     """Load the RDB file if it exists.
 
     A replica keeps expired keys until its primary sends DEL. A primary drops them and propagates a DEL for
     each, because its replicas may continue from the snapshot's offset.
     """
     path = Path(server.config.dbfilename)
-    if not server.config.dbfilename or not path.exists():
+    if not server.config.dbfilename or not disk.exists(path):
         return
     started = time.monotonic()
     try:
-        loader = yield from load_rdb(server, path, keep_expired=is_replica)
+        loader = yield from load_rdb(server, path, keep_expired=is_replica, disk=disk)
     except (RdbError, OSError) as error:
         log.warning(f"Internal error in RDB reading: {error}")
         log.warning("Terminating server after rdb file reading failure.")
@@ -84,13 +86,15 @@ def starts_as_replica(config: Config, saved: SavedConfig | None) -> bool:
     return saved is not None and any(node.flags & mine == mine for node in saved.nodes)
 
 
-def load_rdb(server: Server, path: Path, *, keep_expired: bool) -> Slices[RdbLoader]:
+def load_rdb(
+    server: Server, path: Path, *, keep_expired: bool, disk: Disk | None = None
+) -> Slices[RdbLoader]:
     """Load an RDB file and return the loader with its counts. Raises RdbError or OSError."""
-    config, keyspace = server.config, server.keyspace
+    config, keyspace, disk = server.config, server.keyspace, disk or Disk()
     loader = RdbLoader(keyspace, keep_expired=keep_expired, verify_checksum=config.rdbchecksum)
     try:
-        with path.open("rb") as file:
-            server.begin_loading(os.fstat(file.fileno()).st_size)
+        with disk.open_to_read(path) as file:
+            server.begin_loading(disk.size(path))
             while chunk := file.read(bytes_to_load(config)):
                 keys = loader.feed(chunk)
                 server.rdb.count_loaded(len(chunk))

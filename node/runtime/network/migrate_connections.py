@@ -37,7 +37,7 @@ class MigrateConnections:
         self.server = server
         self.reactor = reactor
         self.nursery = nursery
-        self._running: set[Exchange] = set()
+        self._running: dict[Exchange, None] = {}
         self._idle: dict[Target, list[TargetLink]] = defaultdict(list)
 
     def begin(self, request: MigrateKeys) -> None:
@@ -78,7 +78,7 @@ class MigrateConnections:
         self.reactor.finish_turn()
 
     def _start(self, exchange: Exchange, link: TargetLink) -> None:
-        self._running.add(exchange)
+        self._running[exchange] = None
         exchange.begin(link)
         if exchange.has_unsent:
             self.reactor.watch_writable(link.socket, is_wanted=True)
@@ -106,7 +106,7 @@ class MigrateConnections:
         """Retry once on a new connection if possible. A cached one may have broken long ago."""
         link = exchange.link
         if link is not None and exchange.may_retry and self.server.keys_in_flight.is_held(exchange.request):
-            self._running.discard(exchange)
+            self._running.pop(exchange, None)
             self._close(link)
             exchange.link = None
             exchange.is_retry = True
@@ -115,7 +115,7 @@ class MigrateConnections:
             self._end(exchange, failed)
 
     def _end(self, exchange: Exchange, failed: TargetFailed | None) -> None:
-        self._running.discard(exchange)
+        self._running.pop(exchange, None)
         link = exchange.link
         if link is not None:
             link.exchange = None

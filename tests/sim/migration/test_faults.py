@@ -63,5 +63,6 @@ def test_a_seed_determines_the_run():
 def test_a_planted_bug_is_found(monkeypatch, plant, seed, fault, message, host, violation):
     with pytest.raises(Violation, match=violation):
         plant(monkeypatch)
-        for step in steps_from.__wrapped__(seed, message, host)[:12:3]:
-            Trial(seed, fault, step).run()
+        for same_layout in range(seed, 10 * len(LAYOUTS), len(LAYOUTS)):
+            for step in steps_from.__wrapped__(same_layout, message, host)[:12:3]:
+                Trial(same_layout, fault, step).run()

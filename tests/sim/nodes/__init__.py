@@ -1,9 +1,9 @@
-"""Complete nodes in virtual time: the real server, cluster machine, replication and file formats.
-
-Only the runtime is simulated. A seed determines the whole run.
+"""Complete nodes in virtual time. Only sockets, files, clocks and trio's scheduler are simulated.
 
 - `cluster` forms a cluster and runs it. Start there.
-- `node` performs a server's effects, and `storage` is its disk.
-- `network` has the connections and their faults, and `client` sends commands over them.
-- `tool` runs `shoal` commands against the nodes.
+- `node` is a machine, and `process` is the real `NodeRuntime` on it.
+- `substitutes` lists what is replaced in the runtime. `tasks` stands in for trio.
+- `network` has the connections and their faults. `streams` and `bus` connect a process to them.
+- `storage` is the disk.
+- `client` sends commands, and `tool` runs `shoal` against the nodes.
 """

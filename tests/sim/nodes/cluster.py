@@ -60,6 +60,7 @@ class Cluster:
 
     def add_node(self, host: str) -> Node:
         self.nodes.append(Node(self.network, self.rng, host, self.log, **self._directives))
+        self.nodes[-1].start()
         return self.nodes[-1]
 
     def _form(self, slot_counts: Sequence[int]) -> None:

@@ -1,6 +1,7 @@
 """TCP-like connections between named hosts.
 
 A blocked path loses nothing. It holds the data until it reopens, unless the connection is reset first.
+A host without a listener refuses connections. A host without power is silent.
 """
 
 from __future__ import annotations
@@ -14,8 +15,14 @@ from typing import Any
 from tests.sim.scheduler import Scheduler
 
 Address = tuple[str, int]
+Path = tuple[str, str, int | None]
+"""The sender, the receiver, and the listening port or None for all ports."""
 
-_CONNECT, _ACCEPT, _CLOSE = object(), object(), object()
+_CONNECT, _ACCEPT, _REFUSE, _CLOSE = object(), object(), object(), object()
+
+
+def _ignore(*data: object) -> None:
+    pass
 
 
 class Socket:
@@ -24,31 +31,42 @@ class Socket:
     peer: Socket
 
     def __init__(self, network: Network, host: str, port: int) -> None:
-        self._network = network
+        self.network = network
         self.host, self.port = host, port
         """`port` is the listening port at both ends."""
-        self.on_open: Callable[[], None] = lambda: None
-        self.on_data: Callable[[Any], None] = lambda data: None
-        self.on_close: Callable[[], None] = lambda: None
+        self.on_open: Callable[[], None] = _ignore
+        self.on_data: Callable[[Any], None] = _ignore
+        self.on_close: Callable[[], None] = _ignore
         self.is_open = True
+        self.is_refused = False
+        self._has_vanished = False
         self._in_transit: deque[object] = deque()
         self._arrived = 0
         """How many items in transit wait only for the path to reopen."""
 
     def send(self, item: object) -> None:
         if self.is_open:
-            self._in_transit.append(item)
-            self._network.scheduler.after(self._network.delay_ms(), self._arrive)
+            self._transmit(item)
 
     def close(self) -> None:
         self.send(_CLOSE)
         self.is_open = False
-        self._network.sockets.pop(self, None)
+        self.network.sockets.pop(self, None)
 
     def reset(self) -> None:
         """Break the connection. What is in transit is lost."""
         for end in (self, self.peer):
             end._receive(_CLOSE)
+
+    def vanish(self) -> None:
+        """Lose this end and its output. The peer gets a reset only in reply to its next data."""
+        self.is_open, self._has_vanished = False, True
+        self._in_transit = deque([None] * len(self._in_transit))
+        self.close()
+
+    def _transmit(self, item: object) -> None:
+        self._in_transit.append(item)
+        self.network.scheduler.after(self.network.delay_ms(), self._arrive)
 
     def _arrive(self) -> None:
         self._arrived += 1
@@ -56,63 +74,102 @@ class Socket:
 
     def deliver(self) -> None:
         while self._arrived:
-            if self._network.is_blocked(self):
-                self._network.held[self] = None
+            if self.network.is_blocked(self):
+                self.network.held[self] = None
                 return
             self._arrived -= 1
-            self.peer._receive(self._in_transit.popleft())
+            if (item := self._in_transit.popleft()) is not None:
+                self.peer._receive(item)
 
     def _receive(self, item: object) -> None:
         if not self.is_open:
-            return
-        if item is _CLOSE:
+            if self._has_vanished:
+                self._has_vanished = False
+                self._transmit(_CLOSE)
+        elif item is _CLOSE or item is _REFUSE:
+            self.is_open, self.is_refused = False, item is _REFUSE
             self.close()
             self.on_close()
         elif item is _ACCEPT:
             self.on_open()
         elif item is not _CONNECT:
             self.on_data(item)
-        elif accept := self._network.listeners.get((self.host, self.port)):
+        elif accept := self.network.listeners.get((self.host, self.port)):
+            self.network.sockets[self] = None
             self.send(_ACCEPT)
             accept(self)
         else:
-            self.close()
+            self.send(_REFUSE)
+            self.is_open = False
 
 
 class Network:
     """All connections, and the state of the paths between hosts."""
 
     def __init__(self, scheduler: Scheduler, rng: Random) -> None:
-        self.scheduler, self._rng = scheduler, rng
+        self.scheduler, self.rng = scheduler, rng
         self.listeners: dict[Address, Callable[[Socket], None]] = {}
         self.sockets: dict[Socket, None] = {}
         self.held: dict[Socket, None] = {}
-        self._blocked: set[tuple[str, str, int | None]] = set()
+        self.max_delay_ms = 4
+        self.split_share = 0.0
+        """The share of a node's sends that arrive in two parts."""
+        self.encodes_bus = False
+        """Whether bus messages pass through their wire format, which is slow."""
+        self._cuts: list[set[Path]] = []
+        self._blocked: set[Path] = set()
+        self._without_power: set[str] = set()
 
     def connect(self, host: str, address: Address) -> Socket:
         near, far = Socket(self, host, address[1]), Socket(self, *address)
         near.peer, far.peer = far, near
-        self.sockets |= {near: None, far: None}
+        self.sockets[near] = None
         near.send(_CONNECT)
         return near
 
     def delay_ms(self) -> int:
-        return 1 + self._rng.getrandbits(2)
+        return 1 + int(self.rng.random() * self.max_delay_ms)
 
     def sockets_of(self, host: str) -> list[Socket]:
         return [socket for socket in self.sockets if socket.host == host]
 
     def is_blocked(self, sender: Socket) -> bool:
         path = sender.host, sender.peer.host
+        if path[1] in self._without_power:
+            return True
         return bool(self._blocked) and not self._blocked.isdisjoint(((*path, None), (*path, sender.port)))
 
-    def cut(self, hosts: Iterable[str], others: Iterable[str], port: int | None = None) -> None:
-        """Block both directions between two groups of hosts, for all connections or for those to one port."""
-        for one, other in product(hosts, others):
-            self._blocked |= {(one, other, port), (other, one, port)}
+    @property
+    def is_partitioned(self) -> bool:
+        return bool(self._blocked)
 
-    def heal(self) -> None:
-        self._blocked.clear()
+    def cut(
+        self, hosts: Iterable[str], others: Iterable[str], port: int | None = None, *, one_way: bool = False
+    ) -> set[Path]:
+        """Block the paths between two groups of hosts, for all connections or for those to one port."""
+        paths = {(one, other, port) for one, other in product(hosts, others)}
+        if not one_way:
+            paths |= {(other, one, port) for one, other, _ in paths}
+        self._cuts.append(paths)
+        self._blocked |= paths
+        return paths
+
+    def heal(self, cut: set[Path] | None = None) -> None:
+        """Undo one cut, or all of them."""
+        self._cuts = [] if cut is None else [other for other in self._cuts if other is not cut]
+        self._blocked = set().union(*self._cuts)
+        self._release()
+
+    def power_off(self, host: str) -> None:
+        self._without_power.add(host)
+        for socket in self.sockets_of(host):
+            socket.vanish()
+
+    def power_on(self, host: str) -> None:
+        self._without_power.discard(host)
+        self._release()
+
+    def _release(self) -> None:
         held, self.held = self.held, {}
         for socket in held:
             self.scheduler.after(self.delay_ms(), socket.deliver)

@@ -1,80 +1,226 @@
-"""A node's files in memory, in their real formats. A power failure loses what was not fsynced."""
+"""A disk in memory, behind the runtime's `Disk` interface. It can be full or slow, and can lose power.
+
+A power failure cuts each file anywhere after its last fsync, and undoes any number of the latest changes of
+names that no fsync of a directory has covered. As on ext4, those changes reach the disk in order, and a
+rename that replaces a file reaches it after the new contents.
+"""
 
 from __future__ import annotations
 
+import errno
+import io
+import os
 from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import count
+from pathlib import Path
+from random import Random
 
 from shoal.cluster.config_file import format_config, parse_config
 from shoal.cluster.view import SavedConfig
-from shoal.node.persistence.aof_reader import AofReader
-from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
-from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.persistence.replay_cursor import ReplayCursor
-from shoal.node.server.server import Server
+from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.nodes_file import NodesFile
+from tests.sim.nodes import tasks
+
+LATENCY_MS = 2
+
+
+@dataclass(eq=False)
+class File:
+    data: bytearray = field(default_factory=bytearray)
+    durable_size: int = 0
+
+
+class Storage:
+    """The files of a machine. They outlive its processes."""
+
+    def __init__(self) -> None:
+        self.files: dict[str, File] = {}
+        self.free_bytes: int | None = None
+        """None means plenty."""
+        self.latency_ms = LATENCY_MS
+        self._unsynced_names: list[dict[str, File]] = []
+        """The earlier states of `files` that a power failure can bring back."""
+
+    def change_names(self) -> dict[str, File]:
+        self._unsynced_names.append(self.files.copy())
+        return self.files
+
+    def sync_names(self) -> None:
+        self._unsynced_names.clear()
+
+    def lose_power(self, rng: Random) -> None:
+        """Half of the failures lose all that they may."""
+        is_worst, states = rng.random() < 0.5, [*self._unsynced_names, self.files]
+        self.files = states[0] if is_worst else rng.choice(states)
+        self.sync_names()
+        for file in self.files.values():
+            if not is_worst:
+                file.durable_size = rng.randint(file.durable_size, len(file.data))
+            del file.data[file.durable_size :]
+
+
+class MemoryDisk(Disk):
+    """One process's access to a `Storage`. `before_change` gets the name of each operation that writes."""
+
+    def __init__(self, storage: Storage, before_change: Callable[[str], None]) -> None:
+        self.storage, self._before_change = storage, before_change
+        self._open: dict[int, File] = {}
+        self._reusable_bytes: dict[int, int] = {}
+        self._numbers = count(1)
+
+    def _find(self, path: Path) -> File:
+        if not self.exists(path):
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
+        return self.storage.files[str(path)]
+
+    def _describe(self, file: File) -> int:
+        fd = next(self._numbers)
+        self._open[fd] = file
+        return fd
+
+    def make_directory(self, path: Path) -> None:
+        pass
+
+    def exists(self, path: Path) -> bool:
+        return str(path) in self.storage.files
+
+    def size(self, path: Path) -> int:
+        return len(self._find(path).data)
+
+    def read(self, path: Path) -> bytes:
+        return bytes(self._find(path).data)
+
+    def open_to_read(self, path: Path) -> io.BytesIO:
+        return io.BytesIO(self.read(path))
+
+    def read_at(self, file: io.BytesIO, size: int, offset: int) -> bytes:
+        return file.getvalue()[offset : offset + size]
+
+    def open_to_append(self, path: Path) -> int:
+        if not self.exists(path):
+            self.storage.change_names()[str(path)] = File()
+        return self._describe(self._find(path))
+
+    def create(self, path: Path, mode: int = 0o644) -> int:
+        fd = self.open_to_append(path)
+        self.truncate(fd, 0)
+        return fd
+
+    def open_to_overwrite(self, path: Path) -> int:
+        size, fd = self.size(path), self.create(path)
+        self._reusable_bytes[fd] = size
+        return fd
+
+    def duplicate(self, fd: int) -> int:
+        return self._describe(self._open[fd])
+
+    def start_writer(self, sync_every: int) -> BackgroundWriter:
+        return BackgroundWriter(self, next(self._numbers))
+
+    def write(self, fd: int, data: bytes | memoryview) -> int:
+        self._before_change("write")
+        storage = self.storage
+        if storage.free_bytes is not None and len(data) > self._reusable_bytes.pop(fd, 0):
+            if not storage.free_bytes:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            data = data[: storage.free_bytes]
+            storage.free_bytes -= len(data)
+        self._open[fd].data += data
+        return len(data)
+
+    def sync(self, fd: int) -> None:
+        self._before_change("sync")
+        self._open[fd].durable_size = len(self._open[fd].data)
+
+    def truncate(self, target: int | Path, size: int) -> None:
+        file = self._open[target] if isinstance(target, int) else self._find(target)
+        del file.data[size:]
+        file.durable_size = min(file.durable_size, size)
+
+    def close(self, fd: int) -> None:
+        del self._open[fd]
+
+    def rename(self, old: Path, new: Path) -> None:
+        self._before_change("rename")
+        file = self._find(old)
+        if self.exists(new):
+            file.durable_size = len(file.data)
+        files = self.storage.change_names()
+        files[str(new)] = files.pop(str(old))
+
+    def remove(self, path: Path) -> None:
+        if self.exists(path):
+            del self.storage.change_names()[str(path)]
+
+    def sync_directory(self, path: Path) -> None:
+        self._before_change("sync")
+        self.storage.sync_names()
+
+
+class BackgroundWriter:
+    """Stands in for the writer process."""
+
+    start_us = 0
+
+    def __init__(self, disk: MemoryDisk, pid: int) -> None:
+        self._disk, self.pid = disk, pid
+        self._queued = bytearray()
+        self._is_killed = False
+
+    def take(self, fd: int) -> None:
+        self._fd = fd
+
+    def write(self, data: bytes) -> None:
+        self._queued += data
+
+    async def accepted(self) -> None:
+        if self._is_killed:
+            raise OSError("the process that writes it was killed")
+
+    def has_failed(self) -> bool:
+        return self._is_killed
+
+    async def durable(self) -> None:
+        await tasks.sleep(self._disk.storage.latency_ms / 1000)
+        await self.accepted()
+        self._disk.write_all(self._fd, self._queued)
+        self._disk.sync(self._fd)
+
+    def kill(self) -> None:
+        self._is_killed = True
+
+    dismiss = kill
 
 
 class NodesConf:
-    """Has the interface of `NodesFile`."""
+    """A test's access to a machine's nodes.conf. While `error` is set, the node's saves fail with it."""
 
-    path = "nodes.conf"
+    NAME = "nodes.conf"
 
-    def __init__(self) -> None:
-        self._written: SavedConfig | None = None
-        self._durable: SavedConfig | None = None
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
         self.error: OSError | None = None
 
-    def load(self) -> SavedConfig | None:
-        return None if self._written is None else parse_config(format_config(self._written))
+    def load(self) -> SavedConfig:
+        return parse_config(bytes(self._storage.files[self.NAME].data))
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
-        if self.error is not None:
-            raise self.error
-        self._written = saved
+        data = bytearray(format_config(saved))
+        self._storage.change_names()[self.NAME] = File(data, len(data))
         if fsync:
-            self._sync()
-
-    def sync_later(self) -> Callable[[], None]:
-        return self._sync
-
-    def _sync(self) -> None:
-        self._durable = self._written
-
-    def lose_power(self) -> None:
-        self._written = self._durable
+            self._storage.sync_names()
 
 
-class AppendOnlyFile:
-    """A base in RDB format, and the commands that follow it."""
+class FaultyNodesFile(NodesFile):
+    def __init__(self, conf: NodesConf, disk: MemoryDisk) -> None:
+        super().__init__(Path(conf.NAME), disk)
+        self._conf = conf
 
-    def __init__(self) -> None:
-        self.base = b""
-        self.commands = bytearray()
-        self._durable_size = 0
+    def save(self, saved: SavedConfig, *, fsync: bool) -> None:
+        if self._conf.error is not None:
+            raise self._conf.error
+        super().save(saved, fsync=fsync)
 
-    def load(self, server: Server) -> None:
-        server.begin_loading()
-        RdbLoader(server.keyspace, keep_expired=True).feed(self.base)
-        cursor = ReplayCursor(server.context, server.replay, lambda errors: None)
-        for argv, end in AofReader().feed(bytes(self.commands)):
-            errors = cursor.run(argv, end)
-            assert not errors, (argv, errors)
-        server.end_loading()
-        server.aof.record(AofMode.ON, recording=True)
-
-    def append(self, server: Server, data: bytes) -> None:
-        self.commands += data
-        server.aof.appended += len(data)
-
-    def sync(self, server: Server) -> None:
-        self._durable_size = len(self.commands)
-        server.aof.mark_synced(server.aof.appended, server.replication.history.offset)
-
-    def rewrite(self, server: Server) -> None:
-        self.base = b"".join(SnapshotEncoder.rdb(server.keyspace, {}).slices(1 << 20))
-        self.commands.clear()
-        server.aof.record(AofMode.ON, recording=True)
-        self.sync(server)
-
-    def lose_power(self) -> None:
-        del self.commands[self._durable_size :]
+    def _lock(self, fd: int) -> None:
+        """A machine runs one process at a time."""

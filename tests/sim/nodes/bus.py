@@ -1,0 +1,54 @@
+"""The links of the cluster bus. They carry whole messages instead of bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import count
+
+from shoal.cluster.effects import CloseLink, Connect, Send
+from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
+from shoal.cluster.wire import decode, encode
+from tests.sim.nodes.network import Network, Socket
+
+
+class Bus:
+    """Has the interface of the runtime's `Bus`. `run` runs an action in the process."""
+
+    def __init__(
+        self,
+        network: Network,
+        host: str,
+        run: Callable[[Callable[[], None]], None],
+        on_event: Callable[[Event], None],
+    ) -> None:
+        self._network, self._host, self._run, self._on_event = network, host, run, on_event
+        self.links: dict[int, Socket] = {}
+        self._inbound_ids = count(-1, -1)
+
+    def connect(self, effect: Connect) -> None:
+        self._attach(effect.link, self._network.connect(self._host, (effect.ip, effect.bus_port)))
+
+    def accept(self, socket: Socket) -> None:
+        self._attach(next(self._inbound_ids), socket)
+
+    def send(self, effect: Send) -> None:
+        if socket := self.links.get(effect.link):
+            socket.send(decode(encode(effect.message)) if self._network.encodes_bus else effect.message)
+
+    def send_heartbeat(self, packet: bytes) -> None:
+        for link, socket in self.links.items():
+            if link > 0:
+                socket.send(decode(packet))
+
+    def close(self, effect: CloseLink) -> None:
+        if socket := self.links.pop(effect.link, None):
+            socket.close()
+
+    def _attach(self, link: int, socket: Socket) -> None:
+        def report(event: Event) -> None:
+            self._run(lambda: link in self.links and self._on_event(event))
+
+        self.links[link] = socket
+        socket.on_open = lambda: report(LinkConnected(link))
+        socket.on_data = lambda message: report(MessageReceived(link, message, socket.peer.host, self._host))
+        socket.on_close = lambda: report(LinkClosed(link))

@@ -1,0 +1,191 @@
+"""One life of a node: the real runtime on simulated sockets and files. It can die between any two effects."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
+
+from shoal.cluster.effects import Level
+from shoal.node import builtin_commands
+from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.aof_appender import CannotPersist
+from shoal.node.runtime.disk.loading import load_at_startup
+from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
+from shoal.node.runtime.migration_driver import MigrationDriver
+from shoal.node.runtime.network.migrate_connections import MigrateConnections
+from shoal.node.runtime.network.primary_connection import PrimaryConnection
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.node import NodeRuntime
+from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.runtime.process.log import Log
+from shoal.node.server.config.config import Config
+from shoal.node.server.effects import ServerEffect
+from shoal.node.server.server import Server
+from shoal.node.server.session import Session
+from tests.sim.nodes import substitutes
+from tests.sim.nodes.bus import Bus
+from tests.sim.nodes.network import Socket
+from tests.sim.nodes.storage import FaultyNodesFile, MemoryDisk, Storage
+from tests.sim.nodes.streams import Poller, Stream
+from tests.sim.nodes.tasks import Nursery, Task
+
+if TYPE_CHECKING:
+    from tests.sim.nodes.node import Node
+
+_NO_TLS = SimpleNamespace(for_cluster=None, for_replication=None, for_slot_migration=None)
+
+
+class Killed(BaseException):
+    """Ends the turn of a process that was killed in the middle of it."""
+
+
+class Process:
+    """All code of the node runs inside `run`."""
+
+    runtime: _Runtime
+
+    def __init__(self, node: Node, config: Config, rng: Random) -> None:
+        builtin_commands.load()
+        self.node, self.scheduler = node, node.network.scheduler
+        self.is_alive, self.is_paused = True, False
+        self._postponed: deque[Callable[[], None]] = deque()
+        self._is_turn_scheduled = False
+        self.poller = Poller(self.run, self._serve)
+        self.disk = MemoryDisk(node.storage, self._before_disk_change)
+        self.server = Server(
+            config, rng, lambda: node.clock_ns(), now_ms=self.scheduler.now, run_id=rng.randbytes(20).hex()
+        )
+
+    def start(self) -> None:
+        async def main() -> None:
+            update_clocks(self.server.keyspace)
+            self.runtime = _Runtime(self)
+            await self.runtime.start()
+
+        self.run(Task(self.later, main, []).resume)
+
+    def end(self) -> None:
+        self.is_alive = False
+        self.disk.storage = Storage()  # a killed process runs no `finally` blocks, but its coroutines will
+
+    def resume(self) -> None:
+        self.is_paused = False
+        while self._postponed and not self.is_paused:
+            self.run(self._postponed.popleft())
+
+    def run(self, action: Callable[[], object]) -> None:
+        """Run an action now, after the pause, or never if the process is dead."""
+        if not self.is_alive:
+            return
+        if self.is_paused:
+            self._postponed.append(action)
+            return
+        previous = substitutes.switch_to(self)
+        try:
+            action()
+        except Killed:
+            pass
+        except CannotPersist:
+            self.node.exit()
+        finally:
+            substitutes.switch_to(previous)
+
+    def later(self, delay_ms: int, action: Callable[[], object]) -> None:
+        self.scheduler.after(delay_ms, partial(self.run, action))
+
+    def accept(self, socket: Socket) -> None:
+        self.run(partial(self.runtime.reactor.accept, Stream(socket, self.poller)))
+
+    def step(self, step: object) -> None:
+        self.node.before_step(self.node, step)
+        if not self.is_alive:
+            raise Killed
+
+    def _before_disk_change(self, operation: str) -> None:
+        self.node.before_disk_change(self.node, operation)
+        if not self.is_alive:
+            raise Killed
+
+    def _serve(self) -> None:
+        self._is_turn_scheduled = False
+        if (ready := self.poller.poll()) or self.server.wants_turn:
+            self.runtime.reactor.turn(ready)
+
+    def end_turn(self) -> None:
+        has_work = self.server.wants_turn or (self.poller.readable and self.poller.poll())
+        if has_work and not self._is_turn_scheduled:
+            self._is_turn_scheduled = True
+            self.later(1, self._serve)
+        self.node.after_turn(self.node)
+        if not self.is_alive:
+            raise Killed
+
+
+class _Log(Log):
+    def __init__(self, node: Node) -> None:
+        super().__init__("", "nothing")
+        self._node = node
+
+    def write(self, level: Level, text: str) -> None:
+        self._node.log(text)
+
+
+class _Reactor(Reactor):
+    def __init__(self, process: Process, runtime: _Runtime) -> None:
+        super().__init__(process.server, runtime, runtime.nursery, use_epoll=False)
+        self._process, self.epoll = process, process.poller
+
+    def send(self, session: Session) -> bool:
+        self._process.step(session)
+        return super().send(session)
+
+    def finish_turn(self) -> None:
+        super().finish_turn()
+        self._process.end_turn()
+
+
+class _Runtime(NodeRuntime):
+    """The constructor and `start` do the work of `NodeRuntime.run`, without listeners, signals and TLS."""
+
+    def __init__(self, process: Process) -> None:
+        node, server, log = process.node, process.server, _Log(process.node)
+        append_only = AppendOnlyFile(server, log, process.disk, substitutes.seconds)
+        super().__init__(server, log, FaultyNodesFile(node.nodes_conf, process.disk), append_only)
+        self._process = process
+        self.nursery = Nursery(process.later)
+        self.reactor = _Reactor(process, self)
+        self.bus = Bus(node.network, node.host, process.run, self.cluster_driver.cluster_event)
+        self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS)
+        self.primary_connection = PrimaryConnection(server, self.finish_turn, self.nursery, _NO_TLS)
+        append_only.run_with(self.nursery.start_soon)
+        server.config.on_change(["appendonly"], append_only.apply_config)
+
+    async def start(self) -> None:
+        server, saved = self.server, self.nodes_file.load()
+        server.begin_loading()
+        await load_at_startup(server, self.log, self.append_only, saved)
+        self._join_cluster(saved, [])
+        self.migration_driver = MigrationDriver(
+            server, self.finish_turn, self.nursery, _NO_TLS, self.append_only.appender
+        )
+        server.end_loading()
+        self.nursery.start_soon(self._run_cron)
+        self._process.node.listen()
+        self.finish_turn()
+
+    def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
+        saves._clock = substitutes.seconds
+        super().use_nodes_file_saves(saves)
+
+    def _perform(self, effect: ServerEffect) -> None:
+        self._process.step(effect)
+        super()._perform(effect)
+
+    def stop(self) -> None:
+        super().stop()
+        self._process.node.exit(is_clean=True)
+        raise Killed

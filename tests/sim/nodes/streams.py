@@ -1,0 +1,125 @@
+"""Simulated connections behind the interfaces of `socket.socket` and `select.epoll`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import count
+from socket import AF_INET
+
+from shoal.node.runtime.network.without_epoll import READABLE
+from tests.sim.nodes.network import Socket
+from tests.sim.nodes.tasks import Task, suspend
+
+
+class Poller:
+    """The sockets of one process. `run` runs an action in that process, and `on_ready` takes a turn."""
+
+    def __init__(self, run: Callable[[Callable[[], None]], None], on_ready: Callable[[], None]) -> None:
+        self.run, self.on_ready = run, on_ready
+        self.descriptors = count(3)
+        self.masks: dict[int, int] = {}
+        self.readable: dict[int, None] = {}
+
+    def register(self, fd: int, mask: int) -> None:
+        self.masks[fd] = mask
+
+    modify = register
+
+    def unregister(self, fd: int) -> None:
+        del self.masks[fd]
+
+    def poll(self) -> list[tuple[int, int]]:
+        return [(fd, READABLE) for fd in self.readable if self.masks.get(fd, 0) & READABLE]
+
+
+class Stream:
+    """A non-blocking socket whose send buffer never fills."""
+
+    family = AF_INET
+
+    def __init__(self, socket: Socket, poller: Poller) -> None:
+        self._socket, self._poller, self._fd = socket, poller, next(poller.descriptors)
+        self._input = bytearray()
+        self._reader: Task | None = None
+        self._is_connected = False
+        socket.on_open, socket.on_data, socket.on_close = self._opened, self._received, self._received
+
+    def __enter__(self) -> Stream:
+        return self
+
+    def __exit__(self, *details: object) -> None:
+        self.close()
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def getpeername(self) -> tuple[str, int]:
+        return self._socket.peer.host, 1
+
+    def getsockname(self) -> tuple[str, int]:
+        return self._socket.host, self._socket.port
+
+    def setsockopt(self, *option: int) -> None:
+        pass
+
+    def send(self, data: bytes | bytearray | memoryview) -> int:
+        socket, network, split = self._socket, self._socket.network, 0
+        if not socket.is_open:
+            raise BrokenPipeError
+        if len(data) > 1 and network.rng.random() < network.split_share:
+            split = network.rng.randrange(1, len(data))
+            socket.send(bytes(data[:split]))
+        if data:
+            socket.send(bytes(data[split:]))
+        return len(data)
+
+    def recv(self, size: int) -> bytes:
+        data = bytes(self._input[:size])
+        del self._input[:size]
+        if self._socket.is_open and not self._input:
+            self._poller.readable.pop(self._fd, None)
+            if not data:
+                raise BlockingIOError
+        return data
+
+    def shutdown(self, how: int) -> None:
+        assert not self._socket.is_open, "the runtime does this only after a send has failed"
+
+    def close(self) -> None:
+        self._poller.readable.pop(self._fd, None)
+        self._socket.close()
+
+    async def wait_connected(self) -> None:
+        """Raises OSError. The socket is closed if the attempt fails or is cancelled."""
+        try:
+            await self._wait(lambda: self._is_connected)
+        except BaseException:
+            self.close()
+            raise
+        if not self._is_connected:
+            self.close()
+            raise ConnectionRefusedError("Connection refused")
+
+    async def wait_readable(self) -> None:
+        await self._wait(lambda: self._input)
+
+    async def _wait(self, condition: Callable[[], object]) -> None:
+        self._reader = Task.current
+        if condition() or not self._socket.is_open:
+            self._reader.wake()
+        await suspend()
+        while self._socket.is_open and not condition():
+            await suspend()
+        self._reader = None
+
+    def _opened(self) -> None:
+        self._is_connected = True
+        self._notify()
+
+    def _received(self, data: bytes = b"") -> None:
+        self._input += data
+        self._poller.readable[self._fd] = None
+        self._notify()
+
+    def _notify(self) -> None:
+        self._poller.run(self._poller.on_ready if self._reader is None else self._reader.resume)
