@@ -25,6 +25,7 @@ from shoal.cli.console.argument_values import (
 )
 from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.shell.options import add_shell_command
+from shoal.cli.torture.options import add_torture_command
 
 
 def build_parser() -> SubcommandParser:
@@ -44,6 +45,7 @@ def build_parser() -> SubcommandParser:
     _add_membership_commands(commands)
     _add_data_commands(commands)
     _add_file_commands(commands)
+    add_torture_command(commands)
     commands.add_parser(
         "completion",
         help="print a completion script for a shell",

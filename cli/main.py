@@ -63,6 +63,10 @@ def _run(options: argparse.Namespace, printer: Printer) -> int:
         return run_shell(options)
     import trio
 
+    if options.command == "torture":
+        from shoal.cli.commands.torture import run_torture
+
+        return trio.run(run_torture, options, printer, strict_exception_groups=True)
     from shoal.cli.dispatch import bind_command, choose_directory
     from shoal.cli.network.client import Credentials
     from shoal.cli.node_names import resolve_node_options

@@ -1,4 +1,9 @@
-"""Test a cluster under faults, and compare its data with what its clients saw.
+"""`shoal torture`: test a cluster under faults, and compare its data with what its clients saw.
 
-`workload`, `history` and `checkers` do no I/O and know nothing about the server. The simulator uses them too.
+- workload.py, history.py, checkers.py: the operations and their checks. The simulator uses them too.
+- rounds.py: runs one round. Start here.
+- plan.py, faults.py: choose the faults and inject them.
+- testbed.py, proxies.py, clients.py: the processes, the network between them and their load.
+- convergence.py: waits for the cluster to recover, and reads its data.
+- results.py, report.py: judge a round and print it.
 """

@@ -1,0 +1,127 @@
+"""`shoal torture`: test a throwaway cluster under faults."""
+
+from __future__ import annotations
+
+import random
+import shutil
+import signal
+import tempfile
+from argparse import Namespace
+from collections import Counter
+from pathlib import Path
+from statistics import fmean
+
+import trio
+
+from shoal.cli.commands.up import find_server
+from shoal.cli.console.output import Json, Printer
+from shoal.cli.errors import CliError
+from shoal.cli.tasks import first_of
+from shoal.cli.torture.plan import Settings
+from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
+from shoal.cli.torture.results import Incident, Round
+from shoal.cli.torture.rounds import StartError, run_round
+
+
+def read_settings(options: Namespace) -> Settings:
+    if (options.durable or options.wait) and not options.replicas:
+        raise CliError("--durable and --wait need replicas; leave out --replicas 0")
+    return Settings(
+        program=find_server(options.server),
+        directives=options.directives,
+        primaries=options.primaries,
+        replicas=options.replicas,
+        node_timeout_ms=options.node_timeout,
+        durable=options.durable,
+        seconds=options.seconds,
+        interval=options.interval,
+        faults=options.faults,
+        clients=options.clients,
+        rate=options.rate,
+        wait=options.wait,
+    )
+
+
+async def run_torture(options: Namespace, printer: Printer) -> int:
+    """Run all rounds. Returns 1 if any of them failed."""
+    settings = read_settings(options)
+    first = random.randrange(10**6) if options.seed is None else options.seed
+    seeds = range(first, first + options.rounds)
+    # Catch signals before the first node starts, so that no node is left running.
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
+
+        async def interrupt() -> None:
+            await anext(signals)
+            raise KeyboardInterrupt
+
+        await first_of(lambda: _run_rounds(settings, seeds, options.logs, printer), interrupt)
+    return 1 if printer.errors else 0
+
+
+async def _run_rounds(settings: Settings, seeds: range, logs: str | None, printer: Printer) -> None:
+    rounds: list[Json] = []
+    totals: Counter[str] = Counter()
+    availabilities: list[float] = []
+    failed: list[str] = []
+    for number, seed in enumerate(seeds, 1):
+        printer.step(f"Round {number} of {len(seeds)}, seed {seed}")
+        try:
+            result, kept = await _run_in_new_directory(settings, seed, logs, printer)
+        except StartError as problem:
+            if not rounds:
+                raise
+            printer.error(f"Round {number}: {problem}.")  # the results so far are still wanted
+            failed.append(str(seed))
+            continue
+        print_round(result, printer)
+        if failures := result.failures():
+            failed.append(str(seed))
+        for reason in failures:
+            printer.error(f"Round {number}: {reason}.")
+        if kept:
+            printer.line(f"The logs and the history are in {kept}")
+        rounds.append({**describe_round(result), "directory": kept})
+        totals.update(result.counts)
+        availabilities.append(result.availability)
+    availability = round(fmean(availabilities), 4)
+    if len(seeds) > 1:
+        printer.step(f"All {len(rounds)} rounds, with {totals['faults']} faults")
+        print_counts(totals, availability, printer)
+    if totals["lost"]:
+        printer.warning(f"Lost {totals['lost']:,} of {totals['acknowledged_writes']:,} acknowledged writes.")
+    if failed:
+        printer.error(f"The test failed. To repeat the faults, use --seed {' or '.join(failed)}.")
+    else:
+        printer.ok("No guarantee was broken, and all copies of the data are equal.")
+    printer.document({"counts": totals, "availability": availability, "rounds": rounds})
+
+
+async def _run_in_new_directory(
+    settings: Settings, seed: int, logs: str | None, printer: Printer
+) -> tuple[Round, str | None]:
+    """Return the round, and its directory if that is kept."""
+
+    def show_progress(incident: Incident) -> None:
+        if printer.is_terminal:
+            printer.line(f"    {incident.description}...")
+
+    directory = _new_directory(seed, logs)
+    keep = logs is not None
+    try:
+        result = await run_round(settings, seed, directory, show_progress)
+        if keep := keep or bool(result.failures()):
+            save_round(result, directory)
+        return result, str(directory) if keep else None
+    except StartError as problem:
+        if keep := any(directory.iterdir()):
+            raise StartError(f"{problem}; the logs are in {directory}", problem.details) from problem
+        raise
+    finally:
+        if not keep:
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def _new_directory(seed: int, parent: str | None) -> Path:
+    if parent is not None:
+        Path(parent).mkdir(parents=True, exist_ok=True)
+    return Path(tempfile.mkdtemp(prefix=f"shoal-torture-{seed}-", dir=parent)).absolute()

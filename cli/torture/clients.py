@@ -1,0 +1,98 @@
+"""The clients that run the workload and record its history.
+
+Each client uses one slot, so a shard that hangs does not stop the load on the others. Like a real cluster
+client, it stays with a node until that node redirects it or fails. It bypasses the proxies, so it still
+reaches a primary that is cut off from the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from random import Random
+
+import trio
+
+from shoal.cli.errors import CliError
+from shoal.cli.network.client import Client, Command, connect
+from shoal.cli.torture.history import History, Operation, Outcome
+from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
+from shoal.cli.torture.workload import Request, Workload
+
+Clock = Callable[[], float]
+
+_TIMEOUTS = (1.0, 10.0)
+"""One client of a slot soon looks for a new primary. The other waits for the old primary's late reply."""
+_WAIT_MS = 500
+_RETRY_SECONDS = 0.05
+_MAX_ATTEMPTS = 3
+
+
+@asynccontextmanager
+async def running_clients(testbed: Testbed, history: History, seed: int, clock: Clock) -> AsyncIterator[None]:
+    """Run the workload until the block ends."""
+    workloads = [Workload(Random(b"%d %s" % (seed, tag)), [tag]) for tag in testbed.settings.tags]
+    async with trio.open_nursery() as nursery:
+        for number in range(testbed.settings.clients):
+            nursery.start_soon(_SlotClient(number, testbed, history, clock).run, workloads[number // 2])
+        yield
+        nursery.cancel_scope.cancel()
+
+
+class _SlotClient:
+    def __init__(self, number: int, testbed: Testbed, history: History, clock: Clock) -> None:
+        self._number = number
+        self._testbed = testbed
+        self._history = history
+        self._clock = clock
+        self._timeout = _TIMEOUTS[number % 2]
+        self._random = Random(number)
+        self._owner = testbed.nodes[0]
+        self._links: dict[Node, Client] = {}
+
+    async def run(self, workload: Workload) -> None:
+        pace = self._testbed.settings.pace
+        try:
+            while True:
+                began = trio.current_time()
+                if not await self._follow_redirects(workload.next_request()):
+                    self._owner = self._random.choice(self._testbed.nodes)
+                    await trio.sleep(_RETRY_SECONDS)
+                if pace:
+                    # All clients share one beat, so that their requests race.
+                    await trio.sleep_until(began - began % pace + pace)
+        finally:
+            with trio.CancelScope(shield=True):
+                for link in self._links.values():
+                    await link.aclose()
+
+    async def _follow_redirects(self, request: Request) -> bool:
+        """Return whether a node acknowledged the request."""
+        node, code = self._owner, ""
+        for _ in range(_MAX_ATTEMPTS):
+            try:
+                operation = await self._send(request, node, is_asking=code == "ASK")
+            except CliError:
+                if (link := self._links.pop(node, None)) is not None:
+                    await link.aclose()
+                return False
+            code, port = operation.error.partition(" ")[0], operation.error.rpartition(":")[2]
+            if code not in ("MOVED", "ASK") or not port.isdecimal():
+                return operation.outcome is Outcome.ACKNOWLEDGED
+            node = self._testbed.by_port.get(int(port), node)
+            if code == "MOVED":
+                self._owner = node
+        return False
+
+    async def _send(self, request: Request, node: Node, *, is_asking: bool) -> Operation:
+        if node not in self._links:
+            self._links[node] = await connect(node.address, NO_LOGIN, timeout=self._timeout)
+        link, settings = self._links[node], self._testbed.settings
+        prefix: list[Command] = [("ASKING",)] if is_asking else []
+        operation = self._history.invoke(request, self._number, node.name, self._clock())
+        replies = await link.call_many([*prefix, *operation.commands()], timeout=self._timeout)
+        self._history.complete(operation, replies[len(prefix) :], self._clock())
+        if settings.wait and request.is_write and operation.outcome is Outcome.ACKNOWLEDGED:
+            copies = await link.call("WAIT", settings.replicas, _WAIT_MS, timeout=self._timeout)
+            operation.is_confirmed = isinstance(copies, int) and copies >= settings.replicas
+        return operation

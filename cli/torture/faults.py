@@ -1,0 +1,94 @@
+"""Inject one fault into a healthy cluster, and end it."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import redirect_stderr
+from functools import partial
+
+import trio
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError
+from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_runner import move_slots
+from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.slot_plans import Move
+from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.plan import Fault
+from shoal.cli.torture.proxies import Direction
+from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
+
+Injection = tuple[str, Callable[[], Awaitable[None]]]
+"""The description of a fault, and a function that returns when the fault has ended."""
+
+_RESHARD_SLOTS = 8
+
+
+def owner_of(view: Topology, slot: int) -> LiveNode:
+    return next(node for node in view.primaries if node.line.slot_bits >> slot & 1)
+
+
+def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
+    """Choose the nodes that a planned fault hits."""
+    primary = owner_of(view, fault.slot)
+    if fault.kind is FaultKind.RESHARD:
+        return _prepare_reshard(testbed, view, primary, fault)
+    shard = [testbed.by_port[each.address.port] for each in (primary, *view.replicas_of(primary.id))]
+    node, *replicas = shard
+    victim = f"primary {node.name}"
+    if fault.hits_replica and replicas:
+        node = replicas[fault.choice % len(replicas)]
+        victim = f"replica {node.name}"
+    if fault.kind is FaultKind.KILL:
+        return f"kill {victim}", partial(_kill, testbed, node, fault.seconds)
+    if fault.kind is FaultKind.PAUSE:
+        return f"pause {victim}", partial(_pause, node, fault.seconds)
+    peers, others = (shard, "its shard") if fault.is_within_shard and replicas else (testbed.nodes, "all")
+    outbound = [(node.source_ip, peer.source_ip) for peer in peers]
+    inbound = [(peer.source_ip, node.source_ip) for peer in peers]
+    if fault.kind is FaultKind.CUT:
+        arrow, directions = "<->", outbound + inbound
+    else:
+        arrow, directions = ("->", outbound) if fault.is_outbound else ("<-", inbound)
+    return f"cut {victim} {arrow} {others}", partial(_cut, testbed, directions, fault.seconds)
+
+
+async def _kill(testbed: Testbed, node: Node, seconds: float) -> None:
+    await testbed.kill(node)
+    await trio.sleep(seconds)
+    await testbed.start([node])
+
+
+async def _pause(node: Node, seconds: float) -> None:
+    node.send_signal(signal.SIGSTOP)
+    await trio.sleep(seconds)
+    node.send_signal(signal.SIGCONT)
+
+
+async def _cut(testbed: Testbed, directions: Sequence[Direction], seconds: float) -> None:
+    testbed.network.cut(directions)
+    await trio.sleep(seconds)
+    testbed.network.heal()
+
+
+def _prepare_reshard(testbed: Testbed, view: Topology, source: LiveNode, fault: Fault) -> Injection:
+    targets = sorted(
+        (node for node in view.primaries if node is not source), key=lambda node: node.line.ranges
+    )
+    target = targets[fault.choice % len(targets)]
+    slots = tuple(slot for slot in source.slots if 0 <= slot - fault.slot < _RESHARD_SLOTS)
+    route = " to ".join(testbed.by_port[node.address.port].name for node in (source, target))
+    move = Move(source.id, target.id, slots)
+    return f"move {len(slots)} slots from {route}", partial(_reshard, testbed, move)
+
+
+async def _reshard(testbed: Testbed, move: Move) -> None:
+    with (testbed.directory / "reshard.log").open("a") as log, redirect_stderr(log):
+        try:
+            async with open_cluster(testbed.nodes[0].announced, NO_LOGIN) as cluster:
+                await move_slots(cluster, [move], Printer(out=log), MigrateOptions())
+        except CliError as problem:
+            raise CliError(f"a reshard failed: {problem}", problem.details) from problem

@@ -1,0 +1,69 @@
+"""The options of `shoal torture`. Every start of the tool imports this module, so it must stay light."""
+
+from __future__ import annotations
+
+import argparse
+from enum import StrEnum
+from functools import partial
+
+from shoal.cli.console.argument_values import integer, natural, positive
+
+_SUMMARY = "test a throwaway cluster under faults; exit status 1 if it breaks a guarantee"
+_EXAMPLES = """examples:
+  shoal torture
+  shoal torture --durable --rounds 10
+  shoal torture --server redis-server --faults cut --wait
+  shoal torture --seed 7 -- --appendonly no        extra directives for every node"""
+
+
+class FaultKind(StrEnum):
+    KILL = "kill"
+    PAUSE = "pause"
+    CUT = "cut"
+    ONE_WAY = "one-way"
+    RESHARD = "reshard"
+
+
+def add_torture_command(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = commands.add_parser(
+        "torture",
+        help=_SUMMARY,
+        description=f"{_SUMMARY.capitalize()}.",
+        epilog=_EXAMPLES,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("--json", action="store_true", help="print one JSON document instead of lines")
+    add("--server", help="server program (default: SHOAL_SERVER, or the shoal-server installed with shoal)")
+    add("--durable", action="store_true", help="turn on Shoal's durable mode, and allow no lost write")
+    add(
+        "--wait", action="store_true", help="confirm writes with WAIT, and allow no loss of a confirmed write"
+    )
+    add(
+        "--faults",
+        type=_fault_kinds,
+        default=",".join(FaultKind),
+        metavar="LIST",
+        help="kinds of faults (default %(default)s)",
+    )
+    for name, parse, default, text in (
+        ("--rounds", positive, 1, "how many rounds, each with a new cluster"),
+        ("--seconds", partial(integer, minimum=1, maximum=86400), 60, "length of a round"),
+        ("--interval", positive, 5, "seconds from one fault to the next"),
+        ("--primaries", partial(integer, minimum=3, maximum=16), 3, "how many primaries"),
+        ("--replicas", partial(integer, minimum=0, maximum=4), 1, "replicas of each primary"),
+        ("--node-timeout", positive, 1000, "cluster-node-timeout in milliseconds"),
+        ("--clients", partial(integer, minimum=1, maximum=256), 12, "how many clients"),
+        ("--rate", natural, 400, "requests per second of all clients together; 0: no limit"),
+    ):
+        add(name, type=parse, default=default, metavar="N", help=f"{text} (default {default})")
+    add("--seed", type=natural, help="selects the faults; each round adds one (default: random)")
+    add("--logs", metavar="DIR", help="keep the files of all rounds here (default: keep only failed rounds)")
+    add("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
+
+
+def _fault_kinds(text: str) -> list[FaultKind]:
+    try:
+        return [FaultKind(word.strip()) for word in text.split(",")]
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a list of {', '.join(FaultKind)}") from None

@@ -1,0 +1,105 @@
+"""What happened in a round, and whether the server passed. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import cached_property
+from itertools import pairwise
+
+from shoal.cli.torture.checkers import Anomaly, Finding
+from shoal.cli.torture.history import History, Outcome
+from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.plan import Settings
+from shoal.cluster.slots import key_slot
+
+_SHORTEST_OUTAGE = 0.25
+
+
+@dataclass(slots=True, eq=False)
+class Incident:
+    """A fault as it happened. Times are seconds since the round began."""
+
+    kind: FaultKind
+    description: str
+    began: float
+    ended: float | None = None
+    recovered: float | None = None
+    promoted: str | None = None
+    """The node that replaced the shard's primary."""
+
+
+@dataclass
+class Round:
+    settings: Settings
+    seed: int
+    began: datetime
+    seconds: float = 0.0
+    history: History = field(default_factory=History)
+    incidents: list[Incident] = field(default_factory=list)
+    final: dict[bytes, list[bytes] | None] = field(default_factory=dict)
+    findings: list[Finding] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    """What went wrong outside the history, such as a crash or a replica with different data."""
+
+    def is_violation(self, finding: Finding) -> bool:
+        """Whether the finding breaks a guarantee. Asynchronous replication may drop recent writes."""
+        match finding.anomaly:
+            case Anomaly.LOST:
+                return self.settings.durable or finding.operations[0].is_confirmed
+            case Anomaly.UNDONE_READ:
+                return self.settings.durable
+        return finding.anomaly is not Anomaly.STALE_READ
+
+    def failures(self) -> list[str]:
+        """Return the reasons why the round failed."""
+        reasons = list(self.problems)
+        if unread := sum(values is None for values in self.final.values()):
+            reasons.append(f"{unread:,} keys could not be read, so they were not checked")
+        if not self.counts["acknowledged_writes"]:
+            reasons.append("no write was acknowledged")
+        if violations := Counter(each.anomaly for each in self.findings if self.is_violation(each)):
+            listed = ", ".join(f"{count:,} {anomaly}" for anomaly, count in violations.items())
+            reasons.append(f"the history breaks a guarantee ({listed})")
+        return reasons
+
+    @cached_property
+    def counts(self) -> dict[str, int]:
+        counts = {f"{outcome}_{kind}": 0 for kind in ("writes", "reads") for outcome in Outcome}
+        counts |= dict.fromkeys(["confirmed_writes", *Anomaly, "lost_confirmed"], 0)
+        for operation in self.history.operations:
+            counts[f"{operation.outcome}_{'writes' if operation.request.is_write else 'reads'}"] += 1
+            counts["confirmed_writes"] += operation.is_confirmed
+        for finding in self.findings:
+            counts[finding.anomaly] += 1
+            counts["lost_confirmed"] += finding.anomaly is Anomaly.LOST and finding.operations[0].is_confirmed
+        return counts | {"faults": len(self.incidents)}
+
+    def incident_of(self, finding: Finding) -> Incident | None:
+        """Return the fault that was in progress during the affected operation, or else the next fault."""
+        for incident in self.incidents if finding.operations else ():
+            if incident.recovered is None or finding.operations[0].invoked <= incident.recovered:
+                return incident
+        return None
+
+    @cached_property
+    def outages(self) -> list[tuple[float, float]]:
+        """The start and end of each period in which one slot acknowledged no write."""
+        times = {key_slot(tag): [0.0, self.seconds] for tag in self.settings.tags}
+        for each in self.history.operations:
+            if each.request.is_write and each.outcome is Outcome.ACKNOWLEDGED and each.completed is not None:
+                times[each.request.slot].append(each.completed)
+        shortest = max(_SHORTEST_OUTAGE, 8 * self.settings.pace)  # a few reads in a row are not an outage
+        gaps = (gap for moments in times.values() for gap in pairwise(sorted(moments)))
+        return [(start, end) for start, end in gaps if end - start > shortest]
+
+    @property
+    def availability(self) -> float:
+        """The share of the time in which the average slot accepted writes."""
+        return 1 - sum(end - start for start, end in self.outages) / (self.seconds * len(self.settings.tags))
+
+    def longest_outage(self, incident: Incident) -> float:
+        until = incident.recovered or self.seconds
+        lengths = (end - start for start, end in self.outages if start < until and end > incident.began)
+        return max(lengths, default=0.0)

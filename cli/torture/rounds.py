@@ -1,0 +1,87 @@
+"""One round: start a cluster, inject faults under load, and check the data afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, contextmanager
+from datetime import datetime
+from pathlib import Path
+
+import trio
+
+from shoal.cli.errors import CliError, OutputError
+from shoal.cli.torture.checkers import check
+from shoal.cli.torture.clients import Clock, running_clients
+from shoal.cli.torture.convergence import read_final_lists, wait_for_recovery
+from shoal.cli.torture.faults import owner_of, prepare
+from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.plan import Settings, plan_faults
+from shoal.cli.torture.results import Incident, Round
+from shoal.cli.torture.testbed import Testbed, open_testbed
+
+_CALM_SECONDS = 0.5
+"""The least time in which the clients use a recovered cluster."""
+
+
+class StartError(CliError):
+    """The cluster did not start."""
+
+
+async def run_round(
+    settings: Settings, seed: int, directory: Path, announce: Callable[[Incident], None]
+) -> Round:
+    """Raises StartError. Problems after the start are part of the result."""
+    async with AsyncExitStack() as stack:
+        try:
+            testbed = await stack.enter_async_context(open_testbed(settings, directory))
+            await testbed.form()
+            await wait_for_recovery(testbed)
+        except CliError as problem:
+            await stack.aclose()  # or the testbed's nursery would wrap the error in a group
+            raise StartError(str(problem), problem.details) from problem
+        result = Round(settings, seed, datetime.now().astimezone())
+        origin = trio.current_time()
+
+        def clock() -> float:
+            return trio.current_time() - origin
+
+        async with running_clients(testbed, result.history, seed, clock):
+            with _recording_problems(result):
+                await _inject_faults(testbed, result, clock, announce)
+        result.seconds = clock()
+        result.final = dict.fromkeys(result.history.used_keys())
+        with _recording_problems(result):
+            await read_final_lists(testbed, result.final)
+    result.findings = check(result.history, result.final)
+    return result
+
+
+async def _inject_faults(
+    testbed: Testbed, result: Round, clock: Clock, announce: Callable[[Incident], None]
+) -> None:
+    """Faults do not overlap, because no server keeps its data if all copies fail at once."""
+    await trio.sleep(_CALM_SECONDS)
+    for number, fault in enumerate(plan_faults(result.settings, result.seed), 1):
+        before = await wait_for_recovery(testbed)
+        description, inject = prepare(testbed, before, fault)
+        incident = Incident(fault.kind, description, began=clock())
+        result.incidents.append(incident)
+        announce(incident)
+        await inject()
+        incident.ended = clock()
+        owner = owner_of(await wait_for_recovery(testbed), fault.slot)
+        incident.recovered = clock()
+        if fault.kind is not FaultKind.RESHARD and owner.id != owner_of(before, fault.slot).id:
+            incident.promoted = testbed.by_port[owner.address.port].name
+        await trio.sleep(_CALM_SECONDS + max(0, number * result.settings.interval - clock()))
+
+
+@contextmanager
+def _recording_problems(result: Round) -> Iterator[None]:
+    try:
+        yield
+    except OutputError:
+        raise
+    except CliError as problem:
+        if str(problem) not in result.problems:
+            result.problems.append(str(problem))

@@ -1,0 +1,161 @@
+"""A throwaway cluster of child processes, connected through proxies."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+from collections.abc import AsyncIterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from pathlib import Path
+
+import trio
+
+from shoal.cli.embedded.ports import reserve_port
+from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.processes import Child, Launch, spawn
+from shoal.cli.local.settings import initial_settings, write_settings
+from shoal.cli.local.state import CONFIG_FILE, LOG_FILE, SETTINGS_FILE, log_tail
+from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.network.client import Credentials, connected, open_links
+from shoal.cli.tasks import POLL_SECONDS, for_each, until
+from shoal.cli.topology.creation import form_cluster
+from shoal.cli.topology.slot_plans import plan_cluster
+from shoal.cli.torture.plan import Settings
+from shoal.cli.torture.proxies import Network
+
+NO_LOGIN = Credentials()
+_START_TIMEOUT = 60.0
+
+
+class Node:
+    """Clients connect to `address`. The other nodes connect to the proxy at `announced`."""
+
+    def __init__(self, number: int, directory: Path, cleanup: ExitStack) -> None:
+        self.name = f"node{number}"
+        self.home = directory / self.name
+        self.source_ip = f"127.0.0.{number + 1}"
+        port, bus_port, proxy_port, bus_proxy_port = (reserve_port(cleanup) for _ in range(4))
+        self.address = Address(LOCAL_HOST, port)
+        self.announced = Address(LOCAL_HOST, proxy_port)
+        self.proxies = {proxy_port: port, bus_proxy_port: bus_port}
+        self.process: Child | None = None
+        self.fixed_directives = {
+            "--bind": LOCAL_HOST,
+            "--bind-source-addr": self.source_ip,
+            "--port": str(port),
+            "--cluster-port": str(bus_port),
+            "--cluster-announce-ip": LOCAL_HOST,
+            "--cluster-announce-port": str(proxy_port),
+            "--cluster-announce-bus-port": str(bus_proxy_port),
+            "--cluster-enabled": "yes",
+            "--cluster-config-file": CONFIG_FILE,
+            "--dir": str(self.home),
+            "--logfile": str(self.home / LOG_FILE),
+            "--daemonize": "no",
+        }
+
+    def send_signal(self, number: int) -> None:
+        """Signal the node's own process group, which includes a child that is saving a snapshot."""
+        if self.process is not None and self.process.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, number)
+
+    def require_running(self) -> None:
+        if self.process is not None and (status := self.process.poll()) is not None:
+            raise CliError(f"{self.name} exited unexpectedly with status {status}", log_tail(self.home))
+
+    def end(self) -> None:
+        if self.process is not None:
+            self.send_signal(signal.SIGKILL)
+            self.process.kill()  # a node that was just forked may not have its group yet
+            self.process.wait()
+
+
+class Testbed:
+    """The nodes and their network."""
+
+    def __init__(self, settings: Settings, directory: Path, nodes: Sequence[Node], network: Network) -> None:
+        self.settings = settings
+        self.directory = directory
+        self.nodes = nodes
+        self.network = network
+        self.by_port = {address.port: node for node in nodes for address in (node.address, node.announced)}
+
+    async def form(self) -> None:
+        """Start all nodes and join them into a cluster."""
+        await self.start(self.nodes)
+        addresses = [node.address for node in self.nodes]
+        async with open_links(addresses, NO_LOGIN) as links:
+            await form_cluster(links, plan_cluster(addresses, self.settings.replicas))
+
+    async def start(self, nodes: Sequence[Node]) -> None:
+        """Start the processes, and wait until they accept connections. Raises CliError."""
+        launches = []
+        for node in nodes:
+            fixed = [word for pair in node.fixed_directives.items() for word in pair]
+            arguments = [str(node.home / SETTINGS_FILE), *self.settings.directives, *fixed]
+            launches.append(Launch(arguments, node.home))
+        for node, process in zip(nodes, spawn(self.settings.program, launches), strict=True):
+            node.process = process
+        await for_each(nodes, self._open_proxies)
+
+    async def _open_proxies(self, node: Node) -> None:
+        with trio.move_on_after(_START_TIMEOUT) as deadline:
+            while not await _replies(node):
+                node.require_running()
+                await trio.sleep(POLL_SECONDS)
+        if deadline.cancelled_caught:
+            raise CliError(f"{node.name} did not start in {_START_TIMEOUT:g} seconds", log_tail(node.home))
+        for port, node_port in node.proxies.items():
+            self.network.open_proxy(port, node_port, node.source_ip)
+
+    async def kill(self, node: Node) -> None:
+        node.require_running()
+        node.send_signal(signal.SIGKILL)
+        for port in node.proxies:
+            self.network.close_proxy(port)
+        await until(lambda: node.process is None or node.process.poll() is not None)
+        node.process = None
+
+
+@asynccontextmanager
+async def open_testbed(settings: Settings, directory: Path) -> AsyncIterator[Testbed]:
+    """Reserve the nodes' ports and write their files. The end of the block kills their processes."""
+    with ExitStack() as cleanup:
+        count = settings.primaries * (settings.replicas + 1)
+        nodes = [Node(number, directory, cleanup) for number in range(1, count + 1)]
+        for node in nodes:
+            _prepare(node, settings)
+            cleanup.callback(node.end)
+        async with trio.open_nursery() as nursery:
+            yield Testbed(settings, directory, nodes, Network(nursery))
+            nursery.cancel_scope.cancel()
+
+
+def _prepare(node: Node, settings: Settings) -> None:
+    for word in settings.directives:
+        if word.lower() in (*node.fixed_directives, "--requirepass", "--tls-port"):
+            raise CliError(f"shoal torture does not work with the directive {word}; leave it out")
+    with socket.socket() as probe:
+        try:
+            probe.bind((node.source_ip, 0))
+        except OSError as problem:
+            raise CliError(
+                f"each node needs its own loopback address, but {node.source_ip} is not available; "
+                f"on macOS, add it with: sudo ifconfig lo0 alias {node.source_ip}"
+            ) from problem
+    directives = initial_settings(NO_LOGIN, node_timeout_ms=settings.node_timeout_ms, with_password=False)
+    directives["appendonly"] = "yes"
+    if settings.durable:
+        directives["cluster-durable-replicas"] = "1"
+    node.home.mkdir()
+    write_settings(node.home / SETTINGS_FILE, directives)
+
+
+async def _replies(node: Node) -> bool:
+    try:
+        async with connected(node.address, NO_LOGIN):
+            return True
+    except ConnectionLostError:
+        return False

@@ -1,0 +1,60 @@
+"""The plan of a round and its verdict."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from shoal.cli.arguments import build_parser
+from shoal.cli.commands.torture import read_settings
+from shoal.cli.torture.checkers import check
+from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.plan import plan_faults
+from shoal.cli.torture.report import describe_round
+from shoal.cli.torture.results import Incident, Round
+from shoal.cli.torture.workload import Request
+from shoal.cluster.slots import key_slot
+
+
+def settings_of(*arguments):
+    return read_settings(build_parser().parse(["torture", *arguments]))
+
+
+def round_with_writes(times, *arguments):
+    result = Round(settings_of("--clients", "1", *arguments), 1, datetime.now(UTC), seconds=10)
+    request = Request(True, (b"key",), key_slot(result.settings.tags[0]))
+    for length, now in enumerate(times, 1):
+        result.history.complete(result.history.invoke(request, 0, "node1", now), [length], now)
+    return result
+
+
+def test_the_seed_selects_the_faults():
+    plan = plan_faults(settings_of(), 1)
+    assert plan == plan_faults(settings_of(), 1) != plan_faults(settings_of(), 2)
+    assert len(plan) == 12
+    assert {fault.kind for fault in plan[:5]} == set(FaultKind)
+
+
+@pytest.mark.parametrize(
+    ("option", "is_confirmed", "fails"),
+    [("--wait", False, False), ("--wait", True, True), ("--durable", False, True)],
+)
+def test_a_lost_write_fails_the_round_if_it_was_guaranteed(option, is_confirmed, fails):
+    result = round_with_writes([1], option)
+    result.history.operations[0].is_confirmed = is_confirmed
+    result.findings = check(result.history, {})
+    assert result.failures() == ["the history breaks a guarantee (1 lost)"] * fails
+
+
+def test_a_round_that_checked_nothing_fails():
+    result = round_with_writes([])
+    result.final = {b"key": None}
+    assert len(result.failures()) == 2
+
+
+def test_outages_and_losses_are_attributed_to_their_fault():
+    result = round_with_writes(tick / 10 for tick in range(100) if not 60 < tick < 80)
+    result.incidents = [Incident(FaultKind.PAUSE, "", 1, 2, 3), Incident(FaultKind.KILL, "", 6.05, 8, 9)]
+    result.findings = check(result.history, {})[58:61]
+    report = describe_round(result)
+    assert report["availability"] == 0.8
+    assert [(each["outage"], each["lost"]) for each in report["faults"]] == [(0, 0), (2, 3)]
