@@ -5,6 +5,7 @@ Start with main.py. It parses the options in arguments.py, and dispatch.py calls
 - `commands`: one module per command.
 - `embedded`, `pytest_plugin`: the public Python API, and the fixtures built on it.
 - `shell`: `shoal cli`.
+- `torture`: testing a cluster under faults.
 - `local`: the processes and files of `shoal up`.
 - `repair`, `migration`: repairing and moving slots.
 - `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
