@@ -5,6 +5,7 @@ from libc.stdint cimport int64_t
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
+from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.tree_replies cimport TEXTS, write_items, write_range
 from shoal.node.dataset.native.btree cimport Ranks, between, outermost
 from shoal.node.dataset.native.lists cimport ListValue
@@ -79,7 +80,7 @@ cdef Outcome _pop(NativeCall call, bint left) except FAILED:
     if not write_items(call, &value.elements, ranks, TEXTS):
         return DECLINED
     value.drop(ranks)
-    return _removed(call, value, ranks.count)
+    return finish_removal(call, ranks.count, value.elements.size)
 
 
 cdef Outcome ltrim(NativeCall call) except FAILED:
@@ -92,15 +93,7 @@ cdef Outcome ltrim(NativeCall call) except FAILED:
         return DECLINED
     write_ok(&call.reply)
     value.keep(kept.first, kept.first + kept.count)
-    return _removed(call, value, count)
-
-
-cdef Outcome _removed(NativeCall call, ListValue value, Py_ssize_t count) except FAILED:
-    call.touch()
-    call.changes += count
-    if count and not value.elements.size:
-        call.remove()
-    return DONE
+    return finish_removal(call, count, value.elements.size)
 
 
 # --- reading -----------------------------------------------------------------------------------------

@@ -6,6 +6,7 @@ from libc.stdint cimport int64_t
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
+from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.scores cimport parse_bound, parse_score
 from shoal.node.commands.native.tree_replies cimport FLAT_PAIRS, NESTED_PAIRS, TEXTS, Layout, write_range
 from shoal.node.dataset.native.btree cimport Ranks, between, outermost
@@ -128,7 +129,7 @@ cdef Outcome zrem(NativeCall call) except FAILED:
             value.delete(&member)
             count += 1
     write_integer(&call.reply, count)
-    return _removed(call, value, count)
+    return finish_removal(call, count, value.ordered.size)
 
 
 cdef Outcome zremrangebyscore(NativeCall call) except FAILED:
@@ -140,7 +141,7 @@ cdef Outcome zremrangebyscore(NativeCall call) except FAILED:
         return DECLINED
     write_integer(&call.reply, ranks.count)
     value.drop(ranks)
-    return _removed(call, value, ranks.count)
+    return finish_removal(call, ranks.count, value.ordered.size)
 
 
 cdef Outcome zpopmin(NativeCall call) except FAILED:
@@ -161,15 +162,7 @@ cdef Outcome _pop(NativeCall call, bint highest) except FAILED:
     if not write_range(call, &value.ordered, ranks, _pairs(call) if has_count else FLAT_PAIRS):
         return DECLINED
     value.drop(ranks)
-    return _removed(call, value, ranks.count)
-
-
-cdef Outcome _removed(NativeCall call, SortedSet value, Py_ssize_t count) except FAILED:
-    call.touch()
-    call.changes += count
-    if count and not value.ordered.size:
-        call.remove()
-    return DONE
+    return finish_removal(call, ranks.count, value.ordered.size)
 
 
 # --- counts, scores and ranks ------------------------------------------------------------------------

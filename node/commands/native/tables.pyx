@@ -5,6 +5,7 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
+from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.dataset.native cimport table
 from shoal.node.dataset.native.table_layout cimport Digits, PairVisitor, TableData, Text, borrow, no_text
 from shoal.node.dataset.native.table_mapping cimport TableMapping
@@ -146,7 +147,8 @@ cdef Outcome spop(NativeCall call) except FAILED:
         write_bulk(&call.propagated, literal(b"SREM"))
         write_bulk(&call.propagated, call.argv[1])
         write_bulk(&call.propagated, member)
-    return _finish_removal(call, members, table.discard(members, member))
+    cdef int removed = table.discard(members, member)
+    return finish_removal(call, removed, table.size(members))
 
 
 cdef Outcome smembers(NativeCall call) except FAILED:
@@ -201,7 +203,7 @@ cdef Outcome _remove_keys(NativeCall call, type kind) except FAILED:
         removed += table.discard(data, call.argv[index])
         _remove_expiry(found, call.argv[index])
     write_integer(&call.reply, removed)
-    return _finish_removal(call, data, removed)
+    return finish_removal(call, removed, table.size(data))
 
 
 cdef Outcome _has_key(NativeCall call, type kind) except FAILED:
@@ -256,14 +258,6 @@ cdef inline Outcome _finish_write(NativeCall call, found, value, int changes) ex
     else:
         call.touch()
     call.changes += changes
-    return DONE
-
-
-cdef inline Outcome _finish_removal(NativeCall call, TableData* data, int removed) except FAILED:
-    call.touch()
-    call.changes += removed
-    if removed and not table.size(data):
-        call.remove()
     return DONE
 
 
