@@ -29,6 +29,9 @@ from shoal.node.resp.writer import encode
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 
+ARGUMENTS_MAX = 1000
+"""More arguments are passed as a table, because Lua's stack holds only a few thousand."""
+
 ToTable = Callable[[list[Any]], Any]
 
 _AGGREGATES = {b"*": ("[", "]", 1), b">": ("[", "]", 1), b"~": ("<", ">", 1), b"%": ("{", "}", 2)}
@@ -61,9 +64,14 @@ def to_lua(reply: Reply, resp: int, table: ToTable) -> Any:
         return b"*", True, table(list(reply))  # type: ignore[arg-type]
     if resp == 2 and kind is BulkPairs:
         return b"*", True, table(reply)  # type: ignore[arg-type]
+    return encoded_to_lua(encode(reply, resp) or encode(None, resp), table)
+
+
+def encoded_to_lua(reply: bytes, table: ToTable) -> tuple[bytes, bool, object]:
+    """Convert an encoded reply, other than a status, to marks and values."""
     marks: list[str] = []
     values: list[Any] = []
-    _flatten(encode(reply, resp) or encode(None, resp), 0, marks, values)
+    _flatten(reply, 0, marks, values)
     return "".join(marks).encode(), True, table(values)
 
 

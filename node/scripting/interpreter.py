@@ -24,15 +24,12 @@ from shoal.node.resp.floats import format_float
 from shoal.node.resp.inline import quote
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.scripting.bounded_scripts import is_bounded
-from shoal.node.scripting.conversion import boolean, from_lua, script_error, to_integer, to_lua
+from shoal.node.scripting.conversion import ARGUMENTS_MAX, boolean, from_lua, script_error, to_integer, to_lua
 from shoal.node.scripting.numbers import numeric_tools
 from shoal.node.scripting.tail_calls import keep_frames
 
 MEMORY_MAX_BYTES = 512 * 1024 * 1024
 """The limit for all scripts of one interpreter together."""
-
-ARGUMENTS_MAX = 1000
-"""More arguments are passed as a table, because Lua's stack holds only a few thousand."""
 
 FILES = (
     "base",
@@ -115,6 +112,9 @@ class Caller(Protocol):
     def call(self) -> Callable[[tuple[bytes, ...]], Reply]:
         """The function that runs a command. It returns errors instead of raising them."""
 
+    def bridge(self, interpreter: Interpreter) -> Callable[..., object]:
+        """The function behind `redis.call`: `interpreter.call` or a faster equivalent."""
+
     def poll(self) -> bytes | None:
         """Called regularly. May suspend the script, or return an error text to kill it."""
 
@@ -148,9 +148,10 @@ class Interpreter:
             attribute_filter=_no_attributes,
             max_memory=MEMORY_MAX_BYTES,
         )
-        host = self._lua.table_from(
+        self.new_table = self._lua.table_from
+        host = self.new_table(
             {
-                b"call": self._call,
+                b"call": caller.bridge(self),
                 b"call_many": self._call_many,
                 b"prepare": self._prepare,
                 b"poll": caller.poll,
@@ -181,7 +182,7 @@ class Interpreter:
         """Whether the last compiled script is bounded."""
         self._registered: list[RegisteredFunction] = []
         self._accept: Accept = lambda function: None
-        files = self._lua.table_from({name.encode(): self._load(name) for name in FILES})
+        files = self.new_table({name.encode(): self._load(name) for name in FILES})
         self._compile, self._load_library, self._set_debugging = self._load("sandbox")(host, files)
 
     def close(self) -> None:
@@ -216,14 +217,24 @@ class Interpreter:
         """Run a script or function. The first `keys` arguments are keys. Errors raise CommandError."""
         try:
             if len(args) > ARGUMENTS_MAX:
-                result = script(keys, self._lua.table_from(args))
+                result = script(keys, self.new_table(args))
             else:
                 result = script(keys, None, *args)
-        except LuaMemoryError:
-            self.collect()
-            raise CommandError(b"ERR Error running script " + name + b", not enough memory") from None
         except LuaError as error:
-            raise CommandError(f"ERR Error running script {name.decode()}, {error}") from None
+            raise self.explain(name, error) from None
+        return self.to_reply(name, result)
+
+    def explain(self, name: bytes, error: Exception) -> Exception:
+        """Turn a Lua error that escaped from a script into a CommandError."""
+        if isinstance(error, LuaMemoryError):
+            self.collect()
+            return CommandError(b"ERR Error running script " + name + b", not enough memory")
+        if isinstance(error, LuaError):
+            return CommandError(f"ERR Error running script {name.decode()}, {error}")
+        return error
+
+    def to_reply(self, name: bytes, result: Any) -> Reply:
+        """Convert what a compiled script has returned. Errors raise CommandError."""
         kind = type(result)
         if kind is bytes:
             return result  # type: ignore[no-any-return]
@@ -312,12 +323,13 @@ class Interpreter:
             text = b"%b script: %b, on %b:%b." % (text, name, source, line)
         raise script_error(text, counted=counted)
 
-    def _call(self, *args: Any) -> Any:
+    def call(self, *args: Any) -> Any:
+        """Run a command with arguments from Lua, and convert its reply."""
         for arg in args:
             if type(arg) is not bytes:
                 encoded = _encode_arguments(args)
                 if encoded is None:
-                    return b"-", True, self._lua.table_from([_INVALID_ARGUMENTS])
+                    return b"-", True, self.new_table([_INVALID_ARGUMENTS])
                 args = encoded
                 break
         reply = self._caller.call(args)
@@ -326,10 +338,10 @@ class Interpreter:
             return reply
         if reply is OK:
             return True
-        return to_lua(reply, self._caller.resp, self._lua.table_from)
+        return to_lua(reply, self._caller.resp, self.new_table)
 
     def _call_many(self, count: int, args: Any) -> Any:
-        return self._call(*[args[position] for position in range(1, int(count) + 1)])
+        return self.call(*[args[position] for position in range(1, int(count) + 1)])
 
     def _may_run(self, *args: Any) -> Any:
         encoded = _encode_arguments(args)

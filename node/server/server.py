@@ -67,6 +67,7 @@ from shoal.node.server.session import Session
 if IS_COMPILED:
     from shoal.node.server.native.client_input import NativeInput
     from shoal.node.server.native.dispatch import NativeDispatcher
+    from shoal.node.server.native.scripts import NativeScripts
 
 if TYPE_CHECKING:
     from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
@@ -151,6 +152,9 @@ class Server:
 
         calls = ScriptCalls(context, ScriptSession(self), table, runner, self.acl, self.tracking)
         self.scripts = Scripts(context, calls, self.suspension, self.timer)
+        calls.compiled = native_scripts = (
+            NativeScripts(context, native, runner, self.scripts) if native else None
+        )
 
         self.memory = MemoryUsage(context, self.replication.stream, self.aof, self.scripts)
         self.eviction = Eviction(context, self.memory, self.propagation, self.timer)
@@ -167,7 +171,9 @@ class Server:
             self.eviction,
             self.scripts,
         )
-        self.native_input = None if native is None else NativeInput(context, native, self.input)
+        self.native_input = (
+            NativeInput(context, native, native_scripts, self.input) if native and native_scripts else None
+        )
         first = self.native_input or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 

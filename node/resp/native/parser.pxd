@@ -1,12 +1,15 @@
 # Parses commands in the one spelling that `encode_command` produces, without copying them.
 #
-# Each function takes the unread bytes as [at, end) and returns the start of the rest. It returns NULL for
-# incomplete input and for any other spelling, valid or not. `IncrementalParser` deals with those.
+# Each inline function takes the unread bytes as [at, end) and returns the start of the rest. It returns NULL
+# for incomplete input and for any other spelling, valid or not. `IncrementalParser` deals with those.
 
 from shoal.node.resp.native.buffer cimport Slice
 
 cdef enum:
     MAX_LENGTH_DIGITS = 9
+
+
+cdef list take_command(Slice* rest)
 
 
 cdef inline const char* parse_header(const char* at, const char* end, char mark, Py_ssize_t* length) noexcept:

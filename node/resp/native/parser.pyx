@@ -7,7 +7,7 @@ def parse_leading(bytes data not None):
     """Return the leading commands of a read, and the remainder."""
     cdef Slice rest = slice_of(data)
     commands = []
-    while (argv := _take_command(&rest)) is not None:
+    while (argv := take_command(&rest)) is not None:
         commands.append(argv)
     return commands, to_bytes(rest) if commands else data
 
@@ -17,11 +17,12 @@ def parse_at(bytes data not None, Py_ssize_t position):
     if not 0 <= position <= len(data):
         raise IndexError(position)
     cdef Slice rest = Slice(slice_of(data).data + position, len(data) - position)
-    argv = _take_command(&rest)
+    argv = take_command(&rest)
     return None if argv is None else (argv, len(data) - rest.size)
 
 
-cdef list _take_command(Slice* rest):
+cdef list take_command(Slice* rest):
+    """Remove the first command from `rest` and return a copy of its arguments, or return None."""
     cdef Py_ssize_t count = 0
     cdef Slice argument
     cdef const char* end = rest.data + rest.size

@@ -2,7 +2,7 @@
 
 local shared, errors, replies, begin, is_killed = ...
 
-local concat, rawget, select, tostring = table.concat, rawget, select, tostring
+local concat, rawget, tostring = table.concat, rawget, tostring
 local type, unpack, xpcall = type, unpack, xpcall
 local describe_error, flatten = errors.describe_error, replies.flatten
 
@@ -42,13 +42,16 @@ local function finished(ok, value)
         rawget(err, "ignore_error_stats_update") == true
 end
 
+local function first_and_rest(first, ...)
+    return { first }, { ... }
+end
+
 -- Splits the arguments into KEYS and ARGV. If there are too many for the stack, they are in `many`.
 local function split(key_count, many, ...)
     if key_count == 0 then
         return {}, many or { ... }
     elseif key_count == 1 and not many then
-        local key = ...
-        return { key }, { select(2, ...) }
+        return first_and_rest(...)
     end
     local keys, arguments = many or { ... }, {}
     for position = key_count + 1, #keys do

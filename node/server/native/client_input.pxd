@@ -3,14 +3,16 @@ cimport cython
 from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.commands cimport Command
 from shoal.node.server.native.dispatch cimport NativeDispatcher
+from shoal.node.server.native.scripts cimport RAISED, NativeScripts, ScriptOutcome
 
 
 @cython.final
 cdef class NativeInput:
     cdef NativeDispatcher dispatcher
-    cdef bint used_python  # set when input goes to `ClientInput`; the runtime clears it
+    cdef bint used_python  # set when the turn must be a full one; the runtime clears it
 
     cdef object _context, _input
+    cdef NativeScripts _scripts
     cdef list _passed_on
     cdef bint _has_begun
     cdef object _steady_ms
@@ -22,6 +24,7 @@ cdef class NativeInput:
     cdef int _begin(self) except -1
     cdef bint _may_run(self, session, Py_ssize_t size) except -1
     cdef int _run(self, session, Slice data) except -1
+    cdef ScriptOutcome _run_script(self, session, const char** at, const char* end) except RAISED
     cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1
     cdef Command _first_command(self, Slice data)
     cdef int _pass_on(self, session, Slice data) except -1

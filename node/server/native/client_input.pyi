@@ -3,11 +3,16 @@ from collections.abc import Iterable
 from shoal.node.server.client_input import ClientInput
 from shoal.node.server.context import ServerContext
 from shoal.node.server.native.dispatch import NativeDispatcher
+from shoal.node.server.native.scripts import NativeScripts
 from shoal.node.server.session import Session
 
 class NativeInput:
     def __init__(
-        self, context: ServerContext, dispatcher: NativeDispatcher, python_input: ClientInput
+        self,
+        context: ServerContext,
+        dispatcher: NativeDispatcher,
+        scripts: NativeScripts,
+        python_input: ClientInput,
     ) -> None: ...
     def receive(self, session: Session, data: bytes) -> None: ...
     def receive_all(self, received: Iterable[tuple[Session, bytes]]) -> None: ...

@@ -6,9 +6,10 @@ From the first command that cannot run this way, the rest of the read goes to `C
 cimport cython
 
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
-from shoal.node.resp.native.parser cimport parse_bulk, parse_header
+from shoal.node.resp.native.parser cimport parse_bulk, parse_header, take_command
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, Batch
+from shoal.node.server.native.scripts cimport FINISHED, HANDED_OVER, NOT_STARTED
 
 from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
@@ -26,14 +27,20 @@ cdef Attribute AT_BOUNDARY = attribute(CommandParser, "at_boundary")
 
 cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
 
+cdef enum:
+    # A short request can make a script write a lot. After this much, a full turn checks `maxmemory`.
+    MAX_SCRIPT_WRITE_BYTES = 128 * 1024
+
 
 @cython.final
 cdef class NativeInput:
     """Stands in front of a `ClientInput`. After `feed`, call `end` before any other code uses the server."""
 
-    def __cinit__(self, context, NativeDispatcher dispatcher not None, python_input):
+    def __cinit__(
+        self, context, NativeDispatcher dispatcher not None, NativeScripts scripts not None, python_input
+    ):
         self._context, self.dispatcher, self._input = context, dispatcher, python_input
-        self._passed_on = []
+        self._scripts, self._passed_on = scripts, []
 
     def receive(self, session, bytes data not None):
         if session.parser.lacking:  # part of a large argument, which `feed` would copy
@@ -100,7 +107,12 @@ cdef class NativeInput:
             if done:
                 last = dispatcher.batch.requests[done - 1].encoded
                 at, left = last.data + last.size, left - done
-            if not 0 < done == added:
+            if not added and left:
+                outcome = self._run_script(session, &at, end)
+                left -= outcome != NOT_STARTED
+                if outcome != FINISHED:
+                    break
+            elif not 0 < done == added:
                 break
         dispatcher.end_client()
 
@@ -114,6 +126,21 @@ cdef class NativeInput:
         if must_wait:
             self.used_python = True
             self._input.postpone(session, to_bytes(Slice(at, end - at)))
+
+    cdef ScriptOutcome _run_script(self, session, const char** at, const char* end) except RAISED:
+        """If the next command is a script that can start here, run it and advance `at`."""
+        cdef Slice rest = Slice(at[0], end - at[0])
+        command = self._first_command(rest)
+        if command is None or not command.runs_script or (argv := take_command(&rest)) is None:
+            return NOT_STARTED
+        outcome = self._scripts.run(session, command, argv)
+        if outcome != NOT_STARTED:
+            at[0] = rest.data
+        if outcome == HANDED_OVER:
+            self._begin()
+        if outcome == HANDED_OVER or self._scripts.written_bytes > MAX_SCRIPT_WRITE_BYTES:
+            self.used_python, self._scripts.written_bytes = True, 0
+        return outcome
 
     cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1:
         """Parse up to `limit` commands into the dispatcher's batch. Returns how many it accepted."""

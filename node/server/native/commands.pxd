@@ -17,6 +17,7 @@ cdef class Command:
     cdef object entry
     cdef bytes name
     cdef HandlerFunction run
+    cdef bint runs_script  # if so, it has no handler and no gate, and never joins a batch
     cdef int gate  # READS_OPEN or WRITES_OPEN
     cdef Py_ssize_t min_args, max_args
     cdef bint has_keys  # if so, the first is argv[1]

@@ -8,6 +8,8 @@ from shoal.node.resp.native.buffer cimport is_keyword, slice_of
 from shoal.node.commands.native.handlers import HANDLERS
 from shoal.node.server.command_entry import WRITES
 
+SCRIPT_COMMANDS = ("EVAL", "EVALSHA", "FCALL")
+
 cdef enum:
     BUCKETS = 256
 
@@ -16,8 +18,11 @@ cdef enum:
 cdef class Command:
     """A `CommandEntry` in C types, with the statistics that have not been added to it yet."""
 
-    def __cinit__(self, bytes name not None, entry, Handler handler not None):
-        self.name, self.entry, self.run = name, entry, handler.run
+    def __cinit__(self, bytes name not None, entry, Handler handler):
+        self.name, self.entry, self.runs_script = name, entry, handler is None
+        if self.runs_script:
+            return
+        self.run = handler.run
         self.gate = WRITES_OPEN if entry.gate == WRITES else READS_OPEN
         self.min_args, self.max_args = entry.min_args, entry.max_args
         self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
@@ -35,7 +40,7 @@ cdef class Commands:
     def __cinit__(self, table):
         self._buckets = [()] * BUCKETS
         self._counted = []
-        for declared, handler in HANDLERS.items():
+        for declared, handler in (HANDLERS | dict.fromkeys(SCRIPT_COMMANDS)).items():
             name = declared.lower().encode()
             entry = table.entries.get(name)
             if entry is not None and entry.spec.name == declared:

@@ -2,7 +2,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from shoal.node.commands.native.call cimport NativeCall
-from shoal.node.resp.native.buffer cimport Buffer, Slice
+from shoal.node.resp.native.buffer cimport Buffer, Slice, release
 from shoal.node.server.native.commands cimport Command, Commands
 from shoal.node.server.native.meter cimport Meter
 
@@ -10,6 +10,8 @@ cdef enum:
     MAX_BATCH_COMMANDS = 16
     MAX_BATCH_ARGUMENTS = 1024
     MAX_REQUEST_BYTES = 64 * 1024
+    # A larger buffer is freed after use, because it counts against `maxmemory`.
+    MAX_KEPT_BYTES = 32 * 1024
 
 
 cdef struct Request:
@@ -50,7 +52,7 @@ cdef class NativeDispatcher:
     cdef Py_ssize_t _room
     cdef int64_t _share_ends_ns, _timed_from_ns
     cdef Command _last_command
-    cdef bint _has_written
+    cdef Py_ssize_t _recorded_bytes  # the writes of earlier clients
 
     cdef Buffer _writes
     cdef list _writers
@@ -63,11 +65,24 @@ cdef class NativeDispatcher:
     cdef bint propagate(self) except -1
     cdef int end(self) except -1
 
+    # For `scripts.pyx`, between batches
+    cdef bint is_fully_open(self) noexcept
+    cdef int64_t started_ns(self) noexcept
+    cdef Request* check_nested(self, list argv) except? NULL
+    cdef bint run_nested(self, session, Request* request, Slice* reply, Buffer* writes) except -1
+    cdef int64_t finish_script(self, Command command, list argv, Slice reply, Slice writes) except? -1
+
     cdef Py_ssize_t _run_parsed(self, waiting) except -1
     cdef bint _add_parsed(self, list argv) except -1
     cdef void _prefetch(self) noexcept
-    cdef bint _run(self, Request* request) except -1
-    cdef int _record(self, const Request* request) except -1
+    cdef bint _run(self, Request* request, Buffer* writes) except -1
+    cdef int _record(self, const Request* request, Buffer* writes) except -1
     cdef int _time(self, const Request* last, int calls) except -1
+    cdef int64_t _count(self, Command command, int calls) except? -1
     cdef int _charge(self, const Request* first, int calls, int64_t each_ns) except -1
     cdef int _leave_database(self) except -1
+
+
+cdef inline void trim(Buffer* buffer) noexcept:
+    if buffer.capacity > MAX_KEPT_BYTES:
+        release(buffer)

@@ -38,10 +38,6 @@ cdef char SERVED = command_entry.SERVED
 cdef int64_t SHARE_NS = command_timing.SHARE_NS
 cdef int64_t MIN_SHARED_TIMING_NS = command_timing.MIN_SHARED_TIMING_NS
 
-cdef enum:
-    # A larger buffer is freed after use, because it counts against `maxmemory`.
-    MAX_KEPT_BYTES = 32 * 1024
-
 
 @cython.final
 cdef class NativeDispatcher:
@@ -125,7 +121,7 @@ cdef class NativeDispatcher:
         self._session, self._room, self._call.resp = session, room, load(session, RESP)
         self._timed_from_ns = self._clock_ns()
         self._share_ends_ns = self._timed_from_ns + SHARE_NS
-        self.is_share_over = False
+        self.is_share_over, self._recorded_bytes = False, self._writes.size
 
     cdef bint add(self, Command command, Py_ssize_t argc, Slice encoded) noexcept:
         """Add a command whose arguments follow those of the batch. Returns False if it cannot join."""
@@ -164,7 +160,7 @@ cdef class NativeDispatcher:
         if count > 1:
             self._prefetch()
         self.batch.count = self.batch.arguments_used = 0
-        while done < count and not self.is_share_over and self._run(&requests[done]):
+        while done < count and not self.is_share_over and self._run(&requests[done], &self._writes):
             done += 1
             self.is_share_over = self._call.reply.size > self._room
             command = requests[timed].command
@@ -189,7 +185,7 @@ cdef class NativeDispatcher:
                 count += 1
         self._call.prefetch(keys, slots, count)
 
-    cdef bint _run(self, Request* request) except -1:
+    cdef bint _run(self, Request* request, Buffer* writes) except -1:
         """Call the handler. Returns False if it declines."""
         cdef NativeCall call = self._call
         cdef Command command = <Command>request.command
@@ -207,20 +203,24 @@ cdef class NativeDispatcher:
             append(&call.reply, slice_of(reply))
         request.reply_bytes = call.reply.size - replied
         if call.is_propagating and call.changes != changes:
-            self._record(request)
+            self._record(request, writes)
         return True
 
     cdef int _time(self, const Request* last, int calls) except -1:
         """Count consecutive calls of one command. If they were slow together, the last one is logged."""
-        cdef int64_t now_ns = self._clock_ns(), elapsed_ns = now_ns - self._timed_from_ns
-        self._last_command, self._timed_from_ns = <Command>last.command, now_ns
-        self.is_share_over |= now_ns > self._share_ends_ns
-        self.commands.count(self._last_command, calls, elapsed_ns)
+        cdef int64_t elapsed_ns = self._count(<Command>last.command, calls)
         if self._is_metered and self._last_command.has_keys:
             self._charge(last + 1 - calls, calls, elapsed_ns // calls)
         if elapsed_ns >= self._slow_after_ns:
-            argv = [to_bytes(last.argv[index]) for index in range(last.argc)]
-            self._timer.record_slow(self._session, self._last_command.entry, argv, elapsed_ns // 1000)
+            self._timer.record_slow(self._session, self._last_command.entry, _arguments(last), elapsed_ns // 1000)
+
+    cdef int64_t _count(self, Command command, int calls) except? -1:
+        """Add the time since the client's previous command to the statistics, and return it."""
+        cdef int64_t now_ns = self._clock_ns(), elapsed_ns = now_ns - self._timed_from_ns
+        self._last_command, self._timed_from_ns = command, now_ns
+        self.is_share_over |= now_ns > self._share_ends_ns
+        self.commands.count(command, calls, elapsed_ns)
+        return elapsed_ns
 
     cdef int _charge(self, const Request* first, int calls, int64_t each_ns) except -1:
         """Count calls for their slots and keys."""
@@ -235,31 +235,80 @@ cdef class NativeDispatcher:
         if meter.profile is not None:
             self._timed_from_ns = self._clock_ns()  # the next key must not pay for the profile
 
+    # --- scripts -----------------------------------------------------------------------------------
+
+    cdef bint is_fully_open(self) noexcept:
+        return self._open == READS_OPEN | WRITES_OPEN
+
+    cdef int64_t started_ns(self) noexcept:
+        """When the client's current command began."""
+        return self._timed_from_ns
+
+    cdef Request* check_nested(self, list argv) except? NULL:
+        """Check a script's command like a client's. The result borrows from `argv`, or is NULL."""
+        if not self._add_parsed(argv):
+            return NULL
+        self.batch.count = self.batch.arguments_used = 0
+        return self.batch.requests
+
+    cdef bint run_nested(self, session, Request* request, Slice* reply, Buffer* writes) except -1:
+        """Run a script's command, unless it declines. `reply` is in RESP2, and valid until the next command.
+
+        The command is not metered, because the script as a whole is.
+        """
+        cdef NativeCall call = self._call
+        cdef Command command = <Command>request.command
+        cdef Py_ssize_t replied = call.reply.size
+        cdef int64_t began_ns = self._clock_ns()
+        cdef int resp = call.resp
+        call.resp = 2
+        try:
+            if not self._run(request, writes):
+                return False
+        finally:
+            call.resp, call.reply.size = resp, replied
+        reply[0] = Slice(call.reply.data + replied, request.reply_bytes)
+        cdef int64_t elapsed_ns = <int64_t>self._clock_ns() - began_ns
+        self.commands.count(command, 1, elapsed_ns)
+        if elapsed_ns >= self._slow_after_ns:
+            self._timer.record_slow(session, command.entry, _arguments(request), elapsed_ns // 1000)
+        return True
+
+    cdef int64_t finish_script(self, Command command, list argv, Slice reply, Slice writes) except? -1:
+        """Take the writes and the reply of a script, and return how long it ran."""
+        append(&self._writes, writes)
+        append(&self._call.reply, reply)
+        self.is_share_over = self._call.reply.size > self._room
+        cdef int64_t elapsed_ns = self._count(command, 1)
+        if elapsed_ns >= self._slow_after_ns:
+            self._timer.record_slow(self._session, command.entry, argv, elapsed_ns // 1000)
+        return elapsed_ns
+
     # --- what follows ------------------------------------------------------------------------------
 
-    cdef int _record(self, const Request* request) except -1:
+    cdef int _record(self, const Request* request, Buffer* writes) except -1:
         cdef int index
-        self._has_written = True
         if self._call.propagated.size:
-            append(&self._writes, contents(&self._call.propagated))
+            append(writes, contents(&self._call.propagated))
         elif request.encoded.data is not NULL:
-            append(&self._writes, request.encoded)
+            append(writes, request.encoded)
         else:
-            write_array(&self._writes, request.argc)
+            write_array(writes, request.argc)
             for index in range(request.argc):
-                write_bulk(&self._writes, request.argv[index])
+                write_bulk(writes, request.argv[index])
 
     cdef int end_client(self) except -1:
         """Queue the client's replies. The caller checks its output limits."""
         cdef Buffer* reply = &self._call.reply
         cdef list out
         session, self._session = self._session, None
+        if session is None:  # a script was handed over
+            return 0
         if self._last_command is not None:
             store(session, LAST_ENTRY, self._last_command.entry)
             self._last_command = None
-        if self._has_written:
+        if self._writes.size > self._recorded_bytes:
             self._writers.append(session)
-            self._has_written = False
         if reply.size:
             out = load(session, OUT)
             if not out:
@@ -285,14 +334,13 @@ cdef class NativeDispatcher:
     cdef int end(self) except -1:
         self._leave_database()
         self.commands.publish()
-        _trim(&self._writes)
-        _trim(&self._call.reply)
-        _trim(&self._call.propagated)
+        trim(&self._writes)
+        trim(&self._call.reply)
+        trim(&self._call.propagated)
 
 
-cdef inline void _trim(Buffer* buffer) noexcept:
-    if buffer.capacity > MAX_KEPT_BYTES:
-        release(buffer)
+cdef list _arguments(const Request* request):
+    return [to_bytes(request.argv[index]) for index in range(request.argc)]
 
 
 cdef list _keys(const Request* request):

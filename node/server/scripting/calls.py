@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from binascii import crc_hqx
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
 from shoal.cluster.routing import Refusal, Request, Serve, route
 from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.scripting.interpreter import Interpreter
 from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.migration.paused_slots import check_script_call
@@ -22,6 +24,20 @@ from shoal.node.server.session import Session
 
 _STALE, _DENYOOM = int(Flag.STALE), int(Flag.DENYOOM)
 _WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
+
+
+class CompiledScripts(Protocol):
+    """Runs scripts without a `ScriptRun` until they need Python. See `native/scripts.pyx`."""
+
+    @property
+    def started_ns(self) -> int | None:
+        """When its script started, or None if it runs none."""
+
+    def bridge(self, interpreter: Interpreter) -> Callable[..., object]:
+        """A function that tries the compiled handlers before `interpreter.call`."""
+
+    def hand_over(self) -> None:
+        """If it runs a script, make that `ScriptCalls.running`."""
 
 
 class ScriptCalls:
@@ -45,17 +61,24 @@ class ScriptCalls:
         self._keyspace, self._served = context.keyspace, context.gates.served
         self._entries, self._clock_ns = table.entries, context.clock_ns
         self.running: ScriptRun | None = None
+        self.compiled: CompiledScripts | None = None
         self.debugger: ScriptDebugger | None = None
         """The debugger of the running script, if it has one."""
         self.may_run_any_command = False
         """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
+
+    def take_over(self) -> ScriptRun | None:
+        """Return the running script. If compiled code has run it so far, Python does from now on."""
+        if self.compiled is not None:
+            self.compiled.hand_over()
+        return self.running
 
     def call(self, argv: tuple[bytes, ...]) -> Reply:
         """Run a command for the running script. Errors are returned, not raised.
 
         As in `Dispatcher`, a command skips the checks if none of them can apply.
         """
-        session, run = self.session, self.running
+        session, run = self.session, self.running or self.take_over()
         if run is None:
             return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
         entry, count = self._entries.get(argv[0], UNKNOWN), len(argv)

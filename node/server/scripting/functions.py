@@ -59,15 +59,20 @@ class Functions:
         return self.interpreter.memory_bytes
 
     @property
+    def is_current(self) -> bool:
+        """Whether the compiled libraries are those of the keyspace."""
+        return self._compiled_from is self._keyspace.functions
+
+    @property
     def libraries(self) -> dict[bytes, Library]:
         """By name, in the order in which they were loaded."""
-        if self._compiled_from is not self._keyspace.functions:
+        if not self.is_current:
             self._recompile()
         return self._libraries
 
     def find(self, name: bytes) -> Function | None:
         """Find a function by name, ignoring case."""
-        if self._compiled_from is not self._keyspace.functions:
+        if not self.is_current:
             self._recompile()
         return self._by_name.get(name.lower())
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from shoal.cluster.effects import Level
 from shoal.node.scripting.interpreter import Interpreter
@@ -50,6 +50,10 @@ class ScriptApi:
     def debugger(self) -> ScriptDebugger | None:
         return self._calls.debugger
 
+    def bridge(self, interpreter: Interpreter) -> Callable[..., object]:
+        compiled = self._calls.compiled
+        return interpreter.call if compiled is None else compiled.bridge(interpreter)
+
     def may_run(self, args: Sequence[bytes]) -> bool | bytes:
         return self._calls.may_run(args)
 
@@ -59,17 +63,20 @@ class ScriptApi:
 
     @resp.setter
     def resp(self, version: int) -> None:
+        self._calls.take_over()
         self._calls.session.resp = version
 
     def poll(self) -> bytes | None:
-        run, now_ns = self._calls.running, self._timer.clock_ns()
-        if run is None:
+        current, now_ns = self._calls.running or self._calls.compiled, self._timer.clock_ns()
+        if current is None or current.started_ns is None:
             began_ns = self.loading_since_ns
             return _LOAD_TIMEOUT if began_ns is not None and now_ns - began_ns > LOAD_LIMIT_NS else None
         threshold_ms = self._context.config.busy_reply_threshold
-        elapsed_ms = (now_ns - run.started_ns) // 1_000_000
+        elapsed_ms = (now_ns - current.started_ns) // 1_000_000
         if not threshold_ms or elapsed_ms < threshold_ms:
             return None
+        run = self._calls.take_over()
+        assert run is not None
         if not run.is_busy:
             run.is_busy = True
             self._log_slow(run, elapsed_ms)
@@ -92,11 +99,12 @@ class ScriptApi:
         self._context.log(Level.WARNING, text)
 
     def log(self, level: int, text: bytes) -> None:
+        self._calls.take_over()  # only a full turn writes the log
         self._context.log(_LEVELS[level], text.decode("utf-8", "replace"))
 
     def set_repl(self, targets: int) -> None:
-        if self._calls.running is not None:
-            self._calls.running.targets, self._calls.running.is_plain = targets, False
+        if (run := self._calls.take_over()) is not None:
+            run.targets, run.is_plain = targets, False
 
     def cpu_seconds(self) -> float:
         return self._context.host.cpu_seconds()

@@ -116,6 +116,17 @@ class Scripts:
         return self.suspension.run(caller, self._execute, run)
 
     def _execute(self, run: ScriptRun) -> Reply:
+        script = run.script
+        self.enter(run)
+        try:
+            if self.calls.debugger is not None:
+                return script.interpreter.debug(script.compiled, script.name, run.key_count, run.arguments)
+            return script.interpreter.run(script.compiled, script.name, run.key_count, run.arguments)
+        finally:
+            self.leave(run.caller)
+
+    def enter(self, run: ScriptRun) -> None:
+        """Make `run` the running script, or raise CommandError if it may not start."""
         script, caller, calls, is_open = run.script, run.caller, self.calls, self._open_for[WRITES]
         if script.flags != _NO_FLAGS or not is_open:
             check_may_run(self._context, run)
@@ -125,13 +136,11 @@ class Scripts:
         run.is_plain = is_open and caller.plain and not run.read_only and calls.debugger is None
         calls.session.act_for(caller)
         calls.running = run
-        try:
-            if calls.debugger is not None:
-                return script.interpreter.debug(script.compiled, script.name, run.key_count, run.arguments)
-            return script.interpreter.run(script.compiled, script.name, run.key_count, run.arguments)
-        finally:
-            calls.running = None
-            caller.propagated = []  # its commands are propagated instead of the script
+
+    def leave(self, caller: Session) -> None:
+        """End the running script."""
+        self.calls.running = None
+        caller.propagated = []  # its commands are propagated instead of the script
 
     # --- debugging ---------------------------------------------------------------------------------
 

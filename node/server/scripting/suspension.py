@@ -21,6 +21,7 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
 from shoal.node.server.runner import CommandRunner
@@ -117,6 +118,16 @@ class Suspension:
         """Record the arguments of a command that has blocked, if it is the suspended one."""
         if session is self._session:
             self.command = argv
+
+    def finish_call(
+        self, session: Session, entry: CommandEntry, argv: Arguments, reply: Reply, began_ns: int
+    ) -> int:
+        """Do the dispatcher's part for a script that compiled code has handed over. Returns the time."""
+        ended_ns = self._runner.after_call(session, entry, argv, self._context.keyspace.changes, began_ns)
+        if session.blocked is not None:
+            self.command = session.blocked.argv = argv
+        self._runner.finish(session, entry, argv, reply)
+        return ended_ns
 
     def pause(self) -> None:
         """Called by the running command to yield to the node. Returns when the command is resumed."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import pickle
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from random import Random
 
 from shoal.node.dataset.dataset_check import check_dataset
@@ -14,6 +15,7 @@ from shoal.node.server.monitoring import meter
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A
 from tests.unit.implementations.grammar import BY_TYPE, CONDITIONS, command
+from tests.unit.implementations.script_grammar import ScriptGrammar
 from tests.unit.server.client import World
 from tests.unit.server.cluster.test_pubsub import Member
 
@@ -21,7 +23,9 @@ CLIENTS = 3
 TURNS = 40
 
 
-def turns(rng: Random, disturbance: float) -> Iterator[list[tuple[int, bytes]]]:
+def turns(
+    rng: Random, disturbance: float, draw: Callable[[Random, list[str]], bytes] = command
+) -> Iterator[list[tuple[int, bytes]]]:
     """The reads of each turn, by client. Some end in the middle of a command."""
     patterns = [pattern for kind in rng.sample(sorted(BY_TYPE), 2) for pattern in BY_TYPE[kind]]
     unsent = [b""] * CLIENTS
@@ -33,14 +37,14 @@ def turns(rng: Random, disturbance: float) -> Iterator[list[tuple[int, bytes]]]:
                 [1, 0.2, disturbance],
                 k=rng.choice([1, 1, 2, 4, 20]),
             )
-            data = unsent[client] + b"".join(command(rng, source) for source in sources)
+            data = unsent[client] + b"".join(draw(rng, source) for source in sources)
             cut = rng.randint(1, len(data)) if rng.random() < 0.15 else len(data)
             reads.append((client, data[:cut]))
             unsent[client] = data[cut:]
         yield reads
 
 
-def outcomes(seed: int) -> Iterator[dict[str, object]]:
+def outcomes(seed: int, with_scripts: bool = False) -> Iterator[dict[str, object]]:
     """What each turn leaves behind, and finally the statistics."""
     rng = Random(seed)
     world = Member(A) if rng.random() < 0.3 else World(databases=2)
@@ -58,7 +62,10 @@ def outcomes(seed: int) -> Iterator[dict[str, object]]:
         listener("HOTKEYS", "START", "METRICS", 1, "NET")
     listener("PSUBSCRIBE", "*")
     disturbance = rng.choice([0, 0.02, 0.1])
-    for reads in turns(rng, disturbance):
+    scripts = ScriptGrammar(rng) if with_scripts else None
+    if scripts:
+        assert world.client()("FUNCTION", "LOAD", scripts.library) == "all"
+    for reads in turns(rng, disturbance, scripts.command if scripts else command):
         offset = history.offset
         received = [(sessions[client], data) for client, data in reads]
         # Python parses all reads before it runs any. That shows if one client affects how another is read.
@@ -107,5 +114,5 @@ if __name__ == "__main__":
     assert not IS_COMPILED
     meter.EXACT_PER_TICK = sys.maxsize
     for line in sys.stdin:
-        pickle.dump(list(outcomes(int(line))), sys.stdout.buffer)
+        pickle.dump(list(outcomes(*json.loads(line))), sys.stdout.buffer)
         sys.stdout.flush()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pickle
 import subprocess
@@ -13,7 +14,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from shoal.node.implementation import IS_COMPILED
-from tests.unit.implementations import scenario
+from tests.unit.implementations import scenario, script_grammar
 from tests.unit.implementations.grammar import BY_TYPE
 from tests.unit.server.client import World
 
@@ -31,8 +32,8 @@ def pure_outcomes():
         stdout=subprocess.PIPE,
     ) as process:
 
-        def outcomes(seed):
-            process.stdin.write(b"%d\n" % seed)
+        def outcomes(*arguments):
+            process.stdin.write(json.dumps(arguments).encode() + b"\n")
             process.stdin.flush()
             return pickle.load(process.stdout)
 
@@ -48,7 +49,16 @@ def pure_outcomes():
 @example(seed=6861)
 @example(seed=305485)
 def test_replies_data_propagation_and_statistics_are_the_same(pure_outcomes, seed):
-    for compiled, pure in zip(scenario.outcomes(seed), pure_outcomes(seed), strict=True):
+    assert_same(scenario.outcomes(seed), pure_outcomes(seed))
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_they_are_the_same_when_scripts_run_the_commands(pure_outcomes, seed):
+    assert_same(scenario.outcomes(seed, True), pure_outcomes(seed, True))
+
+
+def assert_same(compiled_turns, pure_turns):
+    for compiled, pure in zip(compiled_turns, pure_turns, strict=True):
         for name, expected in pure.items():
             assert compiled[name] == expected, (name, pure.get("reads"))
 
@@ -56,4 +66,5 @@ def test_replies_data_propagation_and_statistics_are_the_same(pure_outcomes, see
 def test_the_grammar_has_every_command_with_a_compiled_handler():
     compiled = {entry.spec.name for entry in World().server.table.all_entries if entry.is_compiled}
     assert "PING" in compiled
+    compiled -= set(script_grammar.COMMANDS)
     assert compiled - {pattern.split()[0] for patterns in BY_TYPE.values() for pattern in patterns} == set()

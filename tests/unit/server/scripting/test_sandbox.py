@@ -270,6 +270,7 @@ def count_polls(world: World, script: str = PROBE) -> int:
 
     A higher count means that an earlier script's hook is still installed and slows every later script.
     """
+    world.client()("SCRIPT", "LOAD", script)  # the first run must take the same path as the others
     world.timer.step_us = 1
     began_ns = world.timer.now_ns
     assert world.client()("EVAL", script, 0) == "well"

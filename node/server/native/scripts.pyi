@@ -1,0 +1,20 @@
+from collections import deque
+from collections.abc import Callable
+
+from shoal.node.resp.parser import Arguments
+from shoal.node.scripting.interpreter import Interpreter
+from shoal.node.server.context import ServerContext
+from shoal.node.server.native.dispatch import NativeDispatcher
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.scripting.scripts import Scripts
+from shoal.node.server.session import Session
+
+class NativeScripts:
+    def __init__(
+        self, context: ServerContext, dispatcher: NativeDispatcher, runner: CommandRunner, scripts: Scripts
+    ) -> None: ...
+    def run_leading(self, session: Session, waiting: deque[Arguments], room: int) -> int: ...
+    def bridge(self, interpreter: Interpreter) -> Callable[..., object]: ...
+    @property
+    def started_ns(self) -> int | None: ...
+    def hand_over(self) -> None: ...

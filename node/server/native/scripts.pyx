@@ -1,0 +1,274 @@
+"""Runs cached scripts and functions, and their commands, with the compiled handlers.
+
+How it arises: a handler declines before it changes anything. But a script may need Python halfway, after it
+has written: for a rare command, an error, RESP3, or because it has become busy.
+The rule: a script starts here only for a plain client while every gate is open. Its writes collect in a
+buffer. Before Python sees anything of it, `hand_over` builds the state that Python would have by then. Python
+then runs the script's remaining commands, propagates all of its writes and replies.
+Why it is safe: until the handover only compiled handlers have run, so the dispatcher's state is current. The
+handover ends the dispatcher, and the script never uses it again. So a suspended script holds nothing here.
+"""
+
+cimport cython
+
+from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
+from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.resp.native.buffer cimport (
+    Slice, append, contents, literal, parse_integer, release, slice_of, to_bytes,
+)
+from shoal.node.scripting.native.conversion cimport encode_arguments, to_lua, write_result
+from shoal.node.server.native.attributes cimport Attribute, attribute, load
+from shoal.node.server.native.commands cimport WRITES_OPEN
+from shoal.node.server.native.dispatch cimport MAX_REQUEST_BYTES, Request, trim
+from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
+
+from shoal.node.resp.native.parser import parse_leading
+from shoal.node.scripting import conversion
+from shoal.node.scripting.shebang import ScriptFlag
+from shoal.node.server import command_entry
+from shoal.node.server.monitoring.command_timing import SHARE_NS
+from shoal.node.server.scripting.runs import Runnable, ScriptRun
+from shoal.node.server.session import Session
+
+cdef Attribute RESP = attribute(Session, "resp")
+cdef Attribute DEBUGS_SCRIPTS = attribute(Session, "debugs_scripts")
+cdef Attribute FLAGS = attribute(Runnable, "flags")
+cdef Attribute COMPILED = attribute(Runnable, "compiled")
+cdef Attribute IS_BOUNDED = attribute(Runnable, "is_bounded")
+
+cdef char SERVED = command_entry.SERVED
+cdef Py_ssize_t ARGUMENTS_MAX = conversion.ARGUMENTS_MAX
+cdef int NO_WRITES = ScriptFlag.NO_WRITES, NO_CLUSTER = ScriptFlag.NO_CLUSTER
+cdef int MAY_CROSS_SLOTS = ScriptFlag.COMPATIBLE | ScriptFlag.ALLOW_CROSS_SLOT_KEYS
+cdef Slice MULTI = literal(b"*1\r\n$5\r\nMULTI\r\n"), EXEC = literal(b"*1\r\n$4\r\nEXEC\r\n")
+cdef object ENCODED = object()  # stands for the reply that is in the buffer
+
+cdef enum:
+    FIRST_KEY = 3
+    NO_SLOT = -1
+
+
+@cython.final
+cdef class NativeScripts:
+    """The compiled counterpart of `Scripts.run` and `ScriptCalls.call`. It implements `CompiledScripts`."""
+
+    def __cinit__(self, context, NativeDispatcher dispatcher not None, runner, scripts):
+        self._dispatcher, self._runner, self._meter = dispatcher, runner, <Meter?>runner.timer.meter
+        self._scripts, self._script_session = scripts, scripts.calls.session
+        self._served = context.gates.served
+
+    def __dealloc__(self):
+        release(&self._reply)
+        release(&self._writes)
+
+    # --- starting ----------------------------------------------------------------------------------
+
+    def run_leading(self, session, waiting, Py_ssize_t room):
+        """`NativeDispatcher.run_leading` for scripts. Returns how many ran."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef ScriptOutcome outcome = FINISHED
+        cdef Py_ssize_t count = 0
+        dispatcher.begin()
+        dispatcher.begin_client(session, room)
+        while waiting and outcome == FINISHED and not dispatcher.is_share_over:
+            argv = <list?>waiting[0]
+            outcome = self.run(session, dispatcher.commands.find(slice_of(<bytes?>argv[0])), argv)
+            if outcome != NOT_STARTED:
+                waiting.popleft()
+                count += 1
+        dispatcher.end_client()
+        dispatcher.end()
+        return count
+
+    cdef ScriptOutcome run(self, session, Command command, list argv) except RAISED:
+        """Run a command of the dispatcher's client if it is a script. The batch must be empty."""
+        if command is None or not command.runs_script or not self._dispatcher.is_fully_open():
+            return NOT_STARTED
+        cdef Py_ssize_t request_bytes = _request_bytes(argv)
+        if request_bytes > MAX_REQUEST_BYTES or load(session, DEBUGS_SCRIPTS) or not self._check_keys(argv):
+            return NOT_STARTED
+        script = self._find(command, argv[1])
+        if script is None:
+            return NOT_STARTED
+        self._flags = load(script, FLAGS)
+        if self._flags & NO_CLUSTER and self._served is not None:
+            return NOT_STARTED
+        args = (self._key_count, None, *argv[FIRST_KEY:])
+        cdef int64_t started_ns = self._dispatcher.started_ns()
+        append(&self._writes, MULTI)
+        self._caller, self._script, self._command, self._argv = session, script, command, argv
+        self._started_ns = started_ns
+        try:
+            if load(script, IS_BOUNDED):
+                reply = self._execute(args)
+            else:
+                self._runner.timer.started_ns = started_ns
+                reply = self._scripts.suspension.run(session, self._execute_in_worker, args)
+        except Exception as error:
+            reply = self._runner.failed(command.entry, error)
+        if reply is ENCODED:
+            self._finish(request_bytes)
+            return FINISHED
+        ended_ns = self._scripts.suspension.finish_call(session, command.entry, argv, reply, started_ns)
+        self._dispatcher.is_share_over = ended_ns - started_ns > SHARE_NS
+        return HANDED_OVER
+
+    cdef bint _check_keys(self, list argv) except -1:
+        """Set `_key_count` and `_slot`. Returns whether the keys are in one slot that is served here."""
+        cdef Py_ssize_t position, count = len(argv) - FIRST_KEY
+        if not 0 <= count <= ARGUMENTS_MAX or not parse_integer(slice_of(argv[2]), &self._key_count):
+            return False
+        if not 0 <= self._key_count <= count:
+            return False
+        self._slot = NO_SLOT
+        if self._served is None or not self._key_count:
+            return True
+        self._slot = slot_of(slice_of(argv[FIRST_KEY]))
+        for position in range(FIRST_KEY + 1, FIRST_KEY + self._key_count):
+            if slot_of(slice_of(argv[position])) != self._slot:
+                return False
+        return self._served[self._slot] == SERVED
+
+    cdef object _find(self, Command command, bytes name):
+        """The script or function, or None if it is unknown or has to be compiled first."""
+        if command.name == b"fcall":
+            functions = self._scripts.functions
+            return functions.find(name) if functions.is_current else None
+        cache = self._scripts.cache
+        script = cache.of_body(name) if command.name == b"eval" else cache.by_digest.get(name)
+        if script is not None:
+            cache.use(script)
+        return script
+
+    # --- running -----------------------------------------------------------------------------------
+
+    def _execute_in_worker(self, tuple args not None):
+        return self._execute(args)
+
+    cdef object _execute(self, tuple args):
+        """Return ENCODED, or hand over and return or raise the reply."""
+        script, caller, reply = self._script, self._caller, None
+        cdef int resp = load(caller, RESP)
+        try:
+            try:
+                result = load(script, COMPILED)(*args)
+            except Exception as error:
+                raise script.interpreter.explain(script.name, error) from None
+            if self._caller is caller and write_result(&self._reply, result, resp, MAX_REPLY_BYTES):
+                reply = ENCODED
+            else:
+                self.hand_over()
+                reply = script.interpreter.to_reply(script.name, result)
+            return reply
+        finally:
+            if reply is not ENCODED:
+                self.hand_over()
+                self._scripts.leave(caller)
+
+    def bridge(self, interpreter):
+        return Bridge(self, interpreter)
+
+    cdef object call(self, tuple args, interpreter):
+        """Run a command of the script and return its reply for Lua, or None if Python must run it."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        if self._caller is None or (argv := encode_arguments(args)) is None:
+            return None
+        cdef Request* request = dispatcher.check_nested(argv)
+        if request is NULL or not self._may_call(<Command>request.command, request.slot):
+            return None
+        cdef Py_ssize_t recorded = self._writes.size
+        cdef Slice reply
+        if not dispatcher.run_nested(self._script_session, request, &reply, &self._writes):
+            return None
+        self._write_count += self._writes.size > recorded
+        if (<Command>request.command).gate == WRITES_OPEN:
+            self._wrote = True
+            self.written_bytes += request.encoded.size
+        return to_lua(reply, interpreter)
+
+    cdef bint _may_call(self, Command command, int slot) noexcept:
+        """Apply the script's flags. If it declares no keys, the first one that it uses sets its slot."""
+        if command.gate == WRITES_OPEN and self._flags & NO_WRITES:
+            return False
+        if self._served is None or not command.has_keys:
+            return True
+        if self._slot == NO_SLOT:
+            self._slot = slot
+        return self._slot == slot or self._flags & MAY_CROSS_SLOTS != 0
+
+    # --- ending ------------------------------------------------------------------------------------
+
+    cdef int _finish(self, Py_ssize_t request_bytes) except -1:
+        """Reply, propagate and count. Several writes become a transaction."""
+        cdef Slice writes = _after_multi(&self._writes)
+        cdef Usage usage = Usage(0, request_bytes, self._reply.size, 0)
+        try:
+            if self._write_count > 1:
+                append(&self._writes, EXEC)
+                writes = contents(&self._writes)
+            usage.nanoseconds = self._dispatcher.finish_script(
+                self._command, self._argv, contents(&self._reply), writes
+            )
+            if self._meter.is_on:
+                if self._key_count and self._slot != NO_SLOT:
+                    charge(self._meter, self._slot, usage)
+                if is_sample(self._meter):
+                    keys = self._argv[FIRST_KEY : FIRST_KEY + self._key_count]
+                    self._meter.add_sample(self._caller.db, keys, usage)
+        finally:
+            self._forget()
+
+    @property
+    def started_ns(self):
+        return None if self._caller is None else self._started_ns
+
+    def hand_over(self):
+        caller = self._caller
+        if caller is None:
+            return
+        self._dispatcher.end_client()
+        self._dispatcher.end()
+        caller.last_entry = self._command.entry
+        arguments = self._argv[FIRST_KEY:]
+        run = ScriptRun(self._script, caller, self._key_count, arguments, False, self._started_ns)
+        self._scripts.enter(run)
+        run.wrote, run.slot = self._wrote, None if self._slot == NO_SLOT else self._slot
+        if self._write_count:
+            writes, _ = parse_leading(to_bytes(_after_multi(&self._writes)))
+            self._runner.propagation.operations += [(caller.db.index, argv) for argv in writes]
+        self._forget()
+
+    cdef void _forget(self) noexcept:
+        self._caller = self._script = self._argv = None
+        self._reply.size = self._writes.size = self._write_count = 0
+        self._wrote = False
+        trim(&self._reply)
+        trim(&self._writes)
+
+
+@cython.final
+cdef class Bridge:
+    """The function behind `redis.call` in one interpreter."""
+
+    cdef NativeScripts _scripts
+    cdef object _interpreter
+
+    def __cinit__(self, NativeScripts scripts not None, interpreter):
+        self._scripts, self._interpreter = scripts, interpreter
+
+    def __call__(self, *args):
+        reply = self._scripts.call(args, self._interpreter)
+        return self._interpreter.call(*args) if reply is None else reply
+
+
+cdef inline Slice _after_multi(const Buffer* writes) noexcept:
+    return Slice(writes.data + MULTI.size, writes.size - MULTI.size)
+
+
+cdef Py_ssize_t _request_bytes(list argv) except -1:
+    """The size of a command in RESP. An argument of another type than `bytes` makes it too large."""
+    cdef Py_ssize_t length, size = header_bytes(len(argv))
+    for argument in argv:
+        length = len(<bytes>argument) if type(argument) is bytes else <Py_ssize_t>MAX_REQUEST_BYTES
+        size += header_bytes(length) + length + 2
+    return size
