@@ -3,52 +3,38 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import trio
 
 from shoal.cli.backup_files import NODES_FILE, snapshot_name
 from shoal.cli.console.output import Json, Printer
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.snapshot_download import save_snapshot
+from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import Health, check
-from shoal.cli.topology.migrations import running_migrations, wait_for_migrations
+from shoal.cli.topology.migrations import wait_for_migrations
+from shoal.cli.topology.placement import Placement, read_placement
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.views import LiveNode, Topology
 
 _MIGRATION_TIMEOUT = 5.0
+_ATTEMPTS = 5
+_SETTLE_TIMEOUT = 60.0
+_QUIET_SECONDS = 0.5
 
 
 async def run_backup(seed: Address, credentials: Credentials, printer: Printer, *, directory: Path) -> int:
     """Write the snapshots and nodes.json. Returns 1 if a primary's data is missing."""
-    async with open_cluster(seed, credentials) as cluster:
-        await wait_for_migrations(cluster, printer, _MIGRATION_TIMEOUT)
-        view = cluster.view
-        health = check(view)
-        report(view, health, printer)
-        try:
-            await trio.Path(directory).mkdir(parents=True, exist_ok=True)
-        except OSError as problem:
-            raise CliError(
-                f"cannot make the folder {directory} ({problem.strerror}); name another one"
-            ) from problem
-
-        async def save(node: LiveNode) -> int:
-            printer.step(f"Node {node.address} -> Saving RDB...")
-            return await save_snapshot(
-                node.address, credentials, directory / snapshot_name(node.address, node.id)
-            )
-
-        sizes = await for_each(view.primaries, save)
-        if await running_migrations(cluster):
-            printer.warning(
-                "Slots are moving, so two snapshots may have the same keys. Back up again afterwards."
-            )
+    backup = Backup(seed, credentials, printer, directory)
+    files = await backup.run()
+    view, health = backup.view, check(backup.view)
     nodes = directory / NODES_FILE
     printer.line(f"Saving cluster configuration to: {nodes}")
     try:
@@ -60,15 +46,116 @@ async def run_backup(seed: Address, credentials: Credentials, printer: Printer, 
             "*** Cluster seems to have some problems, please be aware of it if you're going to restore this "
             "backup."
         )
-    for lost in view.lost_primaries:
-        printer.error(f"The keys of {lost.line.host}:{lost.line.port} are missing from this backup.")
-    if not view.lost_primaries:
+    missing = _missing_owners(view)
+    for address in missing:
+        printer.error(f"The keys of {address} are missing from this backup.")
+    for target in missing_targets(view):
+        printer.warning(f"Keys that have migrated to node {target} may be missing from this backup.")
+    if not missing:
         printer.ok(f"Backup created into: {directory}")
-    files = {
-        snapshot_name(node.address, node.id): size for node, size in zip(view.primaries, sizes, strict=True)
-    }
     printer.document({"directory": str(directory), "files": files})
-    return 1 if view.lost_primaries else 0
+    return 1 if missing else 0
+
+
+class Backup:
+    """Takes snapshots until no key has moved between them (see topology/placement.py).
+
+    They get their names only then, so a failed attempt leaves an earlier backup in the directory intact.
+    """
+
+    def __init__(self, seed: Address, credentials: Credentials, printer: Printer, directory: Path) -> None:
+        self._credentials = credentials
+        self._printer = printer
+        self._directory = directory
+        self.view = Topology(seed, ())
+
+    async def run(self) -> dict[str, int]:
+        """Return the size of each file. `view` then describes the cluster that they show."""
+        placement = await self._survey(waits_for_migrations=True)
+        missing = _missing_owners(self.view)
+        report(self.view, check(self.view), self._printer)
+        try:
+            await trio.Path(self._directory).mkdir(parents=True, exist_ok=True)
+        except OSError as problem:
+            raise CliError(
+                f"cannot make the folder {self._directory} ({problem.strerror}); name another one"
+            ) from problem
+        for attempt in range(_ATTEMPTS):
+            if attempt:
+                self._printer.step("Keys moved or a primary changed meanwhile. Waiting to start again...")
+                placement = await self._settle(missing)
+            if (files := await self._attempt(placement)) is not None:
+                return files
+        raise _gave_up()
+
+    async def _attempt(self, placement: Placement) -> dict[str, int] | None:
+        view = self.view
+        addresses = {snapshot_name(node.address, node.id): node.address for node in view.primaries}
+        paths = {name: self._directory / f"{name}.new" for name in addresses}
+
+        async def save(name: str) -> tuple[str, int]:
+            self._printer.step(f"Node {addresses[name]} -> Saving RDB...")
+            return name, await save_snapshot(addresses[name], self._credentials, paths[name])
+
+        try:
+            sizes = dict(await for_each(list(paths), save))
+            if await self._survey() != placement:
+                return None
+            self.view = view  # the files are named after its addresses
+            for name, path in paths.items():
+                path.replace(self._directory / name)
+        except (UnavailableError, ReplyError):
+            if await self._survey() == placement:
+                raise
+            return None
+        except OSError as problem:
+            raise CliError(
+                f"cannot write in {self._directory} ({problem.strerror}); name another folder"
+            ) from problem
+        finally:
+            for path in paths.values():
+                with suppress(OSError):
+                    path.unlink()
+        return sizes
+
+    async def _settle(self, already_missing: Sequence[str]) -> Placement:
+        """Wait until keys stop moving, and any primary that failed during the backup is back or replaced."""
+        placement = await self._survey(waits_for_migrations=True)
+        deadline = trio.current_time() + _SETTLE_TIMEOUT
+        while trio.current_time() < deadline:
+            await trio.sleep(_QUIET_SECONDS)
+            earlier, placement = placement, await self._survey(waits_for_migrations=True)
+            if placement == earlier and set(_missing_owners(self.view)).issubset(already_missing):
+                return placement
+        raise _gave_up()
+
+    async def _survey(self, *, waits_for_migrations: bool = False) -> Placement:
+        """Reload the view from any known node. Old connections may have timed out during a long snapshot."""
+        failures = []
+        for seed in dict.fromkeys((self.view.seed, *(node.address for node in self.view.nodes))):
+            try:
+                async with open_cluster(seed, self._credentials) as cluster:
+                    if waits_for_migrations:
+                        await wait_for_migrations(cluster, self._printer, _MIGRATION_TIMEOUT)
+                    self.view = cluster.view
+                    return await read_placement(cluster)
+            except (UnavailableError, ReplyError) as failure:
+                failures.append(failure)
+        raise failures[0]
+
+
+def _gave_up() -> CliError:
+    return CliError(
+        "keys keep moving or a primary has failed, so nothing was saved; run this again after the reshard or "
+        "the failover"
+    )
+
+
+def _missing_owners(view: Topology) -> list[str]:
+    """The addresses of the owners that were not reached, including those that the seed does not know yet."""
+    claimed, reached = view.claimed_bits, {node.id for node in view.nodes}
+    lines = [line for node in view.nodes for line in node.view if line.id not in reached]
+    return sorted({f"{line.host}:{line.port}" for line in lines if line.slot_bits & ~claimed})
 
 
 def count_problems(view: Topology, health: Health) -> int:

@@ -11,7 +11,10 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.placement import read_placement
 from shoal.cli.topology.views import LiveNode
+
+_COVER_ALL_KEYS = frozenset({"BGSAVE", "DBSIZE", "FLUSHALL", "FLUSHDB", "KEYS", "SAVE"})
 
 
 async def run_call(
@@ -39,10 +42,17 @@ async def run_call(
                 return ReplyError(str(failure))
 
         printer.step(f"Calling {' '.join(command)}")
+        placement = await read_placement(cluster) if command[0].upper() in _COVER_ALL_KEYS else None
         replies = await for_each(nodes, call)
         for node, reply in zip(nodes, replies, strict=True):
             for number, line in enumerate(format_reply(reply)):
                 printer.line(f"{node.address}: {line}" if number == 0 else line)
+        if placement is not None:
+            await cluster.load()
+            if await read_placement(cluster) != placement:
+                printer.warning(
+                    "Keys moved or a primary changed meanwhile, so the command may have missed keys."
+                )
         for lost in view.unreachable:
             printer.warning(f"Node {lost.line.host}:{lost.line.port} did not answer: {lost.reason}")
         printer.errors += [

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import secrets
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing
+from functools import reduce
+from operator import or_
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 import trio
 
-from shoal.cli.backup_files import find_snapshots
+from shoal.cli.backup_files import Snapshot, find_snapshots
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError, ReplyError
@@ -28,7 +31,8 @@ from shoal.cli.network.client import Client, Command, Credentials, connected
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.health import check
 from shoal.cli.topology.reports import report
-from shoal.cluster.handoff_records import HANDOFFS_FIELD, Stage, parse_handoffs
+from shoal.cluster.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
+from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 
 _BATCH_KEYS = 200
@@ -39,7 +43,8 @@ async def run_restore(
     seed: Address, credentials: Credentials, printer: Printer, options: MigrateOptions, *, directory: Path
 ) -> int:
     """Restore the keys and function libraries. Returns 1 if the cluster has another value for any of them."""
-    snapshots, slots = find_snapshots(directory)
+    snapshots = find_snapshots(directory)
+    slots = _owned_by(snapshots).bit_count()
     if slots < SLOT_COUNT:
         printer.warning(f"This backup lacks {SLOT_COUNT - slots} slots.")
     async with open_cluster(seed, credentials) as cluster:
@@ -48,9 +53,9 @@ async def run_restore(
         if not health.sound:
             raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
         restorer = Restorer(cluster, options)
-        for snapshot in snapshots:
-            printer.step(f"Restoring {snapshot.name}")
-            await restorer.restore(snapshot)
+        for part in _plan(snapshots, last_wins=options.replace):
+            printer.step(f"Restoring {part.snapshot.path.name}")
+            await restorer.restore(part)
     keys, libraries = list(map(text_of, restorer.conflicts)), sorted(restorer.conflicting_libraries)
     for kind, names in (("keys", keys), ("function libraries", libraries)):
         if names:
@@ -63,7 +68,35 @@ async def run_restore(
     return 1 if printer.errors else 0
 
 
-def _copied_slots(snapshot: Path) -> int:
+class Part(NamedTuple):
+    """A slot set to restore from one snapshot. `foreign` has the slots that other primaries owned."""
+
+    snapshot: Snapshot
+    slots: int
+    foreign: int
+
+
+def _plan(snapshots: Sequence[Snapshot], *, last_wins: bool) -> list[Part]:
+    """Order the work so that a key in two snapshots gets the value that its slot's owner had.
+
+    The other value is in an importing slot, or on a primary that had not learned of its successor yet.
+    """
+    served, shadowed = [], []
+    for snapshot in snapshots:
+        others = [other for other in snapshots if other is not snapshot]
+        lost = snapshot.owned & _owned_by(other for other in others if other.epoch > snapshot.epoch)
+        slots, foreign = snapshot.importing | lost, _owned_by(others)
+        served.append(Part(snapshot, ALL_SLOTS & ~slots, foreign))
+        if slots:
+            shadowed.append(Part(snapshot, slots, foreign))
+    return shadowed + served if last_wins else served + shadowed
+
+
+def _owned_by(snapshots: Iterable[Snapshot]) -> int:
+    return reduce(or_, (snapshot.owned for snapshot in snapshots), 0)
+
+
+def _copied_slots(snapshot: Path, foreign: int) -> int:
     """The slots of which a migration left a partial or outdated copy. Their owner's snapshot has the keys."""
     try:
         records = parse_handoffs(read_header(snapshot).get(HANDOFFS_FIELD, b"").decode())
@@ -73,6 +106,8 @@ def _copied_slots(snapshot: Path) -> int:
     for record in records:
         if record.stage in (Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING):
             slots |= record.slots
+        elif record.stage in YIELDING:
+            slots |= record.slots & foreign
     return slots
 
 
@@ -88,24 +123,26 @@ class Restorer:
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
 
-    async def restore(self, snapshot: Path) -> None:
+    async def restore(self, part: Part) -> None:
+        snapshot = part.snapshot.path
         password = secrets.token_hex()  # other users of this machine must not read the backup
         with TemporaryDirectory(prefix="shoal-") as home:
             await trio.Path(home, "dump.rdb").symlink_to(snapshot)
             try:
                 with Server(directory=home, password=password, config={"save": ""}) as server:
-                    await self._copy(Address(server.host, server.port), password, _copied_slots(snapshot))
+                    slots = part.slots & ~_copied_slots(snapshot, part.foreign)
+                    await self._copy(Address(server.host, server.port), password, slots)
             except Error as problem:
                 raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
 
-    async def _copy(self, address: Address, password: str, skipped_slots: int) -> None:
+    async def _copy(self, address: Address, password: str, slots: int) -> None:
         """Payloads are read with the blocking client, because it does not limit their size."""
         with closing(BlockingClient(address)) as source:
             source.call("AUTH", password)
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
                 for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-                    wanted = [key for key in keys if not skipped_slots >> key_slot(key) & 1]
+                    wanted = [key for key in keys if slots >> key_slot(key) & 1]
                     for owner, commands in self._dump(source, wanted).items():
                         await self._send(link, self._cluster.connection(owner), commands)
 
