@@ -20,7 +20,7 @@ CACHED_SETS = 64
 """Each save of nodes.conf formats all nodes' slots, but only one or two sets change between saves."""
 
 FEW_SLOTS = 16
-"""Up to this many slots, finding each bit is faster than scanning the bitmap. Resharding often has one."""
+"""Up to this many slots or ranges, finding each one is faster than scanning the whole set."""
 
 _find_runs = re.compile("1+").finditer
 
@@ -40,23 +40,26 @@ def without(bits: int, removed: int) -> int:
 
 def slots_of(bits: int) -> Iterator[int]:
     """The slots of a slot set, ascending."""
-    if bits.bit_count() > FEW_SLOTS:
+    highest: list[int] = []
+    while bits and len(highest) < FEW_SLOTS:
+        highest.append(bits.bit_length() - 1)
+        bits ^= 1 << highest[-1]
+    if bits:
         yield from bitmap_to_slots(bits_to_bitmap(bits))
-        return
-    while bits:
-        lowest = bits & -bits
-        yield lowest.bit_length() - 1
-        bits ^= lowest
+    yield from reversed(highest)
 
 
 @lru_cache(CACHED_SETS)
 def ranges_of(bits: int) -> tuple[tuple[int, int], ...]:
     """A slot set as ascending inclusive ranges."""
-    highest = bits.bit_length() - 1
-    if bits and bits == 1 << highest:
-        return ((highest, highest),)
-    digits = f"{bits:b}"[::-1]
-    return tuple((run.start(), run.end() - 1) for run in _find_runs(digits))
+    highest: list[tuple[int, int]] = []
+    while bits and len(highest) < FEW_SLOTS:
+        end = bits.bit_length()
+        first = (bits ^ ((1 << end) - 1)).bit_length()
+        highest.append((first, end - 1))
+        bits &= (1 << first) - 1
+    lower = [(run.start(), run.end() - 1) for run in _find_runs(f"{bits:b}"[::-1])] if bits else ()
+    return (*lower, *reversed(highest))
 
 
 def bits_to_bitmap(bits: int) -> bytes:

@@ -65,7 +65,7 @@ class KeysInFlight:
         """Whether one of the target's replicas has taken over."""
         if self._context.cluster is None or request.towards is None:
             return False
-        return self._context.cluster.view.migrating.get(key_slot(request.names[0])) not in (
+        return self._context.cluster.view.migrating.get(key_slot(request.keys[0].key)) not in (
             None,
             request.towards,
         )

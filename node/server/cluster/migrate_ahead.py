@@ -39,13 +39,9 @@ def migration_target(context: ServerContext, slot: int, host: str, port: int) ->
     return towards if is_there else None
 
 
-def is_emptying(
-    context: ServerContext, session: Session, slot: int, keys: list[bytes], host: str, port: int
-) -> bool:
-    """Whether this MIGRATE is a step in emptying an open slot."""
+def is_emptying(context: ServerContext, session: Session, slot: int, keys: list[bytes]) -> bool:
+    """Whether this MIGRATE to the target of an open slot is a step in emptying it."""
     if not context.config.cluster_migrate_ahead or session.listed is None:
-        return False
-    if migration_target(context, slot, host, port) is None:
         return False
     return session.listed.pop(slot, None) == keys
 
@@ -55,6 +51,8 @@ def keys_along(
 ) -> tuple[MovingKey, ...]:
     """Choose the extra keys."""
     database = session.db
+    if database.count_in_slot(slot) <= len(named):
+        return ()
     # Start where the next GETKEYSINSLOT would, so that no holes are left in the table.
     _cursor, candidates = database.scan_slot(slot, 0, MAX_KEYS + len(named))
     left = set(named) | context.gates.migrating_keys

@@ -118,10 +118,9 @@ def migrate(
     if not existing:
         return Status(b"NOKEY")
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
-    may_take_more = not (copy or session.restricted)
-    migrates_ahead = may_take_more and is_emptying(
-        session.server.context, session, slot, keys, target_host, target_port
-    )
+    towards = migration_target(session.server.context, slot, target_host, target_port)
+    may_take_more = towards is not None and not (copy or session.restricted)
+    migrates_ahead = may_take_more and is_emptying(session.server.context, session, slot, keys)
     request = MigrateKeys(
         session=session,
         host=target_host,
@@ -133,7 +132,7 @@ def migrate(
         copy=copy,
         replace=replace,
         credentials=credentials,
-        towards=migration_target(session.server.context, slot, target_host, target_port),
+        towards=towards,
     )
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     session.server.keys_in_flight.begin(request)
