@@ -255,8 +255,8 @@ def _add_fix(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         "  shoal fix 127.0.0.1:7000 --dry-run          show what would be done\n"
         "  shoal fix 127.0.0.1:7000 --yes\n"
         "  shoal fix 127.0.0.1:7000 --search-multiple-owners\n"
-        "Completes an interrupted reshard. No key is dropped: a key with different values on two nodes is\n"
-        "reported and left alone, unless --replace lets the source's value win.",
+        "Completes an interrupted reshard. No key is dropped: if a key has different values on two nodes,\n"
+        "the hidden one is saved as shoal-conflict:..., unless --replace lets the source's value win.",
     )
     _seed(fix)
     _option(

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.console.output import Json, Printer, confirm
+from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.errors import CliError
+from shoal.cli.migration.conflicts import PREFIX, Conflict
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
@@ -30,6 +31,7 @@ from shoal.cli.topology.views import Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _AGREEMENT_TIMEOUTS = (2.0, 4.0, 8.0)
+_CONFLICTS_NAMED = 10
 _MAX_ROUNDS = 3
 """Gossip can change a broken slot during its repair, which then needs another plan."""
 _REJOIN_TIMEOUT = 3.0
@@ -73,20 +75,22 @@ async def run_fix(
         ):
             printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
             return 1
-        left, keys_moved = repairs, 0
-        for _ in range(_MAX_ROUNDS):
-            doable = [repair for repair in left if with_unreachable or not repair.lost]
-            moved, failures = await _repair(cluster, doable, printer, options)
-            keys_moved += moved
-            agreed = await _reach_agreement(cluster)
-            left = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
-            needs_consent = not yes and any(repair.claim for repair in left)
-            has_conflicts = any("BUSYKEY" in str(failure) for failure in failures)
-            if not (left or failures) or needs_consent or has_conflicts or cluster.view.unreachable:
-                break
+        left, keys_moved, conflicts = repairs, 0, list[Conflict]()
+        try:
+            for _ in range(_MAX_ROUNDS):
+                doable = [repair for repair in left if with_unreachable or not repair.lost]
+                moved, failures = await _repair(cluster, doable, printer, options, conflicts)
+                keys_moved += moved
+                agreed = await _reach_agreement(cluster)
+                left = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
+                needs_consent = not yes and any(repair.claim for repair in left)
+                if not (left or failures) or needs_consent or cluster.view.unreachable:
+                    break
+        finally:
+            _report_conflicts(conflicts, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         health = check(cluster.view)
-        printer.document(_document(cluster.view, health, repairs, keys_moved))
+        printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts))
     return 0 if health.sound and not left and agreed and not failures else 1
 
 
@@ -114,6 +118,18 @@ def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence
         "--fix-with-unreachable-masters."
     )
     printer.document(_document(view, check(view), repairs, 0))
+
+
+def _report_conflicts(conflicts: Sequence[Conflict], printer: Printer) -> None:
+    for each in conflicts[:_CONFLICTS_NAMED]:
+        printer.warning(
+            f"{text_of(each.key)} had two values. It keeps the owner's, and the other one is now in "
+            f"{text_of(each.saved_as)}"
+        )
+    if conflicts:
+        printer.warning(
+            f"{len(conflicts)} keys had two values. Review the keys that match {PREFIX}*, then delete them."
+        )
 
 
 def _report_left_open(view: Topology, repairs: Sequence[Repair], printer: Printer) -> None:
@@ -178,7 +194,11 @@ def explain(view: Topology, repair: Repair) -> list[str]:
 
 
 async def _repair(
-    cluster: Cluster, repairs: Sequence[Repair], printer: Printer, options: MigrateOptions
+    cluster: Cluster,
+    repairs: Sequence[Repair],
+    printer: Printer,
+    options: MigrateOptions,
+    conflicts: list[Conflict],
 ) -> tuple[int, list[CliError]]:
     """Execute the plan. Returns the number of keys moved and the failures.
 
@@ -187,7 +207,7 @@ async def _repair(
     if any(repair.claim for repair in repairs):
         printer.step("Fixing slots coverage...")
     with progress_for(printer) as progress:
-        repairer = Repairer(cluster, options, progress)
+        repairer = Repairer(cluster, options, progress, conflicts)
         await repairer.execute(repairs)
     printer.clear_problems()
     for failure in dict.fromkeys(repairer.failures.values()):
@@ -224,11 +244,18 @@ async def _reach_agreement(cluster: Cluster) -> bool:
     return False
 
 
-def _document(view: Topology, health: Health, repairs: Sequence[Repair], keys_moved: int) -> dict[str, Json]:
+def _document(
+    view: Topology,
+    health: Health,
+    repairs: Sequence[Repair],
+    keys_moved: int,
+    conflicts: Sequence[Conflict] = (),
+) -> dict[str, Json]:
     return {
         "sound": health.sound,
         **describe_health(health),
         "moved_keys": keys_moved,
+        "conflicts": [{"key": text_of(each.key), "saved_as": text_of(each.saved_as)} for each in conflicts],
         "repairs": [
             {
                 "slot": repair.slot,

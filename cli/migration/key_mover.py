@@ -10,8 +10,9 @@ import trio
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.batches import BatchSize, take_keys
+from shoal.cli.migration.conflicts import Conflict, set_aside
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.value_comparison import find_differing
+from shoal.cli.migration.value_comparison import call_asking, compare_values
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
 from shoal.cli.network.replies import Reply
@@ -62,15 +63,25 @@ def route_between(cluster: Cluster, source_id: str, target_id: str, source: Clie
 
 
 class KeyMover:
-    """Moves the keys of slots that are already open or already owned by the target."""
+    """Moves the keys of slots that are already open or already owned by the target.
 
-    def __init__(self, options: MigrateOptions, credentials: Credentials, progress: ProgressDisplay) -> None:
+    A key with different values on the two nodes fails its slot, unless there is a list for `conflicts`.
+    """
+
+    def __init__(
+        self,
+        options: MigrateOptions,
+        credentials: Credentials,
+        progress: ProgressDisplay,
+        conflicts: list[Conflict] | None = None,
+    ) -> None:
+        self._conflicts = conflicts
         self._options = options
         self._credentials = credentials
         self._progress = progress
         self._batch = BatchSize(options.batch_keys)
 
-    async def drain(self, route: Route, slots: Sequence[int]) -> DrainResult:
+    async def drain(self, route: Route, slots: Sequence[int], *, target_owns: bool = False) -> DrainResult:
         """Migrate until these slots are empty on the source, skipping any slot that fails.
 
         Progress is based on the source's key counts, because it may move more keys than it was asked to.
@@ -99,7 +110,8 @@ class KeyMover:
             ):
                 try:
                     if is_busy(sent):
-                        names, count = await self._replace_equal_keys(route, slot, keys)
+                        await self._resolve_duplicates(route, slot, keys, target_owns=target_owns)
+                        names, count = await route.source.call_many(self._list_commands(slot))
                     else:
                         raise_migrate_error(sent, slot, route, self._options)
                 except ReplyError as refusal:
@@ -114,28 +126,28 @@ class KeyMover:
             self._progress.keys(moved)
         return DrainResult(before - sum(held.values()), refused)
 
-    async def _replace_equal_keys(
-        self, route: Route, slot: int, keys: Sequence[bytes]
-    ) -> tuple[Reply, Reply]:
-        """Handle BUSYKEY by retrying with REPLACE, if the keys have equal values on both nodes.
+    async def _resolve_duplicates(
+        self, route: Route, slot: int, keys: Sequence[bytes], *, target_owns: bool
+    ) -> None:
+        """Handle BUSYKEY. Equal copies remain when a move is interrupted before the source deletes its keys.
 
-        Equal copies remain when a move is interrupted before the source deletes its keys. If the values
-        differ, the user must decide.
+        The owner's value always survives, because a client may write to it after the comparison.
         """
-        differing = await find_differing(route.source, route.target, keys)
-        if differing:
-            names = [text_of(key) for key in differing]
-            more = [f"... and {len(names) - _KEYS_NAMED} more"] if len(names) > _KEYS_NAMED else []
-            raise ReplyError(
-                f"slot {slot}, {route.source.address} to {route.target.address}: BUSYKEY, {len(names)} keys "
-                "have different values on the two nodes; run again with --replace to overwrite the "
-                "target's by the source's, or delete one of each",
-                [*(f"- {name}" for name in names[:_KEYS_NAMED]), *more],
-            )
-        commands = [self._migrate(route, keys, replace=True), *self._list_commands(slot)]
-        sent, listed, count = await route.source.call_many(commands, timeout=self._timeout(1))
-        raise_migrate_error(sent, slot, route, self._options)
-        return listed, count
+        outcomes = await compare_values(route.source, route.target, keys)
+        if differing := [key for key, is_equal in outcomes.items() if not is_equal]:
+            if self._conflicts is None:
+                raise _conflict_error(route, slot, differing)
+            if target_owns:
+                await set_aside(route.source, differing, "RENAME", self._conflicts)
+            else:  # RENAME could take away a key that a client has just created after ASK
+                await set_aside(route.target, differing, "COPY", self._conflicts)
+        if target_owns:
+            replies = await call_asking(route.source, [("UNLINK", key) for key in outcomes if outcomes[key]])
+        else:
+            command = self._migrate(route, keys, replace=True)
+            replies = await route.source.call_many([command], timeout=self._timeout(1))
+        for reply in replies:
+            raise_migrate_error(reply, slot, route, self._options)
 
     def _timeout(self, batches: int) -> float:
         return CALL_TIMEOUT + batches * self._options.timeout_ms / 1000
@@ -157,6 +169,16 @@ class KeyMover:
     def _migrate(self, route: Route, keys: Sequence[bytes], *, replace: bool) -> Command:
         flags = ("REPLACE",) if replace else ()
         return migrate_command(route.target_address, keys, self._options.timeout_ms, flags, self._credentials)
+
+
+def _conflict_error(route: Route, slot: int, keys: Sequence[bytes]) -> ReplyError:
+    more = [f"... and {len(keys) - _KEYS_NAMED} more"] if len(keys) > _KEYS_NAMED else []
+    return ReplyError(
+        f"slot {slot}, {route.source.address} to {route.target.address}: BUSYKEY, {len(keys)} keys "
+        "have different values on the two nodes; run again with --replace to overwrite the "
+        "target's by the source's, or run shoal fix to keep both",
+        [*(f"- {text_of(key)}" for key in keys[:_KEYS_NAMED]), *more],
+    )
 
 
 def migrate_command(

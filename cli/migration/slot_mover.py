@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.atomic_mover import AtomicMover, NotAtomicError, common_dialect
 from shoal.cli.migration.batches import group_slots
+from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route_between
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.progress import ProgressDisplay
@@ -38,17 +39,23 @@ class SlotMover:
        would leave the slot without an owner.
     5. NODE on the source, then on the other primaries, which is faster than waiting for gossip.
 
-    A slot stays open if one of its keys has different values on the two nodes. A slot that another tool takes
-    is skipped (see other_tools.py).
+    A slot stays open if one of its keys has different values on the two nodes, unless there is a list for
+    `conflicts`. A slot that another tool takes is skipped (see other_tools.py).
 
     Source: Redis Cluster specification, "Live resharding"; CLUSTER SETSLOT documentation.
     """
 
-    def __init__(self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        options: MigrateOptions,
+        progress: ProgressDisplay,
+        conflicts: list[Conflict] | None = None,
+    ) -> None:
         self._cluster = cluster
         self._options = options
         self._progress = progress
-        self._key_mover = KeyMover(options, cluster.credentials, progress)
+        self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
         self.guard = SlotGuard(cluster.view)
         self.remaining: dict[str, set[int]] = {}
         self.keys_moved = 0
@@ -140,13 +147,24 @@ class SlotMover:
         self._progress.moved(slots, keys, str(route.source.address), str(route.target.address))
 
     async def _mark_target(self, route: Route, slots: Sequence[int]) -> None:
-        """Mark the slots as importing. Repeating a mark is harmless."""
-        replies = await route.target.call_many(
-            [("CLUSTER", "SETSLOT", slot, "IMPORTING", route.source_id) for slot in slots]
-        )
-        for slot, reply in zip(slots, replies, strict=True):
+        """Mark the slots as importing. Repeating a mark is harmless.
+
+        If the source has closed a slot, clients may have created the moved keys there again. STABLE makes a
+        Shoal target forget the earlier import, so that it does not take those keys for repeated deliveries.
+        """
+        view = self._cluster.view
+        closed = {slot for slot, _ in view.find(route.target_id).line.importing}
+        closed -= {
+            slot for slot, peer in view.find(route.source_id).line.migrating if peer == route.target_id
+        }
+        commands: list[Command] = []
+        for slot in slots:
+            if slot in closed:
+                commands.append(("CLUSTER", "SETSLOT", slot, "STABLE"))
+            commands.append(("CLUSTER", "SETSLOT", slot, "IMPORTING", route.source_id))
+        for command, reply in zip(commands, await route.target.call_many(commands), strict=True):
             if not (isinstance(reply, ReplyError) and "already the owner" in str(reply)):
-                _expect_done(reply, f"opening slot {slot} on {route.target.address}")
+                _expect_done(reply, f"opening slot {command[2]!r} on {route.target.address}")
 
     async def _assign(self, route: Route, slots: Sequence[int]) -> Sequence[int]:
         """Assign the slots to the target: on the target, then on the source, then on the other primaries.

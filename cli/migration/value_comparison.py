@@ -18,20 +18,25 @@ _VALUES_AT_ONCE = 64
 
 
 async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
-    """Return the keys that exist on both nodes with different values.
+    """Return the keys that exist on both nodes with different values."""
+    return [key for key, is_equal in (await compare_values(first, second, keys)).items() if not is_equal]
+
+
+async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
+    """Return whether each key has the same value on both nodes. Keys on only one node are left out.
 
     DEBUG DIGEST-VALUE avoids transferring the values, but most servers refuse DEBUG. The digest ignores
     consumer groups, so streams are always read in full.
     """
     digests = [await _digests(node, keys) for node in (first, second)]
     alike = {key for key, mine, theirs in zip(keys, *digests, strict=True) if mine and mine == theirs}
-    kinds = await _call_asking(first, [("TYPE", key) for key in alike])
+    kinds = await call_asking(first, [("TYPE", key) for key in alike])
     alike -= {key for key, kind in zip(alike, kinds, strict=True) if kind == b"stream"}
     doubtful = [key for key in keys if key not in alike]
-    differing: list[bytes] = []
+    outcomes = {key: True for key in keys if key in alike}
     for start in range(0, len(doubtful), _VALUES_AT_ONCE):
-        differing += await _compare(first, second, doubtful[start : start + _VALUES_AT_ONCE])
-    return differing
+        outcomes |= await _compare(first, second, doubtful[start : start + _VALUES_AT_ONCE])
+    return outcomes
 
 
 async def _digests(node: Client, keys: Sequence[bytes]) -> Sequence[Reply]:
@@ -42,8 +47,8 @@ async def _digests(node: Client, keys: Sequence[bytes]) -> Sequence[Reply]:
     return reply if isinstance(reply, list) and len(reply) == len(keys) else [None] * len(keys)
 
 
-async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
-    """Read the values and return the keys that differ."""
+async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
+    """Compare the values by reading them."""
     both = [first, second]
     metadata = await for_each(both, lambda node: _metadata(node, keys))
     present = [
@@ -59,7 +64,7 @@ async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> list
             expiries = await for_each(both, partial(_field_expiries, key=key))
             if expiries[0] != expiries[1]:
                 equal.remove(key)
-    return [key for key, _, _ in present if key not in equal]
+    return {key: key in equal for key, _, _ in present}
 
 
 def _is_missing(kind: Reply) -> bool:
@@ -69,15 +74,13 @@ def _is_missing(kind: Reply) -> bool:
 
 async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:
     """Return each key's type, and whether it has no expiry."""
-    replies = await _call_asking(
-        node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))]
-    )
+    replies = await call_asking(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
     return [(kind, expiry == -1) for kind, expiry in zip(replies[::2], replies[1::2], strict=True)]
 
 
 async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
     """Read the values in a canonical form. A malformed reply compares unequal to everything."""
-    replies = await _call_asking(node, [_read_command(key, kind) for key, kind in keys])
+    replies = await call_asking(node, [_read_command(key, kind) for key, kind in keys])
     contents: list[object] = []
     for (_, kind), reply in zip(keys, replies, strict=True):
         try:
@@ -89,14 +92,14 @@ async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[o
 
 async def _field_expiries(node: Client, key: bytes) -> dict[Reply, Reply]:
     """Return the expiry of each hash field that has one. A server without HPEXPIRETIME has none."""
-    (names,) = await _call_asking(node, [("HKEYS", key)])
+    (names,) = await call_asking(node, [("HKEYS", key)])
     fields = [name for name in names if isinstance(name, bytes)] if isinstance(names, list) else []
-    (times,) = await _call_asking(node, [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
+    (times,) = await call_asking(node, [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
     known = zip(fields, times, strict=False) if isinstance(times, list) else ()
     return {field: time for field, time in known if time != -1}
 
 
-async def _call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:
+async def call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:
     """Send each command after ASKING, so that either end of an open slot serves it."""
     asked: list[Command] = []
     for command in commands:

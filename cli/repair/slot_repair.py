@@ -31,6 +31,7 @@ import trio
 
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.batches import group_slots
+from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_between
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.slot_mover import SlotMover
@@ -51,13 +52,19 @@ Steps = Callable[[str, Repair], Iterable[Command]]
 
 
 class Repairer:
-    """Executes repairs on a loaded cluster. `failures` has the error for each slot that failed."""
+    """Executes repairs on a loaded cluster. `failures` has the error for each slot that failed.
 
-    def __init__(self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay) -> None:
+    Keys that had two values are added to `conflicts`.
+    """
+
+    def __init__(
+        self, cluster: Cluster, options: MigrateOptions, progress: ProgressDisplay, conflicts: list[Conflict]
+    ) -> None:
+        self._conflicts = conflicts
         self._cluster = cluster
         self._options = replace(options, key_by_key=True)  # a broken slot has keys on both nodes
         self._progress = progress
-        self._key_mover = KeyMover(options, cluster.credentials, progress)
+        self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
         self._owned = {node.id: node.line.slot_bits for node in cluster.view.primaries}
         self.failures: dict[int, CliError] = {}
         self.slots_repaired = 0
@@ -168,7 +175,7 @@ class Repairer:
     async def _finish_moves(self, repairs: Sequence[Repair]) -> None:
         """Complete interrupted migrations."""
         for (source, target), slots in _by_route((each.move_from, each) for each in repairs):
-            mover = SlotMover(self._cluster, self._options, self._progress)
+            mover = SlotMover(self._cluster, self._options, self._progress, self._conflicts)
             failure = CliError(
                 f"somebody else is moving slots from {source} at the same time; run this again"
             )
@@ -190,7 +197,7 @@ class Repairer:
             held = [slot for slot in slots if counts[slot]]
             for group in group_slots(held, [counts[slot] for slot in held]):
                 try:
-                    drained = await self._key_mover.drain(route, group)
+                    drained = await self._key_mover.drain(route, group, target_owns=True)
                 except CliError as failure:
                     self.failures |= dict.fromkeys(group, failure)
                     continue

@@ -16,12 +16,15 @@ Pipeline = Callable[[Sequence[Command]], list[Any]]
 
 
 class Breakage:
-    """Leaves any mix of marks, claims, wrong views and stray keys. Each key's value is its name."""
+    """Leaves any mix of marks, claims, wrong views and stray keys.
+
+    A key has a different value on the first node than on the others.
+    """
 
     def __init__(self, primaries: Sequence[Pipeline], rng: Random) -> None:
         self._primaries, self._rng = primaries, rng
         self._ids = [run([("CLUSTER", "MYID")])[0] for run in primaries]
-        self.keys: set[str] = set()
+        self._written: set[tuple[str, str]] = set()
 
     def apply(self) -> None:
         rng = self._rng
@@ -35,8 +38,8 @@ class Breakage:
             )
 
     def _write(self, slot: int) -> Command:
-        key = f"{tag_of(slot)}{self._rng.randrange(12)}"
-        return "SET", key, key
+        """`_run` adds the value."""
+        return "SET", f"{tag_of(slot)}{self._rng.randrange(12)}"
 
     def _damage(self, slot: int, me: str, other: str) -> list[Command]:
         setslot, bump = ("CLUSTER", "SETSLOT", slot), ("CLUSTER", "BUMPEPOCH")
@@ -61,16 +64,20 @@ class Breakage:
         )
 
     def _run(self, run: Pipeline, commands: Sequence[Command]) -> None:
+        value = "first" if run is self._primaries[0] else "other"
+        commands = [(*command, value) if command[0] == "SET" else command for command in commands]
         for command, reply in zip(commands, run(commands) if commands else (), strict=True):
             if command[0] == "SET" and reply == "OK":
-                self.keys.add(command[1])
+                self._written.add(command[1:])
 
     def check_repaired(self) -> None:
-        """Each key is stored once and can be read there, and no slot is open."""
-        found = []
+        """Each key is stored once and can be read there, no value is lost, and no slot is open."""
+        found, values = [], set()
         for run in self._primaries:
             keys, nodes = run([("KEYS", "*"), ("CLUSTER", "NODES")])
             assert "[" not in nodes, nodes
-            assert not keys or run([("GET", key) for key in keys]) == keys
-            found += keys
-        assert sorted(found) == sorted(self.keys), "keys are lost or duplicated"
+            names = [key.rpartition(":")[2] for key in keys]
+            values.update(zip(names, run([("GET", key) for key in keys]) if keys else (), strict=True))
+            found += [key for key in keys if not key.startswith("shoal-conflict:")]
+        assert sorted(found) == sorted({key for key, _ in self._written}), "keys are lost or duplicated"
+        assert values == self._written, "values are lost"

@@ -114,21 +114,20 @@ def test_equal_values_of_every_type_are_recognised_where_debug_is_not_allowed(tw
 
 
 @pytest.mark.parametrize("other", [("SET", "%s", "y"), ("RPUSH", "%s", "x"), ("SET", "%s", "x", "EX", "999")])
-def test_a_key_with_two_values_is_left_on_both_nodes_and_named(twin: Twin, other: tuple[str, ...]) -> None:
+def test_the_hidden_one_of_two_values_gets_a_new_name(twin: Twin, other: tuple[str, ...]) -> None:
     twin.mark(1, SLOT, "IMPORTING", 0)
     key = f"{tag(SLOT)}key"
     write(twin, 0, key, VALUES["string"])
     write(twin, 1, key, other)
     twin.put(1, SLOT + 1, range(3))
     twin.mark(1, SLOT + 1, "IMPORTING", 0)
-    stopped = shoal("fix", twin.addresses[0], "--yes")
-    assert stopped.status == 1
-    assert f"   - {key}" in stopped.lines
-    state = twin.state()
-    assert (key in state.keys[0], key in state.keys[1]) == (True, True)
-    assert state.marks == [(1, SLOT, "importing")], "the other slot was repaired all the same"
-    assert shoal("fix", twin.addresses[0], "--yes", "--replace").status == 0
-    assert key not in twin.state().keys[1]
+    fixed = shoal("fix", twin.addresses[0], "--yes")
+    assert (fixed.status, twin.state().marks) == (0, [])
+    (saved,) = twin.node(0, "KEYS", "shoal-conflict:*")
+    assert saved.endswith(key) and saved in fixed.out
+    read = ("GET", saved) if other[0] == "SET" else ("LINDEX", saved, 0)
+    assert (twin.node(0, "GET", key), twin.node(0, *read)) == ("x", other[2])
+    assert (twin.node(0, "TTL", saved) > 0) == ("EX" in other)
 
 
 def test_fix_completes_an_interrupted_create(nodes: Nodes) -> None:

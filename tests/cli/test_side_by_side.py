@@ -147,7 +147,6 @@ SITUATIONS = (
     Situation("keys on a wrong node", stray_keys, SEARCH, redis_cli_leaves_keys=True),
     Situation("more keys on a wrong node", many_stray_keys, SEARCH, redis_cli_leaves_keys=True),
     Situation("two claimants", two_claimants, SEARCH, anyone_may_own=True, may_converge_by_itself=True),
-    Situation("different values", conflict),
     Situation("different values, replace", conflict, ("--replace",)),
     Situation("equal values", same_values),
 )

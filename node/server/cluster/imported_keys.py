@@ -7,7 +7,8 @@ What goes wrong without a rule: the key is sent again and refused because it exi
 differ, nobody knows which is right, and the slot can never be closed.
 The rule: while its slot is importing, a key that is sent again replaces the earlier copy, unless that copy
 was changed here. A change means that the source had deleted the key. Then there are two histories, and an
-operator has to choose.
+operator has to choose. The same holds if the source has closed the slot meanwhile, because clients may have
+created the key there again. So `shoal` closes such a slot here too before it resumes the move.
 
 Only the latest arrivals are kept, which includes any that were in flight during a failure. Each is propagated
 as a RESTORE, so a promoted replica knows them too, as does a node that restarts from its AOF.
@@ -29,10 +30,11 @@ REMEMBERED = 4096
 class _Arrival:
     """A watcher of one key."""
 
-    __slots__ = ("is_changed", "slot")
+    __slots__ = ("closings", "is_changed", "slot")
 
-    def __init__(self, slot: int) -> None:
+    def __init__(self, slot: int, closings: int) -> None:
         self.slot = slot
+        self.closings = closings
         self.is_changed = False
 
     def watched_key_changed(self) -> None:
@@ -45,6 +47,8 @@ class ImportedKeys:
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self._by_key: dict[bytes, _Arrival] = {}
+        self._closings: dict[int, int] = {}
+        """How often each slot was closed. That outdates its arrivals without a search for them."""
         if self._context.config.cluster_enabled:
             self._context.keyspace.on_restored = lambda key, value: self.record(key_slot(key), {key: value})
 
@@ -55,25 +59,35 @@ class ImportedKeys:
         """
         if not (self._context.config.cluster_enabled and self._is_importing(slot)):
             return
-        database = self._context.keyspace.databases[0]
-        self._forget(key for key in values if key in self._by_key)
+        database, closings = self._context.keyspace.databases[0], self._closings.get(slot, 0)
         for key, value in values.items():
+            if key in self._by_key:
+                self._forget([key])
             if not isinstance(value, Stream):
-                arrival = self._by_key[key] = _Arrival(slot)
+                arrival = self._by_key[key] = _Arrival(slot, closings)
                 database.watch(key, arrival)
-        self._forget(islice(self._by_key, max(len(self._by_key) - REMEMBERED, 0)))
+        if len(self._by_key) > REMEMBERED:
+            self._forget(islice(self._by_key, len(self._by_key) - REMEMBERED))
 
     def are_unchanged(self, slot: int, keys: Iterable[bytes]) -> bool:
         """Whether the slot is still importing and all these keys are unchanged since they arrived."""
         arrivals = [self._by_key.get(key) for key in keys]
         return self._is_importing(slot) and all(
-            arrival is not None and not arrival.is_changed for arrival in arrivals
+            arrival is not None and not arrival.is_changed and arrival.closings == self._closings.get(slot, 0)
+            for arrival in arrivals
         )
+
+    def slot_closed(self, slot: int) -> None:
+        """Outdate the slot's arrivals, even if it is opened again before the next tick."""
+        if self._by_key:
+            self._closings[slot] = self._closings.get(slot, 0) + 1
 
     def tick(self) -> None:
         """Forget the arrivals in slots that have been closed."""
         if self._by_key:
             self._forget([key for key, one in self._by_key.items() if not self._is_importing(one.slot)])
+        else:
+            self._closings.clear()
 
     def _forget(self, keys: Iterable[bytes]) -> None:
         database = self._context.keyspace.databases[0]

@@ -122,8 +122,11 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
     request = _request(parse_slot(slot), action.lower(), rest)
     if session.is_primary_link:
         cluster.step(SlotChangedByPrimary(request))
-        return OK
-    return cluster.request(request)
+    else:
+        cluster.request(request)
+    if request.slot not in cluster.view.importing:
+        session.server.imported_keys.slot_closed(request.slot)
+    return OK
 
 
 def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:

@@ -1,0 +1,69 @@
+"""Keep both values of a key that differs between two nodes, so that a repair can finish.
+
+How it arises: SETSLOT STABLE closes a half-moved slot on its owner, as `redis-cli --cluster fix` does. The
+keys on the other node are hidden until they move back, and a client creates one of them again.
+Why the owner allows it: it cannot know which keys the other node has while that node is unreachable, and
+STABLE is how an operator makes it serve the slot in just that case.
+The rule: the value that clients see keeps its name. The hidden one gets a new name in the same slot, and
+ends up on the owner like any other key.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+from typing import Literal
+
+from shoal.cli.errors import ReplyError
+from shoal.cli.migration.value_comparison import call_asking
+from shoal.cli.network.client import Client, Command
+from shoal.cluster.slots import key_slot
+
+PREFIX = "shoal-conflict:"
+_TAGS_FOR_ALL_SLOTS = 110_000
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """A key that had two values, and the new name of the hidden one."""
+
+    key: bytes
+    saved_as: bytes
+
+
+async def set_aside(
+    node: Client, keys: Sequence[bytes], how: Literal["COPY", "RENAME"], saved: list[Conflict]
+) -> None:
+    """Store the values that `node` has in an importing slot under new names, and add those to `saved`.
+
+    An importing slot serves a command with two keys only if both exist, so a placeholder comes first. Raises
+    ReplyError unless each value is saved or no longer exists.
+    """
+    conflicts = [Conflict(key, _new_name(key)) for key in keys]
+    replace = ("REPLACE",) if how == "COPY" else ()
+    commands: list[Command] = []
+    for each in conflicts:
+        commands += [("SET", each.saved_as, ""), (how, each.key, each.saved_as, *replace)]
+    replies = await call_asking(node, commands)
+    unused: list[Command] = []
+    for each, reply in zip(conflicts, replies[1::2], strict=True):
+        if reply in (b"OK", 1):
+            saved.append(each)
+        else:
+            unused.append(("DEL", each.saved_as))
+    await call_asking(node, unused)
+    for reply in replies:
+        if isinstance(reply, ReplyError) and reply.code != "TRYAGAIN":
+            raise ReplyError(f"{node.address} cannot keep the second value of a key: {reply}")
+
+
+def _new_name(key: bytes) -> bytes:
+    """The hash tag comes first, so braces in the key do not count. The random part keeps it unique."""
+    return f"{PREFIX}{{{_tags()[key_slot(key)]}}}:{secrets.token_hex(6)}:".encode() + key
+
+
+@cache
+def _tags() -> dict[int, int]:
+    return {key_slot(b"%d" % number): number for number in range(_TAGS_FOR_ALL_SLOTS)}
