@@ -114,7 +114,7 @@ async def _run_in_new_directory(
         return result, str(directory) if keep else None
     except StartError as problem:
         if keep := any(directory.iterdir()):
-            raise StartError(f"{problem}; the logs are in {directory}", problem.details) from problem
+            raise StartError(f"{problem} (logs: {directory})", problem.details) from problem
         raise
     finally:
         if not keep:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import islice
 from math import ceil
 from random import Random
 
@@ -61,9 +62,7 @@ def plan_faults(settings: Settings, seed: int) -> list[Fault]:
     random = Random(f"faults {seed}")
     count = ceil(settings.seconds / settings.interval)
     slots = [key_slot(tag) for tag in settings.tags]
-    kinds: list[FaultKind] = []
-    while len(kinds) < count:
-        kinds += random.sample(settings.faults, len(settings.faults))
+    kinds = (kind for _ in range(count) for kind in random.sample(settings.faults, len(settings.faults)))
     # Most faults are long enough for a failover. The short ones end before it or race with it.
     durations = [(0.6, 0.8), (0.6, 0.8), (0.6, 0.8), (0.0, 0.5)]
     return [
@@ -76,5 +75,5 @@ def plan_faults(settings: Settings, seed: int) -> list[Fault]:
             is_outbound=random.random() < 0.5,
             choice=random.getrandbits(16),
         )
-        for kind in kinds[:count]
+        for kind in islice(kinds, count)
     ]

@@ -49,6 +49,11 @@ def print_round(result: Round, printer: Printer) -> None:
             printer.line(f"   {operation}")
         if incident := result.incident_of(finding):
             printer.line(f"   fault at {incident.began:.3f}: {incident.description}")
+    if result.longest_stall * 1000 > result.settings.node_timeout_ms / 4:
+        printer.warning(
+            f"The machine was busy and stalled the network for {result.longest_stall:.1f} s. This can cause "
+            "extra failovers. Lower --rate or raise --node-timeout."
+        )
 
 
 def print_counts(counts: Mapping[str, int], availability: float, printer: Printer) -> None:
@@ -69,6 +74,7 @@ def describe_round(result: Round) -> dict[str, Json]:
         "seed": result.seed,
         "began": result.began.isoformat(),
         "seconds": round(result.seconds, 3),
+        "longest_stall": round(result.longest_stall, 3),
         "failures": result.failures(),
         "counts": result.counts,
         "availability": round(result.availability, 4),

@@ -36,6 +36,8 @@ class Round:
     seed: int
     began: datetime
     seconds: float = 0.0
+    longest_stall: float = 0.0
+    """The longest time in which this process, and so the network, did not run."""
     history: History = field(default_factory=History)
     incidents: list[Incident] = field(default_factory=list)
     final: dict[bytes, list[bytes] | None] = field(default_factory=dict)

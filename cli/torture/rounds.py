@@ -10,6 +10,7 @@ from pathlib import Path
 import trio
 
 from shoal.cli.errors import CliError, OutputError
+from shoal.cli.tasks import first_of
 from shoal.cli.torture.checkers import check
 from shoal.cli.torture.clients import Clock, running_clients
 from shoal.cli.torture.convergence import read_final_lists, wait_for_recovery
@@ -19,6 +20,7 @@ from shoal.cli.torture.plan import Settings, plan_faults
 from shoal.cli.torture.results import Incident, Round
 from shoal.cli.torture.testbed import Testbed, open_testbed
 
+_STALL_PROBE_SECONDS = 0.1
 _CALM_SECONDS = 0.5
 """The least time in which the clients use a recovered cluster."""
 
@@ -47,7 +49,9 @@ async def run_round(
 
         async with running_clients(testbed, result.history, seed, clock):
             with _recording_problems(result):
-                await _inject_faults(testbed, result, clock, announce)
+                await first_of(
+                    lambda: _inject_faults(testbed, result, clock, announce), lambda: _measure_stalls(result)
+                )
         result.seconds = clock()
         result.final = dict.fromkeys(result.history.used_keys())
         with _recording_problems(result):
@@ -74,6 +78,13 @@ async def _inject_faults(
         if fault.kind is not FaultKind.RESHARD and owner.id != owner_of(before, fault.slot).id:
             incident.promoted = testbed.by_port[owner.address.port].name
         await trio.sleep(_CALM_SECONDS + max(0, number * result.settings.interval - clock()))
+
+
+async def _measure_stalls(result: Round) -> None:
+    while True:
+        due = trio.current_time() + _STALL_PROBE_SECONDS
+        await trio.sleep_until(due)
+        result.longest_stall = max(result.longest_stall, trio.current_time() - due)
 
 
 @contextmanager

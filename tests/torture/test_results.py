@@ -30,6 +30,7 @@ def round_with_writes(times, *arguments):
 def test_the_seed_selects_the_faults():
     plan = plan_faults(settings_of(), 1)
     assert plan == plan_faults(settings_of(), 1) != plan_faults(settings_of(), 2)
+    assert plan[:2] == plan_faults(settings_of("--seconds", "10"), 1)
     assert len(plan) == 12
     assert {fault.kind for fault in plan[:5]} == set(FaultKind)
 
