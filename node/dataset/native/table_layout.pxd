@@ -1,4 +1,4 @@
-# The types that both forms of a table use, and the encoding of their strings.
+# The types that all forms of a table use, and the encoding of their strings.
 #
 # A stored string is a header byte and a payload. The low seven bits of the header are the payload's size.
 #
@@ -19,6 +19,12 @@ cdef enum:
     REFERENCE = 0x88
 
 
+cdef enum Form:
+    PACKED
+    INTEGERS
+    INDEXED
+
+
 cdef struct IndexedTable:
     HashIndex index
     Py_ssize_t entry_bytes
@@ -32,10 +38,10 @@ cdef union Storage:
 cdef struct TableData:
     # 16 bytes, which keeps a set's Python object at 32. All zeros is an empty set.
     Storage storage
-    uint32_t payload_bytes  # only while packed
+    uint32_t payload_bytes  # this and the size are 0 while indexed
     uint16_t packed_size
     uint8_t has_values
-    uint8_t is_indexed
+    uint8_t form
 
 
 cdef struct Text:

@@ -10,7 +10,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 from shoal.node.dataset.native cimport table
 from shoal.node.dataset.native.table cimport to_object
-from shoal.node.dataset.native.table_layout cimport Digits, Text, no_text, text_of
+from shoal.node.dataset.native.table_layout cimport INDEXED, Digits, Text, no_text, text_of
 from shoal.node.resp.native.buffer cimport slice_of
 
 from collections.abc import ItemsView, KeysView, Mapping, MutableMapping, ValuesView
@@ -236,7 +236,7 @@ cdef struct Collector:
 
 cdef object iterate(TableMapping mapping, Selection wanted, TableMapping other):
     """Iterate over strings. `other` is None unless the selection refers to it."""
-    if mapping.data.is_indexed:
+    if mapping.data.form == INDEXED:
         return chain.from_iterable(_batches(mapping, wanted, other))
     cdef list strings = []
     _collect(mapping, 0, table.BATCH_SIZE, wanted, other, strings)

@@ -30,6 +30,12 @@ EDGES = [
     *(b"-1", b"-0", b"00", b"01", b"+1", b"1 ", b"\0", b"-9223372036854775808"),
 ]
 """Strings on both sides of each boundary between encodings."""
+INTEGER_EDGES = [
+    b"%d" % number
+    for bits in range(7, 64, 8)
+    for number in (2**bits - 1, -(2**bits), 2**bits, -(2**bits) - 1)
+    if -(2**63) <= number < 2**63
+]
 
 
 def strings(size: int) -> list[bytes]:
@@ -77,6 +83,30 @@ def test_a_table_and_its_copies_match_dicts(kind: type, size: int) -> None:
         for table, model in tables:
             assert_matches(table, model)
             assert size > MAX_DICT_SIZE or list(table) == list(model)
+
+
+@pytest.mark.parametrize("size", [0, MAX_DICT_SIZE - len(INTEGER_EDGES), MAX_DICT_SIZE])
+@pytest.mark.parametrize("other", [b"-0", b"%d" % 2**63, b"x" * 200], ids=len)
+def test_a_set_of_integers_widens_and_then_takes_other_members(size: int, other: bytes) -> None:
+    rng, keys = Random(size), [*INTEGER_EDGES, *(b"%d" % (257 * number) for number in range(size))]
+    for _ in range(10):
+        table, model = SetValue.of(keys), dict.fromkeys(keys, 0)
+        assert_matches(table, model)
+        for _ in range(3):
+            change_at_random(table, model, keys, rng)
+            table = table.copied()
+            assert_matches(table, model)
+        assert not table.discard(other)
+        table[other] = model[other] = 0
+        assert_matches(table, model)
+        assert len(keys) >= MAX_DICT_SIZE or list(table) == list(model)
+
+
+@pytest.mark.parametrize("width", range(1, 9))
+def test_integers_take_only_the_bytes_of_the_widest(width: int) -> None:
+    limit = 2 ** (8 * width - 1)
+    table = SetValue.of(b"%d" % number for number in (0, limit - 1, -limit))
+    assert getsizeof(table) - getsizeof(SetValue()) == 3 * width
 
 
 def test_the_largest_packed_hash_keeps_its_order() -> None:
