@@ -59,6 +59,19 @@ def test_the_first_and_second_use_match_the_standard_library(use, options):
     assert outcome(use, lazy) == outcome(use, lazy) == outcome(use, standard)
 
 
+@pytest.mark.parametrize("frozen", [False, True])
+@pytest.mark.parametrize("use", USES.values(), ids=USES)
+def test_inherited_fields_match_the_standard_library(use, frozen):
+    def define_child(module):
+        @module.dataclass(slots=True, frozen=frozen)
+        class Child(define(module, frozen=frozen)):
+            z: int = 3
+
+        return Child
+
+    assert outcome(use, define_child(lazy_dataclasses)) == outcome(use, define_child(dataclasses))
+
+
 def test_only_the_methods_in_use_are_generated():
     cls = define(lazy_dataclasses, frozen=True)
     cls(1)

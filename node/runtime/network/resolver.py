@@ -5,13 +5,15 @@ from __future__ import annotations
 import math
 import socket
 from collections.abc import Hashable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
 import trio
 
+from shoal.lazy_dataclasses import dataclass
 
-@dataclass
+
+@dataclass(slots=True)
 class _Lookup:
     done: trio.Event = field(default_factory=trio.Event)
     addresses: list[Any] = field(default_factory=list)

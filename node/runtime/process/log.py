@@ -7,7 +7,6 @@ for a primary and S for a replica. The mark is the level: `.` debug, `-` verbose
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from datetime import datetime
@@ -73,6 +72,8 @@ class Log:
             "message": text,
         }
         if self.format == "json":
+            import json  # most nodes never need it
+
             return json.dumps(fields, separators=(",", ":"), ensure_ascii=False) + "\n"
         fields["timestamp"], fields["message"] = f'"{time}"', f'"{text.translate(_AS_LOGFMT)}"'
         return " ".join(f"{name}={value}" for name, value in fields.items()) + "\n"
