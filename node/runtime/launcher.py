@@ -7,7 +7,6 @@ the nodes, and exits after the last one.
 
 from __future__ import annotations
 
-import gc
 import json
 import os
 import signal
@@ -43,13 +42,10 @@ def launch(requests: list[Request]) -> None:
 
 def preload() -> None:
     """Do the part of a node's startup that does not depend on its configuration."""
-    gc.disable()
-    import shoal.node.runtime.startup  # noqa: F401
-    from shoal.node import builtin_commands
+    main.import_node()
     from shoal.node.commands.registry import COMMANDS
     from shoal.node.server.acl.catalogue import Catalogue
 
-    builtin_commands.load()
     Catalogue(COMMANDS)  # caches each command's ACL categories
 
 
