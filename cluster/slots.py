@@ -21,8 +21,8 @@ BRACE = ord("{")
 
 def key_slot(key: bytes) -> int:
     """The hash slot of a key, 0 to 16383, computed from its hash tag if it has one."""
-    opening = key.find(b"{")
-    if opening >= 0:
+    if BRACE in key:
+        opening = key.find(BRACE)
         closing = key.find(b"}", opening + 1)
         if closing > opening + 1:
             key = key[opening + 1 : closing]

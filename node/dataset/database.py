@@ -85,7 +85,11 @@ class Database(StoredKeys):
 
     def read_string(self, key: bytes) -> bytes | None:
         """Read a string as `bytes`. Like all typed reads, raises WRONGTYPE for another type."""
-        value = self.read(key)
+        value = self.store.touch(key)
+        if type(value) is bytes:  # `read`, inlined for GET
+            self.keyspace.hits += 1
+            return value
+        value = self._counted(key, self._handle_expired(key) if value is None else value)
         if value is None or type(value) is bytes:
             return value
         if type(value) is bytearray:
@@ -182,14 +186,13 @@ class Database(StoredKeys):
     def set_strings(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """`set` and `changed` for several keys, with a fast path for when nothing observes them."""
         keyspace = self.keyspace
-        is_observed = keyspace.snapshots or keyspace.has_listeners or keyspace.on_new_key or self.watchers
-        for key, value in zip(keys, values, strict=True):
-            if is_observed:
+        if keyspace.snapshots or keyspace.has_listeners or keyspace.on_new_key or self.watchers:
+            for key, value in zip(keys, values, strict=True):
                 self.set(key, value)
                 self.changed(key, "set")
-            else:
-                self.store.put(key, value, None)
-                keyspace.changes += 1
+        else:
+            self.store.put_all(zip(keys, values, strict=True))
+            keyspace.changes += len(keys)
 
     def add(self, key: bytes, value: Value) -> bool:
         """`set` a new key. Returns False and does nothing if the key exists."""

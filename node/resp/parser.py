@@ -165,8 +165,7 @@ class FastParser:
     """
 
     def __init__(self) -> None:
-        self._not_enough = object()
-        self._reader = hiredis.Reader(notEnoughData=self._not_enough)
+        self._reader = hiredis.Reader()
 
     def parse(self, data: bytes) -> tuple[list[Arguments], bytes]:
         """Return the leading commands of a read, and the remainder.
@@ -190,11 +189,11 @@ class FastParser:
 
     def _take(self, data: bytes, commands: list[Arguments]) -> bool:
         """Append hiredis's results while they look like commands. Returns whether it consumed all data."""
-        reader, not_enough, is_done = self._reader, self._not_enough, False
+        reader, is_done = self._reader, False
         try:
             reader.feed(data)
             gets, has_data = reader.gets, reader.has_data
-            while not is_done and (command := gets()) and command is not not_enough:
+            while not is_done and (command := gets()):  # False if the data ends early
                 b"".join(command)  # raises TypeError unless this is an array of byte strings
                 commands.append(command)
                 is_done = not has_data()
@@ -202,7 +201,7 @@ class FastParser:
             pass
         finally:
             if not is_done:  # leftovers must not leak into another client's read
-                self._reader = hiredis.Reader(notEnoughData=not_enough)
+                self._reader = hiredis.Reader()
         return is_done
 
 
@@ -219,9 +218,14 @@ def parse_short(data: bytes) -> Arguments | None:
     """
     parts = data.split(b"\r\n")
     args = parts[2::2]
-    if args and parts[0] == _ARRAY_HEADERS[len(args)] and len(parts) % 2 == 0 and not parts[-1]:
-        return args if parts[1:-1:2] == [_BULK_HEADERS[len(arg)] for arg in args] else None
-    return None
+    if not args or parts[0] != _ARRAY_HEADERS[len(args)] or len(parts) % 2 or parts[-1]:
+        return None
+    header_at = 1
+    for arg in args:
+        if parts[header_at] != _BULK_HEADERS[len(arg)]:
+            return None
+        header_at += 2
+    return args
 
 
 def _parse_lines(data: bytes) -> tuple[list[Arguments], bytes]:

@@ -14,6 +14,7 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.bulk_strings import NEXT_HEADERS, PART, frame
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.replies import (
+    OK,
     BigNumber,
     BulkPairs,
     BulkStrings,
@@ -44,6 +45,12 @@ def encode(reply: Reply, resp: int) -> bytes:
     """The bytes of a reply for a client that speaks RESP2 or RESP3 (`resp` is 2 or 3)."""
     if IS_COMPILED and (data := encode_common(reply, resp)) is not None:
         return data
+    if reply is OK:
+        return b"+OK\r\n"
+    if type(reply) is bytes and (size := len(reply)) < _SHORT:
+        return BULK_HEADERS[size] + reply + b"\r\n"
+    if type(reply) is int:
+        return _INTEGERS[reply] if 0 <= reply < _SHORT else b":%d\r\n" % reply
     encoders = _RESP3 if resp == 3 else _RESP2
     try:
         return encoders[type(reply)](reply)
@@ -82,6 +89,8 @@ def encode_commands(commands: Iterable[Sequence[bytes]]) -> bytes:
 _SHORT = 512
 BULK_HEADERS = tuple(b"$%d\r\n" % size for size in range(_SHORT))
 _ARRAY_HEADERS = tuple(b"*%d\r\n" % size for size in range(_SHORT))
+_INTEGERS = tuple(b":%d\r\n" % number for number in range(_SHORT))
+_CR, _LF = b"\r\n"
 _FEW = 8
 _ONLY_BYTES: set[type] = {bytes}
 _ONLY_DOUBLES: set[type] = {float}
@@ -130,7 +139,7 @@ def _error(reply: CommandError) -> bytes:
 
 
 def _one_line(text: bytes) -> bytes:
-    if b"\n" in text or b"\r" in text:
+    if _LF in text or _CR in text:
         return text.rstrip(b"\r\n").replace(b"\r", b" ").replace(b"\n", b" ")
     return text
 
@@ -150,6 +159,14 @@ def _array2(reply: Sequence[Reply]) -> bytes:
             data += _RESP2[type(item)](item)
         return data
     return (_ARRAY_HEADERS[size] if size < _SHORT else b"*%d\r\n" % size) + _items(reply, _RESP2)
+
+
+def _tuple2(reply: tuple[Reply, ...]) -> bytes:
+    """Has a fast path for the most common tuple: a member and its score, from ZPOPMIN."""
+    if len(reply) == 2 and type(member := reply[0]) is bytes and type(score := reply[1]) is float:
+        text = format_float(score)
+        return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(member), member, len(text), text)
+    return _array2(reply)
 
 
 def _pair_list2(reply: PairList) -> bytes:
@@ -192,7 +209,7 @@ _RESP2: dict[type, Encoder] = {
     BulkStrings: _bulk_strings,
     BulkPairs: _bulk_strings,
     FramedBulkStrings: _framed_bulk_strings,
-    tuple: _array2,
+    tuple: _tuple2,
     dict: _map2,
     CommandError: _error,
     NullArray: lambda reply: b"*-1\r\n",

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from shoal.node.resp.parser import Arguments, QueryBufferExceeded
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.resp.parser import SHORT_READ_BYTES, Arguments, QueryBufferExceeded, parse_short
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
@@ -68,10 +69,14 @@ class ClientInput:
         """Parse the input of several clients, then run their commands as one batch.
 
         With `maxmemory-clients`, clients run one by one, so that one that uses too much is closed at once.
+        In pure Python, the most common read, one short command, bypasses `feed`.
         """
         statistics, steady_ms = self._context.statistics, self._context.keyspace.steady_ms
         credit = self._client_limits.credit_bytes
         is_limited, reads, input_bytes = bool(self._client_eviction.limit), 0, 0
+        short_bytes = min(SHORT_READ_BYTES, self._command_logs.request_bytes - 1)
+        if is_limited or IS_COMPILED:
+            short_bytes = 0
         batch: list[tuple[Session, Sequence[Arguments]]] = []
         for session, data in received:
             if session.closing:
@@ -90,6 +95,9 @@ class ClientInput:
                 self._eviction.kept_bytes += size
                 continue
             parser = session.parser
+            if size <= short_bytes and parser.at_boundary and (command := parse_short(data)) is not None:
+                batch.append((session, (command,)))
+                continue
             length = size if parser.at_boundary else size + parser.buffered
             commands = parser.feed(data)
             if length >= self._command_logs.request_bytes:

@@ -9,11 +9,12 @@ Every other command takes the slow path, `execute_checked`: first `gate_checks.p
 
 from __future__ import annotations
 
+from binascii import crc_hqx
 from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import BRACE
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
 from shoal.node.resp.writer import encode
@@ -93,16 +94,16 @@ class Dispatcher:
         waiting: deque[Arguments] = deque()
         timer.started_ns = now_ns = timer.clock_ns()
         for session, commands in batch:
-            if not session.closing:
-                waiting += commands
+            waiting += () if session.closing else commands
             budget = self._client_limits.output_budget(session) if session.out_bytes else credit
             tries = COMPILED_TRIES
             while waiting:
-                argv, data = waiting.popleft(), b""
+                argv, size = waiting.popleft(), 0
                 entry, count = entries.get(argv[0], UNKNOWN), len(argv)
                 is_plain = session.plain and is_open[entry.gate] and entry.min_args <= count <= entry.max_args
                 if served is not None and is_plain and (at := entry.key_position):
-                    is_plain = served[key_slot(argv[at]) if at > 0 else entry.slot(argv)] >= entry.needs_slot
+                    slot = entry.slot(argv) if at < 0 or BRACE in argv[at] else crc_hqx(argv[at], 0) & 16383
+                    is_plain = served[slot] >= entry.needs_slot
                 if not is_plain:
                     self._take_slow_path(session, argv)
                 elif (
@@ -117,9 +118,17 @@ class Dispatcher:
                         timer.begin(entry)
                         if entry.reads_server_state and propagation.batch:
                             propagation.flush()
-                    session.last_entry, timer.latest, changes = entry, (session, argv), keyspace.changes
-                    try:
-                        reply: Reply = entry.handler(session, *argv[1:])
+                    session.last_entry, timer.session = entry, session
+                    handler, changes = entry.handler, keyspace.changes
+                    try:  # a call with `*` is much slower
+                        if count == 2:
+                            reply: Reply = handler(session, argv[1])
+                        elif count == 3:
+                            reply = handler(session, argv[1], argv[2])
+                        elif count == 4:
+                            reply = handler(session, argv[1], argv[2], argv[3])
+                        else:
+                            reply = handler(session, *argv[1:])
                     except Exception as error:
                         reply = self._runner.failed(entry, error)
                     if not keyspace.is_propagating:
@@ -128,24 +137,22 @@ class Dispatcher:
                         propagation.record_or_batch(session, argv)
                     if propagation.operations:
                         propagation.propagate_recorded(session, entry)
-                    timer.calls += 1
-                    data = encode(reply, session.resp)
-                    if entry.is_metered:
-                        timer.metered.append((session.db, entry, argv, 0, len(data), False))
+                    size = len(data := encode(reply, session.resp))
+                    timer.calls.append((session.db, entry, argv, 0, size, False))
                     if ready_keys:
                         self._runner.serve_blocked()
                     if data:
                         if not session.out:
                             outgoing.append(session)
                         session.out.append(data)
-                        session.out_bytes += len(data)
+                        session.out_bytes += size
                         if entry.is_light and session.out_bytes <= budget:
                             continue
                 is_over = timer.shared_by is None and timer.is_share_over(now_ns)
                 if is_over or session.out_bytes > budget or session.blocked is not None or session.closing:
-                    stopped.append(self._stop(session, argv, len(data), waiting))
+                    stopped.append(self._stop(session, argv, size, waiting))
             now_ns = timer.clock_ns()
-            if timer.calls >= CALLS_TIMED_TOGETHER or now_ns - timer.started_ns >= timer.slow_after_ns:
+            if len(timer.calls) >= CALLS_TIMED_TOGETHER or now_ns - timer.started_ns >= timer.slow_after_ns:
                 timer.flush_at(now_ns)
         timer.flush_at(now_ns)
         return stopped

@@ -86,6 +86,10 @@ cdef class KeyStore:
         self.report_opened_groups()
         return is_new
 
+    def put_all(self, pairs, /):
+        for key, value in pairs:
+            self.put(key, value, None)
+
     def replace(self, key, value not None, /):
         cdef Place place = _existing(self, key)
         key_table.write_value(&self.table, &place, value, expiry_of(place.entry))

@@ -22,7 +22,7 @@ from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
-from shoal.node.dataset.structures.table import Table
+from shoal.node.dataset.structures.table import MAX_DICT_SIZE, Table
 from shoal.node.dataset.types.sizes import key_bytes
 from shoal.node.dataset.types.values import Value
 
@@ -92,6 +92,20 @@ class KeyStore:
         elif self.expiries.count:
             self.expiries.discard(slot, key)
         return is_new
+
+    def put_all(self, pairs: Iterable[tuple[bytes, Value]], /) -> None:
+        """`put` keys without an expiry. The common case is inlined for MSET."""
+        tables, access_times, steady_ms = self.tables, self._access_times, self.keyspace.steady_ms
+        is_plain = self.keyspace.lfu_settings is None and not self.expiries.count
+        for key, value in pairs:
+            slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
+            table = tables[slot]
+            if is_plain and 0 < (size := len(table)) < MAX_DICT_SIZE:
+                table[key] = value
+                self._size += len(table) - size
+                access_times[slot >> GROUP_SHIFT][key] = steady_ms
+            else:
+                self.put(key, value, None)
 
     def replace(self, key: bytes, value: Value, /) -> None:
         """Change only the value. Raises KeyError if the key is missing."""

@@ -42,18 +42,15 @@ class CommandTimer:
         self._command_logs = command_logs
         self._latency = latency
         self.meter = meter
-        self.metered: list[MeteredCall] = []
-        """The calls of the batch, if they count for their slots and keys."""
         self.clock_ns = context.clock_ns
         self.started_ns = 0
         """When the clock was last read: at the end of a command, or at the start of the turn."""
-        self.entry: CommandEntry | None = None
+        self.calls: list[MeteredCall] = []
+        """The batch. All its calls are of one command."""
         self.shared_by: CommandEntry | None = None
-        """`entry`, if more calls of it may follow before the clock is read."""
-        self.latest: tuple[Session | None, Arguments] = None, []
-        """The client and the arguments of the last call."""
-        self.calls = 0
-        """The number of calls of `entry` in the batch."""
+        """That command, if more calls of it may follow before the clock is read."""
+        self.session: Session | None = None
+        """The client of the last call."""
         self.slow_after_ns = 10_000_000
         """The lower of the slow log's and the latency monitor's thresholds."""
 
@@ -73,7 +70,6 @@ class CommandTimer:
         """End the current batch and start one for `entry`."""
         if self.calls:
             self.flush_at(self.clock_ns())
-        self.entry = entry
         self.shared_by = entry if entry.shares_clock else None
 
     def flush(self) -> None:
@@ -87,20 +83,20 @@ class CommandTimer:
     def flush_at(self, now_ns: int) -> None:
         """`flush` for a caller that has just read the clock."""
         elapsed, self.started_ns = now_ns - self.started_ns, now_ns
-        calls, entry = self.calls, self.entry
-        if not calls or entry is None:
+        calls, session = self.calls, self.session
+        if not calls:
             return
-        self.calls = 0
+        _, entry, argv, _, _, _ = calls[-1]
         entry.nanoseconds += elapsed
-        entry.histogram_ns[(elapsed // calls).bit_length()] += calls
-        if self.metered:
-            self.meter.count(self.metered, elapsed, 0)
+        entry.histogram_ns[(elapsed // len(calls)).bit_length()] += len(calls)
+        if entry.is_metered:
+            self.meter.count(calls, elapsed, 0)
             if self.meter.profile is not None:
                 self.started_ns = self.clock_ns()  # the next key must not pay for the profile
-        if elapsed >= self.slow_after_ns:
-            session, argv = self.latest
-            if session is not None and session.blocked is None:
-                self.record_slow(session, entry, list(argv), elapsed // 1000)
+        else:
+            calls.clear()
+        if elapsed >= self.slow_after_ns and session is not None and session.blocked is None:
+            self.record_slow(session, entry, list(argv), elapsed // 1000)
 
     def is_share_over(self, began_ns: int) -> bool:
         """End the batch and return whether a client that started at `began_ns` has used up its share."""

@@ -4,6 +4,7 @@ cimport cython
 from cpython.buffer cimport PyBUF_WRITABLE, PyBuffer_Release, PyObject_GetBuffer
 from libc.stdint cimport INT64_MAX
 
+from shoal.node.dataset.native.hash_index cimport prefetch_memory
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport slice_of
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
@@ -20,6 +21,14 @@ cdef Attribute KEY_SLICE = attribute(CommandEntry, "key_slice")
 cdef size_t SLOT_COUNT = slots.SLOT_COUNT
 cdef Py_ssize_t MAX_KEY_BYTES = hot_keys.MAX_KEY_BYTES
 cdef Py_ssize_t MAX_WAITING_SAMPLES = hot_keys.MAX_WAITING_SAMPLES
+
+cdef enum:
+    MAX_CHARGES = 32
+
+
+cdef struct Charge:
+    int slot
+    Usage usage
 
 
 @cython.final
@@ -54,6 +63,9 @@ cdef class Meter:
         cdef int64_t remainder = shared_bytes % count
         cdef size_t slot
         cdef Usage usage
+        # The rows are rarely in the CPU cache, so each is fetched now and charged later.
+        cdef Charge[MAX_CHARGES] charges
+        cdef int waiting = 0
         for db, entry, arguments, nanoseconds, reply_bytes, is_resumed in calls:
             argv = arguments if type(arguments) is list else list(arguments)
             usage = Usage(nanoseconds + each_ns, 0, reply_bytes + each_bytes + remainder, 0)
@@ -63,10 +75,16 @@ cdef class Meter:
             if self.rows is not NULL:
                 slot = _slot(entry, argv)
                 if slot < SLOT_COUNT:
-                    charge(self, slot, usage)
+                    prefetch_memory(self.rows + slot)
+                    charges[waiting] = Charge(slot, usage)
+                    waiting += 1
+                if waiting == MAX_CHARGES:
+                    _charge_all(self, charges, waiting)
+                    waiting = 0
             if is_sample(self):
                 self.add_sample(db, named_keys(entry, argv), usage)
         del calls[:]
+        _charge_all(self, charges, waiting)
 
     cdef int add_sample(self, db, list keys, Usage usage) except -1:
         """A resumed command has no request, and is not another access."""
@@ -79,6 +97,12 @@ cdef class Meter:
         if self._profile_gap < 0:
             weight, self._profile_gap = self.profile.sampler.take()
             self.profile.add(keys, weight * usage.nanoseconds, weight * (usage.bytes_in + usage.bytes_out))
+
+
+cdef inline void _charge_all(Meter meter, const Charge* charges, int count) noexcept:
+    cdef int index
+    for index in range(count):
+        charge(meter, charges[index].slot, charges[index].usage)
 
 
 cdef inline uint64_t _threshold(double probability) noexcept:
