@@ -103,6 +103,7 @@ class NodeRuntime:
         self.log = log
         self.nodes_file = nodes_file
         self.append_only = append_only
+        self.aof_appender = append_only.appender
         self.snapshots = RdbSaver(server, log, append_only.directory.disk)
         self.sync_files = DiskSyncIo(
             server, log, self.snapshots, append_only.directory.disk, self._start_task
@@ -137,9 +138,7 @@ class NodeRuntime:
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
             tls = TlsClients(self.reactor, certificates, self.log)
-            listeners = ClientListeners(
-                self.server.config, nursery, sockets, self.reactor.accept_and_serve, tls.accept
-            )
+            listeners = ClientListeners(self.reactor, sockets, tls.accept)
             register_node_hooks(self.server, self.log, self.append_only, listeners, self.bus, self.oom_score)
             register_tls_hooks(self.server, self.log, certificates, self.bus)
             nursery.start_soon(certificates.watch_files)
@@ -221,10 +220,6 @@ class NodeRuntime:
         if cluster is not None and cluster.has_stepped:
             cluster.has_stepped = False
             self.cluster_driver.reschedule(cluster.machine.next_deadline())
-
-    def append_to_aof(self) -> bool:
-        """Perform the only effect of a quick turn. Returns False if the turn needs `perform_effects`."""
-        return self.append_only.appender.append_pending()
 
     def _perform(self, effect: ServerEffect) -> None:
         match effect:

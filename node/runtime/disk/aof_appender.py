@@ -38,6 +38,8 @@ class IncrementalFile:
         self._disk = disk
         self.fd = fd
         self.size = size
+        self.written_ahead = 0
+        """How much of the next `append` is in the file already, after a short direct write."""
         self.synced_size = size
         self.is_syncing = False
         self._sync_lock = trio.Lock()
@@ -48,7 +50,7 @@ class IncrementalFile:
 
         A partial write is truncated if possible, so that the file ends with a complete command.
         """
-        written = 0
+        written, self.written_ahead = self.written_ahead, 0
         try:
             while written < len(data):
                 written += self._disk.write(self.fd, memoryview(data)[written:] if written else data)
@@ -121,6 +123,24 @@ class AofAppender:
             return False
         self.append(state.take())
         return state.write_error is None
+
+    def direct_fd(self) -> int | None:
+        """After `append_pending`, return the file's descriptor if further appends need only a `write`.
+
+        The compiled event loop then writes by itself, and calls `count_direct` before any other method.
+        """
+        config, increment = self.server.config, self.increment
+        if increment is None or increment.is_syncing or self._unwritten:
+            return None
+        is_timed = config.aof_timestamp_enabled or config.latency_monitor_threshold
+        return None if is_timed or self.server.aof.flush_sleep_seconds else increment.fd
+
+    def count_direct(self, size: int) -> None:
+        """Record complete commands that were written to `direct_fd`."""
+        assert self.increment is not None
+        self.increment.size += size
+        self.server.aof.appended += size
+        self.server.aof.current_size += size
 
     def flush(self, *, force: bool = False) -> None:
         """Write the buffer, unless a late fsync postpones that."""

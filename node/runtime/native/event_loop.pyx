@@ -4,10 +4,10 @@ How it arises: without pipelining, a turn often holds a single GET. `Server.begi
 `Reactor.finish_turn` then cost far more than the command.
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
 replies. A turn is full after Python has handled anything, after much input, and after each return from trio.
-Why it is safe: the loop returns to trio every few milliseconds, so timers run far more often than on an idle
-node. All other work arises from Python code, except that of `maxmemory`, which follows the input. The only
-effect of a quick turn is the write to the AOF, which precedes the replies. If that fails or needs an fsync,
-the turn ends as a full one.
+Why it is safe: quick turns go on for at most `MAX_QUICK_MS`, so timers run more often than on an idle node.
+All other work arises from Python code, except that of `maxmemory`, which follows the input. The only effect
+of a quick turn is the write to the AOF, which precedes the replies. If that fails or needs an fsync, the turn
+ends as a full one.
 """
 
 cimport cython
@@ -18,9 +18,11 @@ from posix.time cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
 from posix.types cimport clockid_t
 
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
-from shoal.node.runtime.native.system cimport EPOLLIN, epoll_event, epoll_wait, recv, send
+from shoal.node.runtime.native.quick_writes cimport QuickWrites
+from shoal.node.runtime.native.system cimport EPOLLIN, POLLIN, epoll_event, epoll_wait, poll, pollfd, recv, send
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.client_input cimport NativeInput
+from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
 
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
@@ -41,7 +43,10 @@ cdef enum:
     # More ready sockets wait for the next turn, which keeps it short. epoll rotates through them.
     MAX_EVENTS = 256
     MAX_QUICK_BYTES = 128 * 1024
+    MAX_QUICK_MS = 20
+    MAX_QUICK_MS_WITH_TIMEOUTS = 4
     LINGER_MS = 1
+    UNKNOWN = -1
 
 
 @cython.final
@@ -50,15 +55,23 @@ cdef class EventLoop:
 
     cdef object _reactor, _server
     cdef NativeInput _input
+    cdef QuickWrites _quick_writes
     cdef dict _connections, _by_session
     cdef list _outgoing
     cdef set _busy
     cdef int _epoll_fd
     cdef epoll_event[MAX_EVENTS] _events
+
+    # Reads wait here for `_run_reads`, so that their keys can be prefetched together.
     cdef bytearray _read_buffer
+    cdef Slice[MAX_BATCH_COMMANDS] _reads
+    cdef list _readers
+    cdef int _read_count
+    cdef Py_ssize_t _read_bytes
 
     cdef bint _needs_full_turn, _wants_turn
     cdef int64_t _turn_ms, _bytes_since_full_turn
+    cdef int64_t _yield_at_ns  # when a task or a timer is due; UNKNOWN after each full turn
     # Not yet in the server's statistics
     cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
 
@@ -66,12 +79,17 @@ cdef class EventLoop:
         self._reactor, self._server, self._input = reactor, reactor.server, native_input
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._epoll_fd = reactor.server.outgoing, epoll_fd
-        self._read_buffer = bytearray(READ_SIZE)
+        self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
+        self._quick_writes = QuickWrites(reactor.server, reactor.node, native_input.dispatcher)
+        native_input.dispatcher.compiled_clock = _steady_ns
 
-    def serve(self, double seconds, bint lingers):
-        """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
-        cdef int64_t began_ns, now_ns = _read_ns(CLOCK_MONOTONIC)
-        cdef int64_t until_ns = now_ns + <int64_t>(seconds * 1e9)
+    def serve(self, double seconds, bint lingers, others):
+        """Run turns while there is work. Return whether to linger next time.
+
+        At intervals of `seconds`, stop unless the `OtherTasks` can wait.
+        """
+        cdef int64_t began_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
+        cdef int64_t until_ns = now_ns + interval_ns
         cdef int count
         self._needs_full_turn, self._wants_turn = True, self._server.wants_turn
         while now_ns < until_ns:
@@ -79,15 +97,25 @@ cdef class EventLoop:
             if not count and not self._wants_turn:
                 lingers = False
                 break
-            began_ns = _read_ns(CLOCK_MONOTONIC)
+            began_ns = _steady_ns()
             self._turn(count)
-            now_ns = _read_ns(CLOCK_MONOTONIC)
+            now_ns = _steady_ns()
             self._total_ns += now_ns - began_ns
             self._longest_ns = max(self._longest_ns, now_ns - began_ns)
-            if self._needs_full_turn:  # Python may have woken another task
-                until_ns = min(until_ns, now_ns + LINGER_MS * 1_000_000)
+            if now_ns >= until_ns and self._may_stay(others, now_ns):
+                until_ns = now_ns + interval_ns
         self._hand_over()
         return lingers
+
+    cdef bint _may_stay(self, others, int64_t now_ns) except -1:
+        cdef pollfd wakeup
+        if self._yield_at_ns == UNKNOWN:
+            limit_ms = MAX_QUICK_MS_WITH_TIMEOUTS if _has_timeouts(self._server) else MAX_QUICK_MS
+            self._yield_at_ns = now_ns + <int64_t>(min(others.idle_seconds() * 1000, limit_ms) * 1e6)
+        if now_ns >= self._yield_at_ns:
+            return False
+        wakeup = pollfd(others.wakeup_fd, POLLIN, 0)
+        return poll(&wakeup, 1, 0) == 0
 
     cdef int _wait(self, int timeout_ms) except -1:
         cdef int count
@@ -108,12 +136,13 @@ cdef class EventLoop:
         else:
             self._quick_turns += 1
             if now_ms != self._turn_ms:
-                self._input.end()
                 clock.update_clocks(self._server.keyspace)
+                self._input.read_clocks()
         self._turn_ms = now_ms
         self._needs_full_turn = self._input.used_python = False
         for index in range(count):
             self._read(self._events[index].fd, self._events[index].events)
+        self._run_reads()
         self._needs_full_turn |= self._input.used_python
         if not (is_full or self._needs_full_turn):
             self._finish_quick_turn()
@@ -122,19 +151,21 @@ cdef class EventLoop:
         self._publish()
         self._input.end()
         self._reactor.finish_turn()
+        self._yield_at_ns = UNKNOWN
         self._wants_turn = self._server.wants_turn
         self._needs_full_turn |= self._wants_turn or len(self._busy) > 0
+        self._needs_full_turn |= not self._reactor.allows_quick_turns
 
     cdef int _finish_quick_turn(self) except -1:
-        must_append = self._input.dispatcher.propagate() and self._server.aof.pending
-        if must_append and not self._reactor.node.append_to_aof():
-            self._needs_full_turn = True
-        else:
+        if self._quick_writes.propagate():
             self._send_replies()
+        else:
+            self._needs_full_turn = True
 
     cdef int _hand_over(self) except -1:
         """Bring the server up to date, because Python code runs next."""
         self._needs_full_turn = True
+        self._run_reads()
         self._publish()
         self._input.end()
 
@@ -152,7 +183,7 @@ cdef class EventLoop:
     # --- reading -----------------------------------------------------------------------------------
 
     cdef int _read(self, int fd, unsigned events) except -1:
-        cdef char* buffer = self._read_buffer
+        cdef char* buffer
         cdef Py_ssize_t size
         connection = self._connections.get(fd)
         if connection is None or events != EPOLLIN:
@@ -164,6 +195,7 @@ cdef class EventLoop:
             return 0
         if type(connection) is not Connection:
             return self._read_through(connection)
+        buffer = <char*>self._read_buffer + self._read_bytes
         size = recv(fd, buffer, READ_SIZE, 0)
         if size >= 0:
             self._receive(connection, Slice(buffer, size))
@@ -182,16 +214,34 @@ cdef class EventLoop:
             self._reactor.close_session(connection.session)
         else:
             self._receive(connection, slice_of(<bytes?>data))
+            self._run_reads()  # while `data` is alive
 
     cdef int _receive(self, connection, Slice data) except -1:
         if 0 < data.size < READ_SIZE:
-            self._bytes_since_full_turn += data.size
-            return self._input.feed(load(connection, SESSION), data)
+            return self._add_read(load(connection, SESSION), data)
         self._hand_over()
         if data.size:
             self._reactor.handle_full_read(connection, to_bytes(data))
         else:
             self._reactor.handle_eof(connection)
+
+    cdef int _add_read(self, session, Slice data) except -1:
+        self._readers[self._read_count] = session
+        self._reads[self._read_count] = data
+        self._read_count += 1
+        self._read_bytes += data.size
+        if self._read_count == MAX_BATCH_COMMANDS or self._read_bytes > READ_SIZE:
+            self._run_reads()
+
+    cdef int _run_reads(self) except -1:
+        cdef int index, count = self._read_count
+        self._bytes_since_full_turn += self._read_bytes
+        self._read_count = self._read_bytes = 0
+        if count > 1:
+            self._input.prefetch(self._reads, count)
+        for index in range(count):
+            session, self._readers[index] = self._readers[index], None
+            self._input.feed(session, self._reads[index])
 
     # --- replying ----------------------------------------------------------------------------------
 
@@ -212,7 +262,8 @@ cdef class EventLoop:
         connection = self._by_session.get(load(session, ID))
         if type(connection) is not Connection or load(connection, UNSENT):
             return False
-        if <Py_ssize_t>load(session, OUT_BYTES) > MAX_SEND_BYTES:
+        cdef Py_ssize_t out_bytes = load(session, OUT_BYTES)
+        if out_bytes > MAX_SEND_BYTES:
             return False
         cdef list out = load(session, OUT)
         cdef bytes data = out[0] if len(out) == 1 and type(out[0]) is bytes else b"".join(out)
@@ -221,11 +272,20 @@ cdef class EventLoop:
             return False
         self._writes += 1
         self._output_bytes += sent
-        store(session, OUT_BYTES, len(data) - sent)
+        store(session, OUT_BYTES, out_bytes - sent)
         out.clear()
         if sent < len(data):
             out.append(data[sent:])
         return not out
+
+
+cdef bint _has_timeouts(server) except -1:
+    """Whether a client may be waiting for a point in time, which only a full turn notices."""
+    return server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms
+
+
+cdef int64_t _steady_ns() noexcept:
+    return _read_ns(CLOCK_MONOTONIC)
 
 
 cdef inline int64_t _read_ns(clockid_t clock_id) noexcept:

@@ -5,6 +5,17 @@ cdef extern from "<sys/socket.h>" nogil:
     ssize_t send(int fd, const void* data, size_t size, int flags)
 
 
+cdef extern from "<poll.h>" nogil:
+    struct pollfd:
+        int fd
+        short events, revents
+
+    enum:
+        POLLIN
+
+    int poll(pollfd* fds, unsigned count, int timeout_ms)
+
+
 cdef extern from * nogil:
     """
     #ifdef __linux__

@@ -5,25 +5,28 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import trio
 
-from shoal.node.runtime.network.listener import accept_forever
+from shoal.node.runtime.network.listener import RETRY_AFTER_S, accept_forever, accept_some
+from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets, listen_for_clients
-from shoal.node.server.config.config import Config
 
-OnAccept = Callable[[socket.socket], object]
+OnSocket = Callable[[socket.socket], object]
+
+ACCEPT_SECONDS = 0.0003
+"""How long one turn accepts during a flood of connections."""
 
 
 class ClientListeners:
-    """Runs one accept task per listening socket. Only TCP sockets can be rebound."""
+    """The listening sockets for clients. Only TCP sockets can be rebound."""
 
-    def __init__(
-        self, config: Config, nursery: trio.Nursery, sockets: Sockets, on_plain: OnAccept, on_tls: OnAccept
-    ) -> None:
-        self._config = config
-        self._plain = _Port(config, nursery, on_plain, lambda: config.max_new_connections_per_cycle)
-        self._tls = _Port(config, nursery, on_tls, lambda: config.max_new_tls_connections_per_cycle)
+    def __init__(self, reactor: Reactor, sockets: Sockets, on_tls: OnSocket) -> None:
+        self._reactor = reactor
+        self._config = config = reactor.server.config
+        self._plain = _Port(reactor, self._watch)
+        self._tls = _Port(reactor, lambda sock: reactor.nursery.start_soon(self._accept_tls, on_tls, sock))
         self._plain.serve(sockets.clients, config.bind, config.port)
         self._tls.serve(sockets.tls, config.bind, config.tls_port)
 
@@ -42,17 +45,33 @@ class ClientListeners:
             first.move(*before)
             raise
 
+    def _watch(self, listening: socket.socket) -> None:
+        self._reactor.register(listening, partial(self._accept_plain, listening))
+
+    def _accept_plain(self, listening: socket.socket) -> None:
+        reactor, limit = self._reactor, self._config.max_new_connections_per_cycle
+        if not accept_some(listening, reactor.accept, limit, ACCEPT_SECONDS):
+            reactor.unregister(listening)
+            reactor.nursery.start_soon(self._watch_later, listening)
+
+    async def _watch_later(self, listening: socket.socket) -> None:
+        await trio.sleep(RETRY_AFTER_S)
+        if listening.fileno() != -1:
+            self._watch(listening)
+
+    async def _accept_tls(self, on_tls: OnSocket, listening: socket.socket) -> None:
+        """Accept until the socket is closed. Handshakes are tasks too, so this cannot outrun them."""
+        with suppress(trio.ClosedResourceError):
+            await accept_forever(listening, on_tls, lambda: self._config.max_new_tls_connections_per_cycle)
+
 
 class _Port:
     """The listening sockets for one kind of client."""
 
-    def __init__(
-        self, config: Config, nursery: trio.Nursery, on_accept: OnAccept, per_wake: Callable[[], int]
-    ) -> None:
-        self._config = config
-        self._nursery = nursery
-        self._on_accept = on_accept
-        self._per_wake = per_wake
+    def __init__(self, reactor: Reactor, start_accepting: OnSocket) -> None:
+        self._reactor = reactor
+        self._config = reactor.server.config
+        self._start_accepting = start_accepting
         self._sockets: list[socket.socket] = []
         self.bind: tuple[str, ...] = ()
         self.number = 0
@@ -61,7 +80,7 @@ class _Port:
         self.bind, self.number = bind, number
         self._sockets = [sock for sock in sockets if sock.family != socket.AF_UNIX]
         for sock in sockets:
-            self._nursery.start_soon(self._accept, sock)
+            self._start_accepting(sock)
 
     def move(self, bind: tuple[str, ...], number: int) -> None:
         """Listen on other addresses, or raise ListeningFailed and keep the old ones.
@@ -85,11 +104,8 @@ class _Port:
 
     def _close(self) -> None:
         for sock in self._sockets:
+            if sock.fileno() in self._reactor.callbacks:
+                self._reactor.unregister(sock)
             trio.lowlevel.notify_closing(sock)
             sock.close()
         self._sockets = []
-
-    async def _accept(self, listening: socket.socket) -> None:
-        """Accept until the socket is closed."""
-        with suppress(trio.ClosedResourceError):
-            await accept_forever(listening, self._on_accept, self._per_wake)

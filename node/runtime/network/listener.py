@@ -8,12 +8,14 @@ import socket
 import stat
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from pathlib import Path
+from time import perf_counter
 
 import trio
 
 ACCEPTS_PER_WAKE = 10
-_RETRY_AFTER_S = 0.1
+RETRY_AFTER_S = 0.1
 MAX_KEEPALIVE_S = 32767
 """The kernel's limit."""
 _OUT_OF_RESOURCES = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
@@ -76,23 +78,31 @@ async def accept_forever(
     on_accept: Callable[[socket.socket], object],
     per_wake: Callable[[], int] = lambda: ACCEPTS_PER_WAKE,
 ) -> None:
-    """Pass every connection to `on_accept`. Back off briefly when descriptors or memory run out.
-
-    Only a few are accepted at a time, so that a flood of connections does not stall the existing clients.
-    """
+    """Pass every connection to `on_accept`. Back off briefly when descriptors or memory run out."""
     while listening.fileno() != -1:
         await trio.lowlevel.wait_readable(listening)
-        for _ in range(per_wake()):
-            try:
-                sock, _address = listening.accept()
-            except BlockingIOError:
-                break
-            except OSError as error:
-                if error.errno in _OUT_OF_RESOURCES:
-                    await trio.sleep(_RETRY_AFTER_S)
-                break
-            sock.setblocking(False)
-            if sock.family != socket.AF_UNIX:
-                with suppress(OSError):  # the peer may have disconnected
-                    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            on_accept(sock)
+        if not accept_some(listening, on_accept, per_wake()):
+            await trio.sleep(RETRY_AFTER_S)
+
+
+def accept_some(
+    listening: socket.socket, on_accept: Callable[[socket.socket], object], limit: int, seconds: float = inf
+) -> bool:
+    """Accept up to `limit` connections, for about `seconds`. Return False if descriptors or memory ran out.
+
+    The limits keep a flood of connections from stalling the existing clients.
+    """
+    until = perf_counter() + seconds
+    for _ in range(limit):
+        try:
+            sock, _address = listening.accept()
+        except OSError as error:
+            return error.errno not in _OUT_OF_RESOURCES
+        sock.setblocking(False)
+        if sock.family != socket.AF_UNIX:
+            with suppress(OSError):  # the peer may have disconnected
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        on_accept(sock)
+        if perf_counter() > until:
+            break
+    return True

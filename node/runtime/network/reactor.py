@@ -27,13 +27,14 @@ from typing import Protocol
 import trio
 
 from shoal.node.implementation import IS_COMPILED
+from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.network import without_epoll
 from shoal.node.runtime.network.connection import READ_SIZE, Connection
 from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE
 from shoal.node.runtime.process.clock import both_ms
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD, collect_young
-from shoal.node.runtime.process.task_timer import TaskTimer
+from shoal.node.runtime.process.other_tasks import OtherTasks
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
@@ -42,17 +43,10 @@ from shoal.node.server.session import UNKNOWN_ADDRESS, Session
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop
 
-SHORT_STAY_SECONDS, LONG_STAY_SECONDS = 0.001, 0.005
-"""How long a busy reactor runs turns before it yields to other tasks. Yielding costs more than a turn, so it
-stays longer while they have nothing to do.
+STAY_SECONDS = 0.001
+"""How long a busy reactor runs turns before it yields to other tasks. Yielding costs more than a turn, so the
+compiled loop stays longer while they have nothing to do.
 """
-
-ACCEPT_SECONDS = 0.0003
-"""During a flood of connections, accepting and serving alternate at this interval."""
-ONE_TURN_SECONDS = 0.00001
-
-IDLE_PASS_SECONDS = 0.0002
-"""If the reactor is back within this time, the other tasks had nothing to do."""
 
 LINGER_SECONDS = 0.001
 """How long to wait in epoll for a busy client's next command.
@@ -71,9 +65,10 @@ READ_AHEAD_BYTES = 32 * 1024 * 1024
 class EffectPerformer(Protocol):
     """What happens between a turn's commands and its replies: effects, persistence, replication."""
 
-    def perform_effects(self) -> None: ...
+    aof_appender: AofAppender
+    """Performs the only effect of a quick turn."""
 
-    def append_to_aof(self) -> bool: ...
+    def perform_effects(self) -> None: ...
 
 
 class Reactor:
@@ -93,9 +88,8 @@ class Reactor:
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
         self.epoll = select.epoll() if use_epoll else None
-        self._served_at = 0.0
-        self._is_awake = False
-        """Whether `run` will continue without waiting for a socket."""
+        self.allows_quick_turns = True
+        """If False, every turn of the compiled loop ends with `finish_turn`."""
         self._event_loop: EventLoop | None = None
         if self.epoll is not None and server.native_input is not None:
             self._event_loop = EventLoop(self, server.native_input, self.epoll.fileno())
@@ -103,30 +97,28 @@ class Reactor:
     async def run(self) -> None:
         """Serve until cancelled. Without epoll, each connection has its own task instead."""
         server, lingers = self.server, False
-        trio.lowlevel.add_instrument(TaskTimer(server.statistics, trio.lowlevel.current_task()))
+        others = OtherTasks(server.statistics, trio.lowlevel.current_task())
+        trio.lowlevel.add_instrument(others)
         if self.epoll is None:
             return
         while True:
-            left = self._served_at = perf_counter()
-            self._is_awake = server.wants_turn or lingers
-            if self._is_awake:
+            left = perf_counter()
+            if server.wants_turn or lingers:
                 await trio.lowlevel.checkpoint()
                 lingers &= perf_counter() - left < LINGER_SECONDS  # busy tasks can use the time
             else:
                 await trio.lowlevel.wait_readable(self.epoll.fileno())
                 lingers = perf_counter() - left < LINGER_SECONDS
-            is_alone = perf_counter() - left < IDLE_PASS_SECONDS and not server.is_saving
-            seconds = LONG_STAY_SECONDS if is_alone else SHORT_STAY_SECONDS
-            is_accepting = self._served_at != left
-            lingers = self._serve(ACCEPT_SECONDS if is_accepting else seconds, lingers)
+            if self._event_loop is not None:
+                lingers = self._event_loop.serve(STAY_SECONDS, lingers, others)
+            else:
+                lingers = self._serve(STAY_SECONDS, lingers)
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
-        if self._event_loop is not None:
-            return self._event_loop.serve(seconds, lingers)
         assert self.epoll is not None
         server = self.server
-        until = perf_counter() + min(seconds, SHORT_STAY_SECONDS)  # any command may have woken another task
+        until = perf_counter() + seconds
         while perf_counter() < until:
             wants_turn = server.wants_turn
             ready = self.epoll.poll(LINGER_SECONDS if lingers and not wants_turn else 0)
@@ -350,14 +342,6 @@ class Reactor:
             self._mute(connection)
 
     # --- connections -------------------------------------------------------------------------------
-
-    def accept_and_serve(self, sock: socket.socket) -> None:
-        """`accept`, then give the busy clients a turn. A flood of connections would otherwise delay them."""
-        self.accept(sock)
-        # A reactor that sleeps would not run the commands that this turn leaves over.
-        if self._is_awake and perf_counter() - self._served_at > ACCEPT_SECONDS:
-            self._serve(ONE_TURN_SECONDS, False)
-            self._served_at = perf_counter()
 
     def accept(
         self, sock: socket.socket, adopt: Callable[[socket.socket, Session], Connection] = Connection

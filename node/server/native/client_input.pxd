@@ -18,6 +18,8 @@ cdef class NativeInput:
     cdef object _steady_ms
     cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_read_bytes
 
+    cdef void prefetch(self, const Slice* reads, int count) noexcept
+    cdef int read_clocks(self) except -1
     cdef int feed(self, session, Slice data) except -1
     cdef int end(self) except -1
 

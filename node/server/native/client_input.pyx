@@ -53,6 +53,23 @@ cdef class NativeInput:
             self.feed(session, slice_of(<bytes?>data))
         self.end()
 
+    cdef void prefetch(self, const Slice* reads, int count) noexcept:
+        """Prefetch the first argument of each read as a key, so that the clients' cache misses overlap."""
+        cdef Slice[MAX_BATCH_COMMANDS] keys
+        cdef Slice name
+        cdef const char* at
+        cdef int index, found = 0
+        for index in range(min(count, <int>MAX_BATCH_COMMANDS)):
+            at = _parse_name(reads[index], &name)
+            if at is not NULL and parse_bulk(at, reads[index].data + reads[index].size, &keys[found]):
+                found += 1
+        self.dispatcher.prefetch_keys(keys, found)
+
+    cdef int read_clocks(self) except -1:
+        """Call this if the keyspace's clocks change before `end`."""
+        self._steady_ms = self._context.keyspace.steady_ms
+        self.dispatcher.read_clocks()
+
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""
         if self._first_command(data) is None or not load(session, PLAIN):
@@ -91,7 +108,7 @@ cdef class NativeInput:
             and load(load(session, PARSER), AT_BOUNDARY)
             and load(session, BLOCKED) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))
-            and not (load(session, OUT_BYTES) or load(session, CLOSING))
+            and not (<Py_ssize_t>load(session, OUT_BYTES) or load(session, CLOSING))
         )
 
     cdef int _run(self, session, Slice data) except -1:
@@ -163,13 +180,18 @@ cdef class NativeInput:
         return batch.count
 
     cdef Command _first_command(self, Slice data):
-        cdef Py_ssize_t argc
         cdef Slice name
-        cdef const char* at = parse_header(data.data, data.data + data.size, c'*', &argc)
-        if at is NULL or parse_bulk(at, data.data + data.size, &name) is NULL:
-            return None
-        return self.dispatcher.commands.find(name)
+        return None if _parse_name(data, &name) is NULL else self.dispatcher.commands.find(name)
 
     cdef int _pass_on(self, session, Slice data) except -1:
         self.used_python = True
         self._passed_on.append((session, to_bytes(data)))
+
+
+cdef inline const char* _parse_name(Slice data, Slice* name) noexcept:
+    """Find the name of the first command. Returns where its arguments start, or NULL."""
+    cdef Py_ssize_t argc
+    cdef const char* at = parse_header(data.data, data.data + data.size, c'*', &argc)
+    if at is NULL:
+        return NULL
+    return parse_bulk(at, data.data + data.size, name)

@@ -13,6 +13,8 @@ cdef enum:
     # A larger buffer is freed after use, because it counts against `maxmemory`.
     MAX_KEPT_BYTES = 32 * 1024
 
+ctypedef int64_t (*Clock)() noexcept
+
 
 cdef struct Request:
     void* command  # a borrowed `Command`
@@ -35,6 +37,12 @@ cdef class NativeDispatcher:
     cdef Commands commands
     cdef Batch batch
     cdef bint is_share_over
+    cdef Clock compiled_clock  # the runtime may set a faster equivalent of the timer's clock
+
+    # The runtime may deliver recorded writes itself. It sets `on_delivered` and adds their size to
+    # `delivered`. `propagate` then passes them and their clients to that function, and resets both.
+    cdef object on_delivered
+    cdef Py_ssize_t delivered
 
     cdef object _keyspace, _gates, _runner, _timer, _propagation, _clock_ns
     cdef list _outgoing
@@ -62,8 +70,11 @@ cdef class NativeDispatcher:
     cdef bint add(self, Command command, Py_ssize_t argc, Slice encoded) noexcept
     cdef int run_batch(self) except -1
     cdef int end_client(self) except -1
-    cdef bint propagate(self) except -1
+    cdef Slice undelivered(self) noexcept
+    cdef int propagate(self) except -1
     cdef int end(self) except -1
+    cdef int read_clocks(self) except -1
+    cdef void prefetch_keys(self, const Slice* keys, int count) noexcept
 
     # For `scripts.pyx`, between batches
     cdef bint is_fully_open(self) noexcept
@@ -77,6 +88,7 @@ cdef class NativeDispatcher:
     cdef void _prefetch(self) noexcept
     cdef bint _run(self, Request* request, Buffer* writes) except -1
     cdef int _record(self, const Request* request, Buffer* writes) except -1
+    cdef int64_t _now_ns(self) except? -1
     cdef int _time(self, const Request* last, int calls) except -1
     cdef int64_t _count(self, Command command, int calls) except? -1
     cdef int _charge(self, const Request* first, int calls, int64_t each_ns) except -1

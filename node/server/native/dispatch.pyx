@@ -114,12 +114,16 @@ cdef class NativeDispatcher:
         self._served = None if is_replay else self._gates.served
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
 
+    cdef int read_clocks(self) except -1:
+        """The keyspace's clocks are the only state that may change before `end`. Call this when they do."""
+        self._call.now_ms, self._call.steady_ms = self._keyspace.now_ms, self._keyspace.steady_ms
+
     cdef int begin_client(self, session, Py_ssize_t room) except -1:
         if load(session, DB) is not self._call.db:
             self._leave_database()
             self._call.begin(session)
         self._session, self._room, self._call.resp = session, room, load(session, RESP)
-        self._timed_from_ns = self._clock_ns()
+        self._timed_from_ns = self._now_ns()
         self._share_ends_ns = self._timed_from_ns + SHARE_NS
         self.is_share_over, self._recorded_bytes = False, self._writes.size
 
@@ -185,6 +189,18 @@ cdef class NativeDispatcher:
                 count += 1
         self._call.prefetch(keys, slots, count)
 
+    cdef void prefetch_keys(self, const Slice* keys, int count) noexcept:
+        """Prefetch up to a batch of keys for the next clients. They probably use the last one's database."""
+        cdef int[MAX_BATCH_COMMANDS] slots
+        cdef int index
+        if self._call.db is None:
+            return
+        for index in range(count):
+            slots[index] = slot_of(keys[index])
+            if self._meter.rows is not NULL:
+                prefetch_memory(self._meter.rows + slots[index])
+        self._call.prefetch(keys, slots, count)
+
     cdef bint _run(self, Request* request, Buffer* writes) except -1:
         """Call the handler. Returns False if it declines."""
         cdef NativeCall call = self._call
@@ -206,6 +222,11 @@ cdef class NativeDispatcher:
             self._record(request, writes)
         return True
 
+    cdef int64_t _now_ns(self) except? -1:
+        if self.compiled_clock is NULL:
+            return self._clock_ns()
+        return self.compiled_clock()
+
     cdef int _time(self, const Request* last, int calls) except -1:
         """Count consecutive calls of one command. If they were slow together, the last one is logged."""
         cdef int64_t elapsed_ns = self._count(<Command>last.command, calls)
@@ -216,7 +237,7 @@ cdef class NativeDispatcher:
 
     cdef int64_t _count(self, Command command, int calls) except? -1:
         """Add the time since the client's previous command to the statistics, and return it."""
-        cdef int64_t now_ns = self._clock_ns(), elapsed_ns = now_ns - self._timed_from_ns
+        cdef int64_t now_ns = self._now_ns(), elapsed_ns = now_ns - self._timed_from_ns
         self._last_command, self._timed_from_ns = command, now_ns
         self.is_share_over |= now_ns > self._share_ends_ns
         self.commands.count(command, calls, elapsed_ns)
@@ -233,7 +254,7 @@ cdef class NativeDispatcher:
             if is_sample(meter):
                 meter.add_sample(self._call.db, _keys(first + index), usage)
         if meter.profile is not None:
-            self._timed_from_ns = self._clock_ns()  # the next key must not pay for the profile
+            self._timed_from_ns = self._now_ns()  # the next key must not pay for the profile
 
     # --- scripts -----------------------------------------------------------------------------------
 
@@ -259,7 +280,7 @@ cdef class NativeDispatcher:
         cdef NativeCall call = self._call
         cdef Command command = <Command>request.command
         cdef Py_ssize_t replied = call.reply.size
-        cdef int64_t began_ns = self._clock_ns()
+        cdef int64_t began_ns = self._now_ns()
         cdef int resp = call.resp
         call.resp = 2
         try:
@@ -268,7 +289,7 @@ cdef class NativeDispatcher:
         finally:
             call.resp, call.reply.size = resp, replied
         reply[0] = Slice(call.reply.data + replied, request.reply_bytes)
-        cdef int64_t elapsed_ns = <int64_t>self._clock_ns() - began_ns
+        cdef int64_t elapsed_ns = self._now_ns() - began_ns
         self.commands.count(command, 1, elapsed_ns)
         if elapsed_ns >= self._slow_after_ns:
             self._timer.record_slow(session, command.entry, _arguments(request), elapsed_ns // 1000)
@@ -317,14 +338,21 @@ cdef class NativeDispatcher:
             store(session, OUT_BYTES, <Py_ssize_t>load(session, OUT_BYTES) + reply.size)
             reply.size = 0
 
-    cdef bint propagate(self) except -1:
-        """Send the recorded writes to the AOF and the replicas. Returns whether there were any."""
+    cdef Slice undelivered(self) noexcept:
+        return Slice(self._writes.data + self.delivered, self._writes.size - self.delivered)
+
+    cdef int propagate(self) except -1:
+        """Send the recorded writes to the AOF and the replicas."""
+        on_delivered, self.on_delivered = self.on_delivered, None
         if not self._writes.size:
-            return False
-        writes, writers = to_bytes(contents(&self._writes)), self._writers
-        self._writes.size, self._writers = 0, []
-        self._propagation.send_encoded(self._call.db.index, writes, writers)
-        return True
+            return 0
+        delivered, rest = to_bytes(Slice(self._writes.data, self.delivered)), to_bytes(self.undelivered())
+        writers, self._writers = self._writers, []
+        self._writes.size = self.delivered = 0
+        if delivered:
+            on_delivered(delivered, writers)
+        if rest:
+            self._propagation.send_encoded(self._call.db.index, rest, writers)
 
     cdef int _leave_database(self) except -1:
         if self._call.db is not None:

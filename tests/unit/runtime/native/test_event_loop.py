@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,6 +19,7 @@ from tests.unit.runtime.network.test_reactor import new_server
 pytestmark = pytest.mark.skipif(not (IS_COMPILED and HAS_EPOLL), reason="needs the compiled event loop")
 INCR = encode_command((b"INCR", b"n"))
 QUICK_TURNS = 200
+BUSY_TASKS = SimpleNamespace(idle_seconds=lambda: 0)
 
 
 class Node:
@@ -26,6 +28,7 @@ class Node:
     def __init__(self) -> None:
         self.server = new_server()
         self.server.aof.record(AofMode.ON, recording=True)
+        self.aof_appender = self
         self.reactor = Reactor(self.server, self, None)
         self.client = self.connect()
         self.replies = b""
@@ -40,7 +43,7 @@ class Node:
     def run(self) -> None:
         self.client.send(INCR)
         while self.reactor.epoll.poll(0):
-            self.reactor._event_loop.serve(DEADLINE_SECONDS, False)
+            self.reactor._event_loop.serve(DEADLINE_SECONDS, False, BUSY_TASKS)
         self.read_replies()
 
     def read_replies(self) -> None:
@@ -56,7 +59,10 @@ class Node:
             if self.quick_turns < QUICK_TURNS:
                 self.client.send(INCR)
 
-    def append_to_aof(self) -> bool:
+    def direct_fd(self) -> None:
+        return None
+
+    def append_pending(self) -> bool:
         self.quick_turns += 1
         if self.needs_fsync:
             return False

@@ -1,0 +1,49 @@
+"""Watches the tasks that run between turns: how long they take, and when they need to run next."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from time import perf_counter_ns
+
+import trio
+
+from shoal.node.server.monitoring.statistics import Statistics
+
+
+class OtherTasks(trio.abc.Instrument):
+    """All tasks but the reactor's. Each of their steps counts as a turn, because it delays clients too."""
+
+    def __init__(self, statistics: Statistics, reactor: trio.lowlevel.Task) -> None:
+        self._statistics = statistics
+        self._reactor = reactor
+        self._began_ns = 0
+        self._runnable: set[trio.lowlevel.Task] = set()
+        """trio's own statistics leave out the tasks of the batch that is running."""
+        self.wakeup_fd = _trio_epoll_fd(reactor)
+        """Readable when a socket, a thread or a signal has work for a task. None if that is unknown."""
+
+    def idle_seconds(self) -> float:
+        """How long no task needs to run, unless `wakeup_fd` becomes readable."""
+        if self._runnable or self.wakeup_fd is None:
+            return 0
+        return max(trio.lowlevel.current_statistics().seconds_to_next_deadline, 0)
+
+    def task_scheduled(self, task: trio.lowlevel.Task) -> None:
+        self._runnable.add(task)
+
+    def before_task_step(self, task: trio.lowlevel.Task) -> None:
+        self._runnable.discard(task)
+        self._began_ns = perf_counter_ns()
+
+    def after_task_step(self, task: trio.lowlevel.Task) -> None:
+        if task is not self._reactor:
+            elapsed_ns = perf_counter_ns() - self._began_ns
+            self._statistics.time_turns(elapsed_ns, elapsed_ns)
+
+
+def _trio_epoll_fd(task: trio.lowlevel.Task) -> int | None:
+    """trio has no public name for its epoll object. Without it, the reactor only yields more often."""
+    try:
+        return int(attrgetter("_runner.io_manager._epoll")(task).fileno())
+    except AttributeError:
+        return None
