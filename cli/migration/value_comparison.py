@@ -11,10 +11,20 @@ from functools import partial
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command
-from shoal.cli.network.replies import Reply
+from shoal.cli.network.replies import Limits, Reply
 from shoal.cli.tasks import for_each
 
 _VALUES_AT_ONCE = 64
+_LIMITS = Limits()
+_LENGTHS = {
+    b"string": ("STRLEN", _LIMITS.bulk),
+    b"list": ("LLEN", _LIMITS.elements),
+    b"set": ("SCARD", _LIMITS.elements),
+    b"hash": ("HLEN", _LIMITS.elements // 2),
+    b"zset": ("ZCARD", _LIMITS.elements // 2),
+    b"stream": ("XLEN", _LIMITS.elements // 5),
+}
+"""For each type, the command that returns the length, and the length above which no value fits in a reply."""
 
 
 async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
@@ -48,7 +58,7 @@ async def _digests(node: Client, keys: Sequence[bytes]) -> Sequence[Reply]:
 
 
 async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
-    """Compare the values by reading them."""
+    """Compare the values by reading them. Those that are too long to read count as different."""
     both = [first, second]
     metadata = await for_each(both, lambda node: _metadata(node, keys))
     present = [
@@ -57,6 +67,12 @@ async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict
         if not (_is_missing(mine[0]) or _is_missing(theirs[0]))
     ]
     alike = [(key, mine[0]) for key, mine, theirs in present if mine == theirs]
+    lengths = await for_each(both, lambda node: _lengths(node, alike))
+    alike = [
+        each
+        for each, mine, theirs in zip(alike, *lengths, strict=True)
+        if mine is not None and mine == theirs
+    ]
     contents = await for_each(both, lambda node: _contents(node, alike))
     equal = {key for (key, _), mine, theirs in zip(alike, *contents, strict=True) if mine == theirs}
     for key, kind in alike:
@@ -76,6 +92,18 @@ async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bo
     """Return each key's type, and whether it has no expiry."""
     replies = await call_asking(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
     return [(kind, expiry == -1) for kind, expiry in zip(replies[::2], replies[1::2], strict=True)]
+
+
+async def _lengths(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[int | None]:
+    """Return each value's length, or None if it is too long. The length of an unknown type is 1."""
+    queries = [
+        (key, *_LENGTHS.get(kind if isinstance(kind, bytes) else b"", ("EXISTS", 1))) for key, kind in keys
+    ]
+    replies = await call_asking(node, [(command, key) for key, command, _ in queries])
+    return [
+        reply if isinstance(reply, int) and reply <= longest else None
+        for reply, (_, _, longest) in zip(replies, queries, strict=True)
+    ]
 
 
 async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.cli.migration import conflicts, key_mover
 from shoal.cli.migration.value_comparison import compare_values
+from shoal.cli.network.replies import Limits
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.cli.conftest import ask, eventually, node_id, shoal
 from tests.cli.test_side_by_side import redis_cli
@@ -85,3 +86,11 @@ def test_the_new_name_of_any_key_is_in_its_slot() -> None:
     assert len(conflicts._tags()) == SLOT_COUNT
     for key in (b"", b"plain", b"{tag}key", b"{}key", b"}{", b"\xff"):
         assert key_slot(conflicts._new_name(key)) == key_slot(key)
+
+
+def test_a_value_that_is_too_long_for_a_reply_is_kept(cluster: list[str]) -> None:
+    twin = half_move(cluster, 7)
+    twin.unmark(0, SLOT)
+    length = twin.node(0, "SETRANGE", KEYS[0], Limits().bulk, "x")
+    assert shoal("fix", cluster[0], "--yes").status == 0
+    assert (twin.node(1, "STRLEN", KEYS[0]), twin.node(1, "DBSIZE")) == (length, len(KEYS) + 1)

@@ -134,3 +134,24 @@ def test_fix_leaves_an_undecided_handoff_alone_and_check_names_the_way_out():
         run_tool(move, "fix", "--yes", "--fix-with-unreachable-masters", "--timeout", 200)
     status, report = run_tool(move, "check")
     assert status == 1 and report["problems"][-1]["command"].endswith(f"CLUSTER FORGET {move.target.id}")
+
+
+@pytest.mark.parametrize("moved", [1, 3])
+def test_fix_keeps_both_values_after_redis_cli_ran_into_a_network_cut(moved):
+    """These are the commands of `redis-cli --cluster fix`. It gives the slot to the node with more keys."""
+    move, keys = Move(cluster_node_timeout=10_000), [f"{KEY}{suffix}" for suffix in ("", 1, 2, 3)]
+    setslot, release = ("CLUSTER", "SETSLOT", 0), ("CLUSTER", "DELSLOTS", 0)
+    move.ask_all(move.source, [("SET", key, "old") for key in keys])
+    move.send_keys(*keys[:moved])
+    owner, other, hidden = (
+        (move.source, move.target, KEY) if moved == 1 else (move.target, move.source, keys[3])
+    )
+    move.network.cut([owner.host], [other.host])
+    move.ask_all(owner, [(*setslot, "STABLE"), release, ("CLUSTER", "ADDSLOTS", 0), ("CLUSTER", "BUMPEPOCH")])
+    move.ask_all(other, [release, (*setslot, "NODE", owner.id), (*setslot, "IMPORTING", owner.id)])
+    assert "IOERR" in str(move.ask_all(other, [("MIGRATE", *owner.address, hidden, 0, 100)]))
+    assert move.ask(owner, "SETNX", hidden, "new")
+    move.network.heal()
+    status, report = run_tool(move, "fix", "--yes")
+    (conflict,) = report["conflicts"]
+    assert (status, move.ask(owner, "MGET", hidden, conflict["saved_as"])) == (0, ["new", "old"])

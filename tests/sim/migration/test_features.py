@@ -29,6 +29,13 @@ class Move(Cluster):
     def start(self, *options) -> None:
         self.ask(self.source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", self.target.id, *options)
 
+    def send_keys(self, *keys: str) -> None:
+        """Open slot 0 and move these keys with MIGRATE."""
+        setslot, migrate = ("CLUSTER", "SETSLOT", 0), ("MIGRATE", *self.target.address, "", 0, 1000, "KEYS")
+        self.ask(self.target, *setslot, "IMPORTING", self.source.id)
+        replies = self.ask_all(self.source, [(*setslot, "MIGRATING", self.target.id), (*migrate, *keys)])
+        assert replies == ["OK", "OK"]
+
     def hold_in_snapshot(self) -> None:
         """Stop after the first key has reached the target."""
         self.ask(self.source, "CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
