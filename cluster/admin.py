@@ -35,14 +35,16 @@ from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 from shoal.cluster.view import Node
 
 BUS_PORT_OFFSET = 10000
+_OK = AnswerAdmin()
 
 
 def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
     """Execute a request and return its reply. A refused request changes nothing."""
     try:
-        return AnswerAdmin(_execute(context, request))
+        text = _execute(context, request)
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
+    return _OK if text == _OK.text else AnswerAdmin(text)
 
 
 def _execute(context: Context, request: AdminRequest) -> str:

@@ -170,7 +170,7 @@ class ClosePrimaryLink:
     link: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class MigrateKeys:
     """Send keys to another node, then call `KeysInFlight.finish` with the result.
 

@@ -170,14 +170,15 @@ class ClusterMode:
         """Handle an operator's request. The reply is sent after all of its effects."""
         if self.save_error and isinstance(request, NEED_A_SAVE):
             raise CommandError(f"ERR Nothing was changed: nodes.conf cannot be saved: {self.save_error}")
-        self._report_progress()
+        if not (isinstance(request, SetSlot) and self.view.myself.is_primary):
+            self._report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         answer: Reply = None
         for effect in self._step(request):
             if isinstance(effect, AnswerAdmin):
                 answer = Status(effect.text.encode())
                 if effect.is_error:
                     raise CommandError(effect.text)
-            else:
+            elif self._context.gates.has_backlog or not isinstance(effect, ReplicateOpenSlots):
                 self._context.effects.append(effect)
         return answer
 
@@ -195,6 +196,14 @@ class ClusterMode:
     def apply(self, effect: ServerEffect) -> None:
         """Perform an effect that concerns the dataset or clients."""
         match effect:
+            case TopologyChanged() | ClusterStateChanged():
+                if not self._is_topology_stale:
+                    return  # one update covers all steps of a turn, which may move thousands of slots
+                self._is_topology_stale = False
+                self.update_gates()
+                self._blocked_on_keys.redirect_clients()
+                self._pubsub.leave_slots(self._is_ours)
+                self.on_topology_changed()
             case BecomePrimary():
                 self._followed = None
                 self._replication.become_primary()
@@ -211,14 +220,6 @@ class ClusterMode:
             case ResumeWrites():
                 self._context.gates.pause.failover_until_ms = 0
                 self._blocked_on_keys.clients.resume_paused()
-            case TopologyChanged() | ClusterStateChanged():
-                if not self._is_topology_stale:
-                    return  # one update covers all steps of a turn, which may move thousands of slots
-                self._is_topology_stale = False
-                self.update_gates()
-                self._blocked_on_keys.redirect_clients()
-                self._pubsub.leave_slots(self._is_ours)
-                self.on_topology_changed()
             case DeliverPublish(channel, message, sharded):
                 if sharded:
                     self._pubsub.publish_sharded(channel, message)
@@ -244,6 +245,12 @@ class ClusterMode:
             return
         (was_stable, was_arriving), self._served_bits = self._served_bits, (stable, arriving)
         changed = (stable ^ was_stable) | (arriving ^ was_arriving)
+        slot = changed.bit_length() - 1
+        if changed == 1 << slot:
+            served[slot] = (
+                SERVED if stable & changed else SERVED_IF_ASKED if arriving & changed else NOT_SERVED
+            )
+            return
         for level, slots in (
             (NOT_SERVED, changed),
             (SERVED, changed & stable),
