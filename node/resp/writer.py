@@ -14,7 +14,6 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.bulk_strings import NEXT_HEADERS, PART, frame
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.replies import (
-    OK,
     BigNumber,
     BulkPairs,
     BulkStrings,
@@ -45,12 +44,6 @@ def encode(reply: Reply, resp: int) -> bytes:
     """The bytes of a reply for a client that speaks RESP2 or RESP3 (`resp` is 2 or 3)."""
     if IS_COMPILED and (data := encode_common(reply, resp)) is not None:
         return data
-    if reply is OK:
-        return b"+OK\r\n"
-    if type(reply) is bytes and (size := len(reply)) < _SHORT:
-        return BULK_HEADERS[size] + reply + b"\r\n"
-    if type(reply) is int:
-        return _INTEGERS[reply] if 0 <= reply < _SHORT else b":%d\r\n" % reply
     encoders = _RESP3 if resp == 3 else _RESP2
     try:
         return encoders[type(reply)](reply)
@@ -81,15 +74,16 @@ def encode_commands(commands: Iterable[Sequence[bytes]]) -> bytes:
         parts.append(b"*%d" % len(words))
         for word in words:
             size = len(word)
-            parts += (NEXT_HEADERS[size] if size < _SHORT else b"\r\n$%d\r\n" % size, word)
+            parts += (NEXT_HEADERS[size] if size < SHORT else b"\r\n$%d\r\n" % size, word)
         parts.append(b"\r\n")
     return b"".join(parts)
 
 
-_SHORT = 512
-BULK_HEADERS = tuple(b"$%d\r\n" % size for size in range(_SHORT))
-_ARRAY_HEADERS = tuple(b"*%d\r\n" % size for size in range(_SHORT))
-_INTEGERS = tuple(b":%d\r\n" % number for number in range(_SHORT))
+SHORT = 512
+"""The length of the following tables."""
+BULK_HEADERS = tuple(b"$%d\r\n" % size for size in range(SHORT))
+_ARRAY_HEADERS = tuple(b"*%d\r\n" % size for size in range(SHORT))
+INTEGERS = tuple(b":%d\r\n" % number for number in range(SHORT))
 _CR, _LF = b"\r\n"
 _FEW = 8
 _ONLY_BYTES: set[type] = {bytes}
@@ -112,7 +106,7 @@ def _items(items: Sequence[Reply], encoders: dict[type, Encoder]) -> bytes:
 
 def _bulk_strings(reply: Sequence[bytes]) -> bytes:
     size = len(reply)
-    return (_ARRAY_HEADERS[size] if size < _SHORT else b"*%d\r\n" % size) + (frame(reply) if reply else b"")
+    return (_ARRAY_HEADERS[size] if size < SHORT else b"*%d\r\n" % size) + (frame(reply) if reply else b"")
 
 
 def _framed_bulk_strings(reply: FramedBulkStrings) -> bytes:
@@ -121,7 +115,7 @@ def _framed_bulk_strings(reply: FramedBulkStrings) -> bytes:
 
 def _bulk(reply: bytes) -> bytes:
     size = len(reply)
-    if size < _SHORT:
+    if size < SHORT:
         return BULK_HEADERS[size] + reply + b"\r\n"
     return b"$%d\r\n%b\r\n" % (size, reply)
 
@@ -158,7 +152,7 @@ def _array2(reply: Sequence[Reply]) -> bytes:
         for item in reply:
             data += _RESP2[type(item)](item)
         return data
-    return (_ARRAY_HEADERS[size] if size < _SHORT else b"*%d\r\n" % size) + _items(reply, _RESP2)
+    return (_ARRAY_HEADERS[size] if size < SHORT else b"*%d\r\n" % size) + _items(reply, _RESP2)
 
 
 def _tuple2(reply: tuple[Reply, ...]) -> bytes:

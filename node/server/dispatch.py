@@ -1,8 +1,8 @@
 """Takes a client's command from its arguments to its reply, by the fast path or the slow path.
 
 The fast path asks three questions: is the client plain, is the gate open, and is the slot served here? If so,
-it calls the handler directly. It inlines `CommandRunner`, because this is the hottest loop (see
-`tests/bench`). Commands with a compiled handler usually run in `native/` and never get here.
+it calls the handler directly. It inlines `CommandRunner` and the most common replies, because this is the
+hottest loop. Commands with a compiled handler usually run in `native/` and never get here.
 
 Every other command takes the slow path, `execute_checked`: first `gate_checks.py`, then `runner.py`.
 """
@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import BRACE
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
-from shoal.node.resp.writer import encode
+from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Reply
+from shoal.node.resp.writer import BULK_HEADERS, INTEGERS, SHORT, encode
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.command_entry import NO_CALLS, RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
 from shoal.node.server.command_table import CommandTable
@@ -61,7 +61,7 @@ class Dispatcher:
         self._tracking, self._pubsub = runner.replies.tracking, runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
-        self._native = native
+        self._native, self._tries = native, COMPILED_TRIES
 
     @property
     def all_entries(self) -> list[CommandEntry]:
@@ -94,9 +94,10 @@ class Dispatcher:
         waiting: deque[Arguments] = deque()
         timer.started_ns = now_ns = timer.clock_ns()
         for session, commands in batch:
-            waiting += () if session.closing else commands
+            if not session.closing:
+                waiting += commands
             budget = self._client_limits.output_budget(session) if session.out_bytes else credit
-            tries = COMPILED_TRIES
+            self._tries = COMPILED_TRIES
             while waiting:
                 argv, size = waiting.popleft(), 0
                 entry, count = entries.get(argv[0], UNKNOWN), len(argv)
@@ -106,14 +107,7 @@ class Dispatcher:
                     is_plain = served[slot] >= entry.needs_slot
                 if not is_plain:
                     self._take_slow_path(session, argv)
-                elif (
-                    entry.is_compiled
-                    and waiting
-                    and (tries := tries - 1) >= 0
-                    and self._run_compiled(session, argv, waiting, budget)
-                ):
-                    tries = COMPILED_TRIES
-                else:
+                elif not (entry.is_compiled and waiting and self._offer(session, argv, waiting, budget)):
                     if entry is not timer.shared_by:
                         timer.begin(entry)
                         if entry.reads_server_state and propagation.batch:
@@ -137,7 +131,13 @@ class Dispatcher:
                         propagation.record_or_batch(session, argv)
                     if propagation.operations:
                         propagation.propagate_recorded(session, entry)
-                    size = len(data := encode(reply, session.resp))
+                    if type(reply) is bytes and (length := len(reply)) < SHORT:
+                        data = BULK_HEADERS[length] + reply + b"\r\n"
+                    elif type(reply) is int:
+                        data = INTEGERS[reply] if 0 <= reply < SHORT else b":%d\r\n" % reply
+                    else:
+                        data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
+                    size = len(data)
                     timer.calls.append((session.db, entry, argv, 0, size, False))
                     if ready_keys:
                         self._runner.serve_blocked()
@@ -156,6 +156,12 @@ class Dispatcher:
                 timer.flush_at(now_ns)
         timer.flush_at(now_ns)
         return stopped
+
+    def _offer(self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int) -> bool:
+        """`_run_compiled`, unless this pipeline has used up its tries."""
+        has_run = self._tries > 0 and self._run_compiled(session, argv, waiting, budget)
+        self._tries = COMPILED_TRIES if has_run else self._tries - 1
+        return has_run
 
     def _run_compiled(
         self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int

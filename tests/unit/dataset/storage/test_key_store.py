@@ -27,6 +27,15 @@ def database_with(keys):
     return database
 
 
+def test_setting_many_strings_adds_overwrites_and_removes_expiries():
+    database = database_with(TAGGED[:3])
+    database.set_strings(TAGGED[:1500], TAGGED[:1500])
+    database.set_until(b"other", b"old", 1 << 50)
+    database.set_strings([b"other"], [b"other"])
+    database.store.check()
+    assert plain_keyspace(database.keyspace) == {(0, key): (key, None) for key in [*TAGGED[:1500], b"other"]}
+
+
 def change_a_key(database, model, key, rng, deletions):
     expiry_ms = rng.choice([None, rng.randrange(1, 50), rng.randrange(1, 1 << 63)])
     if rng.random() < deletions:
