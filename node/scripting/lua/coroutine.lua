@@ -11,11 +11,11 @@ local error, create, resume, status, type = error, coroutine.create, coroutine.r
 local NESTED_COROUTINES_MAX = 150
 local RESUMES_PER_POLL = 50
 
-local nested, resumes_since_poll = 0, 0
+local run, resumes_since_poll = watch.run, 0
 
 local function leave(thread, ...)
     watch.unwatch(thread)
-    nested = nested - 1
+    run.coroutines = run.coroutines - 1
     return ...
 end
 
@@ -23,7 +23,7 @@ local function enter(...)
     local thread = ...
     if type(thread) ~= "thread" or status(thread) ~= "suspended" then
         return resume(...) -- let Lua report the error
-    elseif nested >= NESTED_COROUTINES_MAX then
+    elseif run.coroutines >= NESTED_COROUTINES_MAX then
         return false, "C stack overflow"
     end
     resumes_since_poll = resumes_since_poll + 1
@@ -31,7 +31,7 @@ local function enter(...)
         resumes_since_poll = 0
         watch.poll()
     end
-    nested = nested + 1
+    run.coroutines = run.coroutines + 1
     watch.watch(thread)
     return leave(thread, resume(...))
 end
@@ -57,9 +57,4 @@ local functions = {
     end,
 }
 
--- Called at the start of each run.
-local function begin()
-    nested = 0
-end
-
-return { functions = functions, begin = begin }
+return functions

@@ -2,7 +2,7 @@
 
 local shared, errors, replies, begin, is_killed = ...
 
-local concat, rawget, tostring = table.concat, rawget, tostring
+local concat, rawget, select, tostring = table.concat, rawget, select, tostring
 local type, unpack, xpcall = type, unpack, xpcall
 local describe_error, flatten = errors.describe_error, replies.flatten
 
@@ -42,16 +42,12 @@ local function finished(ok, value)
         rawget(err, "ignore_error_stats_update") == true
 end
 
-local function first_and_rest(first, ...)
-    return { first }, { ... }
-end
-
 -- Splits the arguments into KEYS and ARGV. If there are too many for the stack, they are in `many`.
 local function split(key_count, many, ...)
     if key_count == 0 then
         return {}, many or { ... }
     elseif key_count == 1 and not many then
-        return first_and_rest(...)
+        return { (...) }, { select(2, ...) }
     end
     local keys, arguments = many or { ... }, {}
     for position = key_count + 1, #keys do
@@ -63,9 +59,13 @@ end
 
 -- Wraps a script in a function that the host calls with its arguments.
 local function script_runner(script)
-    return function(...)
+    return function(key_count, many, first, ...)
         begin()
-        shared.KEYS, shared.ARGV = split(...)
+        if key_count == 1 and not many then -- the most common case of `split`, inlined
+            shared.KEYS, shared.ARGV = { first }, { ... }
+        else
+            shared.KEYS, shared.ARGV = split(key_count, many, first, ...)
+        end
         return finished(xpcall(script, describe_error))
     end
 end

@@ -56,7 +56,6 @@ end
 
 local replies = files.replies(errors, tables)
 local compiling = files.compiling(host, environment)
-local coroutines = files.coroutine(watch)
 local redis = files.redis(host, errors, replies)
 local set_debugging = files.debugger(host, errors, watch, compiling, redis)
 
@@ -64,7 +63,7 @@ local libraries = {
     bit = files.bit(tools),
     cjson = files.cjson(tools),
     cmsgpack = files.cmsgpack(tools),
-    coroutine = coroutines.functions,
+    coroutine = files.coroutine(watch),
     math = files.math(pick, host),
     os = {
         clock = function()
@@ -92,13 +91,8 @@ if host.deprecated_api then
     end
 end
 
-local function begin()
-    coroutines.begin()
-    watch.begin()
-end
-
-local running = files.running(shared, errors, replies, begin, watch.is_killed)
-local load_library = files.functions(host, errors, tables, compiling, shared, redis, begin, nonexistent)
+local running = files.running(shared, errors, replies, watch.begin, watch.is_killed)
+local load_library = files.functions(host, errors, tables, compiling, shared, redis, watch.begin, nonexistent)
 
 -- Returns a runnable script, or nil and an error text.
 local function compile(source, name)

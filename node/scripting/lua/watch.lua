@@ -8,6 +8,7 @@ local error_table, is_ours = errors.error_table, errors.is_ours
 local INSTRUCTIONS_PER_POLL = 20000
 
 local killed, hook
+local run = { coroutines = 0 } -- how deeply they are nested
 
 local function poll()
     killed = killed or host.poll()
@@ -34,8 +35,9 @@ local function watch(thread)
     end
 end
 
--- Resets the kill state at the start of a run.
+-- Resets the state at the start of a run.
 local function begin()
+    run.coroutines = 0
     if killed then
         watch() -- first, so that the line hook does not fire for the new run
         killed = nil
@@ -46,4 +48,4 @@ local function is_killed()
     return killed
 end
 
-return { watch = watch, unwatch = sethook, poll = poll, begin = begin, is_killed = is_killed }
+return { watch = watch, unwatch = sethook, poll = poll, begin = begin, is_killed = is_killed, run = run }

@@ -20,6 +20,7 @@ cdef class NativeScripts:
     cdef NativeDispatcher _dispatcher
     cdef Meter _meter
     cdef object _scripts, _script_session, _runner
+    cdef object _switch, _body  # bound methods, for `_execute_in_worker`
     cdef bytearray _served
 
     # The running script. `_caller` is None if there is none, or if Python has taken over.
@@ -37,7 +38,8 @@ cdef class NativeScripts:
 
     cdef bint _check_keys(self, list argv) except -1
     cdef object _find(self, Command command, bytes name)
-    cdef object _execute(self, tuple args)
+    cdef object _execute_in_worker(self, tuple args)
+    cpdef object _execute(self, tuple args)
     cdef bint _may_call(self, Command command, int slot) noexcept
     cdef int _finish(self, Py_ssize_t request_bytes) except -1
     cdef void _forget(self) noexcept

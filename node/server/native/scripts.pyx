@@ -10,6 +10,8 @@ handover ends the dispatcher, and the script never uses it again. So a suspended
 """
 
 cimport cython
+from cpython.ref cimport Py_INCREF
+from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
 
 from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
 from shoal.node.dataset.native.slots cimport slot_of
@@ -32,6 +34,7 @@ from shoal.node.server.session import Session
 
 cdef Attribute RESP = attribute(Session, "resp")
 cdef Attribute DEBUGS_SCRIPTS = attribute(Session, "debugs_scripts")
+cdef Attribute NAME = attribute(Runnable, "name")
 cdef Attribute FLAGS = attribute(Runnable, "flags")
 cdef Attribute COMPILED = attribute(Runnable, "compiled")
 cdef Attribute IS_BOUNDED = attribute(Runnable, "is_bounded")
@@ -93,17 +96,13 @@ cdef class NativeScripts:
         self._flags = load(script, FLAGS)
         if self._flags & NO_CLUSTER and self._served is not None:
             return NOT_STARTED
-        args = (self._key_count, None, *argv[FIRST_KEY:])
+        args = _lua_arguments(self._key_count, argv)
         cdef int64_t started_ns = self._dispatcher.started_ns()
         append(&self._writes, MULTI)
         self._caller, self._script, self._command, self._argv = session, script, command, argv
         self._started_ns = started_ns
         try:
-            if load(script, IS_BOUNDED):
-                reply = self._execute(args)
-            else:
-                self._runner.timer.started_ns = started_ns
-                reply = self._scripts.suspension.run(session, self._execute_in_worker, args)
+            reply = self._execute(args) if load(script, IS_BOUNDED) else self._execute_in_worker(args)
         except Exception as error:
             reply = self._runner.failed(command.entry, error)
         if reply is ENCODED:
@@ -136,16 +135,21 @@ cdef class NativeScripts:
             return functions.find(name) if functions.is_current else None
         cache = self._scripts.cache
         script = cache.of_body(name) if command.name == b"eval" else cache.by_digest.get(name)
-        if script is not None:
+        if script is not None and load(script, NAME) in cache.from_eval:
             cache.use(script)
         return script
 
     # --- running -----------------------------------------------------------------------------------
 
-    def _execute_in_worker(self, tuple args not None):
-        return self._execute(args)
+    cdef object _execute_in_worker(self, tuple args):
+        """`Suspension.run` for `_execute`."""
+        caller, started_ns = self._caller, self._started_ns
+        if self._switch is None:
+            self._switch, self._body = self._scripts.suspension.worker.switch, (<object>self)._execute
+        outcome = self._switch(self._body, args)
+        return outcome if outcome is ENCODED else self._scripts.suspension.settle(caller, outcome, started_ns)
 
-    cdef object _execute(self, tuple args):
+    cpdef object _execute(self, tuple args):
         """Return ENCODED, or hand over and return or raise the reply."""
         script, caller, reply = self._script, self._caller, None
         cdef int resp = load(caller, RESP)
@@ -259,6 +263,17 @@ cdef class Bridge:
     def __call__(self, *args):
         reply = self._scripts.call(args, self._interpreter)
         return self._interpreter.call(*args) if reply is None else reply
+
+
+cdef tuple _lua_arguments(key_count, list argv):
+    """`(key_count, None, *argv[FIRST_KEY:])`, as `Interpreter.run` passes them, without temporary lists."""
+    cdef tuple args = PyTuple_New(len(argv) - 1)
+    cdef Py_ssize_t index
+    for index in range(len(args)):
+        value = key_count if index == 0 else None if index == 1 else argv[index + 1]
+        Py_INCREF(value)
+        PyTuple_SET_ITEM(args, index, value)
+    return args
 
 
 cdef inline Slice _after_multi(const Buffer* writes) noexcept:

@@ -32,7 +32,7 @@ class ScriptCache:
         """The digests are in lower case."""
         self._by_body: dict[bytes, CachedScript] = {}
         """Saves computing a digest for each EVAL."""
-        self._from_eval: OrderedDict[bytes, None] = OrderedDict()
+        self.from_eval: OrderedDict[bytes, None] = OrderedDict()
         """The digests of the evictable scripts, least recently used first."""
 
     def of_body(self, body: bytes) -> CachedScript | None:
@@ -44,19 +44,19 @@ class ScriptCache:
 
     def add(self, script: CachedScript) -> bool:
         """Add an evictable script. Returns whether another one was evicted."""
-        is_full = len(self._from_eval) >= KEPT_FROM_EVAL
+        is_full = len(self.from_eval) >= KEPT_FROM_EVAL
         if is_full:
-            oldest, _ = self._from_eval.popitem(last=False)
+            oldest, _ = self.from_eval.popitem(last=False)
             del self._by_body[self.by_digest.pop(oldest).body]
         self.by_digest[script.name] = self._by_body[script.body] = script
-        self._from_eval[script.name] = None
+        self.from_eval[script.name] = None
         return is_full
 
     def keep(self, script: CachedScript) -> None:
         """Exempt a script from eviction."""
-        self._from_eval.pop(script.name, None)
+        self.from_eval.pop(script.name, None)
 
     def use(self, script: CachedScript) -> None:
         """Mark a script as recently used."""
-        if script.name in self._from_eval:
-            self._from_eval.move_to_end(script.name)
+        if script.name in self.from_eval:
+            self.from_eval.move_to_end(script.name)

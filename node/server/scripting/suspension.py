@@ -78,20 +78,27 @@ class Suspension:
         """Whether the suspended command is ready to resume."""
         return self._session is not None and not self._is_waiting
 
+    @property
+    def worker(self) -> greenlet:
+        """The greenlet that runs `_work`."""
+        if self._worker is None:
+            self._worker = greenlet(self._work)
+        return self._worker
+
     def run(self, session: Session, body: Callable[[T], Reply], argument: T) -> Reply:
         """Call `body(argument)` in the worker. Returns NO_REPLY if it is suspended, and replies later."""
         if self._is_worker_busy:
             return body(argument)  # part of a transaction that already runs in the worker
         began_ns = self._runner.timer.started_ns
-        worker = self._worker
-        if worker is None:
-            worker = self._worker = greenlet(self._work)
         self._is_worker_busy = True
-        outcome = worker.switch(body, argument)
+        return self.settle(session, self.worker.switch(body, argument), began_ns)
+
+    def settle(self, session: Session, outcome: Any, began_ns: int) -> Reply:
+        """Return or raise the worker's first result for a command, or suspend the command."""
+        self._is_worker_busy = outcome is PAUSED
         if outcome is PAUSED:
             self._suspend(session, began_ns)
             return NO_REPLY
-        self._is_worker_busy = False
         if type(outcome) is Raised:
             raise outcome.error
         return outcome  # type: ignore[no-any-return]
