@@ -337,6 +337,8 @@ class Reactor:
         is_done = not session.has_input and not session.out_bytes
         if connection.at_eof or session.blocked is not None or is_done:
             self._close(connection)
+            if session.debugs_scripts and self.server.suspension.wants_turn:
+                self.server.suspension.resume()  # or the rest of this turn's commands would get BUSY
         else:
             connection.at_eof = True
             self._mute(connection)

@@ -346,3 +346,16 @@ async def test_a_client_that_hides_its_address_with_a_reset_is_not_local(reactor
             await trio.lowlevel.checkpoint()
     assert accepted.recv(100, socket.MSG_PEEK) == b"FLUSHALL\r\n"
     assert reactor.accept(accepted) is None
+
+
+async def test_a_client_gets_no_busy_error_right_after_a_debugger_has_left(
+    reactor: Reactor, connect: Connect
+) -> None:
+    debugger, other = connect(), connect()
+    await debugger.send_all(b'SCRIPT DEBUG SYNC\r\nEVAL "return 1" 0\r\n')
+    await receive_exactly(debugger, len(b"+OK\r\n*"))
+    with socket.fromfd(other.socket.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as without_checkpoint:
+        debugger.socket.shutdown(socket.SHUT_WR)
+        without_checkpoint.sendall(b"PING\r\n")
+    reactor.turn([(fd, READABLE) for fd in reactor.connections])
+    assert await receive_exactly(other, 7) == b"+PONG\r\n"
