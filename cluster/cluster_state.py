@@ -20,6 +20,8 @@ def update_state(context: Context) -> None:
     that restarts with slots waits for the same reason.
     """
     view = context.view
+    if context.awaits_majority:
+        _wait_for_majority(context)
     ok = _is_ok(context)
     if ok == view.state_ok:
         return
@@ -40,8 +42,9 @@ def writable_at_ms(context: Context) -> int:
 
 def _is_ok(context: Context) -> bool:
     view = context.view
-    reachable = sum(node.votes and not node.is_failing for node in view.nodes.values())
-    if reachable < view.quorum:
+    failing = [node for node in view.nodes.values() if node.pfail or node.fail]
+    lost = [node for node in failing if node.votes and node.has_timed_out]
+    if view.size - len(lost) < view.quorum:
         if view.size:
             context.minority_seen_ms = context.now_ms
         return False
@@ -49,12 +52,21 @@ def _is_ok(context: Context) -> bool:
         return False
     if not context.settings.require_full_coverage:
         return True
-    return view.assigned_bits == ALL_SLOTS and not any(
-        node.fail and node.slot_count for node in view.nodes.values()
-    )
+    return view.assigned_bits == ALL_SLOTS and not any(node.fail for node in lost)
 
 
 def delay_start(context: Context) -> None:
     """At startup: make a primary with slots wait before it serves, in case it was replaced."""
     if context.myself.votes and len(context.view.nodes) > 1:
         context.not_writable_until_ms = context.now_ms + START_DELAY_MS
+        context.awaits_majority = context.settings.fast_failover and bool(context.myself.replicas)
+
+
+def _wait_for_majority(context: Context) -> None:
+    """Extend the wait at startup until a majority has had the time to correct our view.
+
+    When a cluster stops node by node, a replica replaces the first primary. If that primary is also the first
+    to start, no node can tell it so, and any write that it accepted would be lost.
+    """
+    context.awaits_majority = context.myself.votes and not context.view.has_heard_from_majority()
+    context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)

@@ -58,8 +58,8 @@ class AdminError(Exception):
 class Election:
     """A replica's attempt to replace its primary. `started_ms` is 0 if there is none.
 
-    `jitter_ms` is drawn once, and the rest of the delay is recomputed during the wait. `epoch` and `votes`
-    are valid once `requested` is true.
+    `jitter_ms` is drawn once, and the rest of the delay is recomputed during the wait. Once `requested` is
+    true, `votes` has the voters of each epoch in which we asked, and `epoch` is the last of those epochs.
     """
 
     started_ms: int = 0
@@ -67,7 +67,12 @@ class Election:
     rank: int = 0
     requested_ms: int = 0
     epoch: int = 0
-    votes: set[str] = field(default_factory=set)
+    votes: dict[int, set[str]] = field(default_factory=dict)
+    rival_epoch: int = 0
+    """The greatest epoch in which another replica has requested votes."""
+    repeat_at_ms: int = 0
+    claim: tuple[int, int] = (0, 0)
+    """The config epoch and the slots in our last request."""
 
     @property
     def requested(self) -> bool:
@@ -115,6 +120,9 @@ class Context:
         self.announced_slots = 0
         """During a handoff: the slots of our shard when we last announced them."""
         self.primary_link_up = False
+        self.primary_link_lost_ms = 0
+        self.primary_link_lost_offset = 0
+        self.may_take_over_early = True
         self.primary_last_seen_ms: int | None = None
 
         self.election = Election()
@@ -125,6 +133,8 @@ class Context:
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0
+        self.awaits_majority = False
+        """Whether this primary has restarted and not yet heard from a majority."""
         self.awaiting_failover_until_ms = 0
         self.probing = False
         """Whether this node is silent and a MEET has made it look for its replicas (see probes.py)."""

@@ -26,6 +26,8 @@ RANK_DELAY_MS = 1000
 SHARD_RANK_DELAY_MS = 500
 MINIMUM_VOTE_WAIT_MS = 2000
 RETRY_FACTOR = 2
+REPEAT_DELAY_MS = 100
+MAX_REQUESTS = 5
 REPEAT_REASON_MS = 10_000
 
 
@@ -57,12 +59,43 @@ def advance(context: Context) -> None:
             _log_obstacle(context, "waiting the delay before a new failover can start")
     elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
         _log_obstacle(context, "the failover attempt expired")
-        votes = f"{len(election.votes)} of {context.view.quorum} required votes"
+        votes = f"{len(election.votes[election.epoch])} of {context.view.quorum} required votes"
         context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
-    elif len(election.votes) >= context.view.quorum:
-        _win(context, primary)
+    elif won := [epoch for epoch, voters in election.votes.items() if len(voters) >= context.view.quorum]:
+        _win(context, primary, max(won))
+    elif not is_manual and _should_ask_again(context, primary):
+        _request_votes(context, primary, is_manual)
     else:
         _log_obstacle(context, "waiting for votes")
+
+
+def can_start(context: Context) -> bool:
+    """Whether this replica would start an election if its primary failed now."""
+    return _reason_ineligible(context) is None and context.now_ms >= retry_at_ms(context)
+
+
+def _should_ask_again(context: Context, primary: Node) -> bool:
+    """Whether to request votes in another epoch, without waiting for the attempt to expire.
+
+    How it arises: the replicas of two shards ask in the same epoch, a voter has already left our epoch, or
+    we claimed a slot that had just moved. Voters send no refusals.
+    Why it matters: the next attempt is four node timeouts away.
+    The rule: once we see a sign of one of these, we ask again after a short random wait. A voter may vote
+    for the same replica again. Redis does not, so late votes still count, each for its own epoch.
+    Why it ends: the wait doubles each time, and an attempt has only a few requests.
+    """
+    election = context.election
+    may_be_denied = (
+        election.rival_epoch >= election.epoch
+        or context.view.current_epoch > election.epoch
+        or election.claim != (primary.config_epoch, primary.slot_bits)
+    )
+    return may_be_denied and len(election.votes) < MAX_REQUESTS and context.now_ms >= election.repeat_at_ms
+
+
+def record_rival(context: Context, header: Header) -> None:
+    """Handle another replica's request for votes."""
+    context.election.rival_epoch = max(context.election.rival_epoch, header.current_epoch)
 
 
 def _abandon_attempt(context: Context) -> None:
@@ -94,8 +127,8 @@ def start_at_ms(context: Context) -> int:
     Why it matters: without a delay, they request votes in the same epoch. Each voter has one vote per epoch,
     so the vote splits, and the next attempt is several node timeouts away.
     The rule: the delay has three parts.
-    - A short, partly random wait lets the FAIL message and the replicas' offsets spread. A replica without
-      reachable siblings skips it.
+    - A short, partly random wait lets the FAIL message and the replicas' offsets spread. It ends as soon as
+      every reachable sibling has reported the failure, and with it its offset.
     - One second per sibling with more data lets the most up-to-date replica go first.
     - Half a second per failed shard with a smaller primary id puts simultaneous failovers in different
       epochs.
@@ -109,7 +142,7 @@ def start_at_ms(context: Context) -> int:
         return election.started_ms
     return (
         election.started_ms
-        + election.jitter_ms
+        + (0 if knows_final_offsets(context) else election.jitter_ms)
         + election.rank * RANK_DELAY_MS
         + _shard_rank(context) * SHARD_RANK_DELAY_MS
     )
@@ -154,6 +187,11 @@ def update_rank(context: Context) -> None:
     election = context.election
     if election.started_ms and not election.requested and not context.manual.can_start:
         election.rank = max(election.rank, _rank(context))
+
+
+def knows_final_offsets(context: Context) -> bool:
+    """Whether all reachable siblings have lost the primary too, so that their ranks no longer change."""
+    return all(sibling.has_lost_primary for sibling in _reachable_siblings(context))
 
 
 def _reachable_siblings(context: Context) -> list[Node]:
@@ -222,8 +260,12 @@ def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
     two winners.
     """
     epoch = context.view.last_vote_epoch = epochs.next_epoch(context)
-    context.election.epoch = epoch
-    context.election.requested_ms = context.now_ms
+    election = context.election
+    wait_ms = REPEAT_DELAY_MS << len(election.votes)
+    election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
+    election.requested_ms = election.requested_ms or context.now_ms
+    election.epoch, election.votes[epoch] = epoch, set()
+    election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
     if primary.fail:
@@ -234,13 +276,12 @@ def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
 
 
 def receive_vote(context: Context, sender: Node, header: Header) -> None:
-    """Count a vote for the current attempt, once per primary with slots."""
-    if sender.votes and context.election.requested and header.current_epoch >= context.election.epoch:
-        context.election.votes.add(sender.id)
+    """Count a vote for the current attempt, once per epoch and primary with slots."""
+    if sender.votes and header.current_epoch in context.election.votes:
+        context.election.votes[header.current_epoch].add(sender.id)
 
 
-def _win(context: Context, primary: Node) -> None:
-    epoch = context.election.epoch
+def _win(context: Context, primary: Node, epoch: int) -> None:
     context.log(Level.NOTICE, "Failover election won: I'm the new master.")
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
     context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")

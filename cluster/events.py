@@ -42,6 +42,8 @@ class LinkClosed:
     link: int
     error: str = ""
     """Why an outbound link could not be opened."""
+    refused: bool = False
+    """Whether the peer's machine answered that nothing listens on the port."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +67,8 @@ class ReplicationProgress:
     primary_link_up: bool = False
     primary_last_seen_ms: int | None = None
     primary: str | None = None
+    may_take_over_early: bool = True
+    """False if this replica is shutting down, or has discarded writes that it received."""
 
 
 @dataclass(frozen=True, slots=True)

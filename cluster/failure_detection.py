@@ -2,7 +2,7 @@
 
 PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voting primaries reported
 the same within a short window. Only FAIL starts a failover, so a node in a minority partition cannot cause
-one.
+one. For a process that has exited, fast_failover.py sets both flags before the node timeout.
 """
 
 from __future__ import annotations
@@ -17,55 +17,75 @@ from shoal.cluster.view import Node
 
 REPORT_VALIDITY_FACTOR = 2
 UNDO_FACTOR = 2
+EARLY_UNDO_MS = 2000
+NOTIFIED_VOTERS = 4
 SHORTEST_TIMEOUT_MS = 100
 
 
-def suspect_at_ms(context: Context, node: Node) -> int | None:
-    """When `node` becomes PFAIL if it stays silent. None if no ping is pending or it is already failing.
+def timeout_at_ms(context: Context, node: Node) -> int:
+    """One node timeout after the pending ping or the node's last packet, whichever is later.
 
-    That is one node timeout after the pending ping or its last packet, whichever is later. The timeout is at
-    least SHORTEST_TIMEOUT_MS, the interval at which Redis checks. Test clusters with a node timeout of one
-    millisecond work in Redis and must work here too.
+    The timeout is at least SHORTEST_TIMEOUT_MS, the interval at which Redis checks. Test clusters with a node
+    timeout of one millisecond work in Redis and must work here too.
     """
-    if not node.ping_sent_ms or node.is_failing or node.handshake or node.is_myself:
-        return None
     timeout_ms = max(context.settings.node_timeout_ms, SHORTEST_TIMEOUT_MS)
     return max(node.ping_sent_ms, node.data_received_ms) + timeout_ms
 
 
+def suspect_at_ms(context: Context, node: Node) -> int | None:
+    """When `node` times out if it stays silent. None if no ping is pending or it has timed out already."""
+    if not node.ping_sent_ms or node.has_timed_out or node.handshake or node.is_myself:
+        return None
+    return timeout_at_ms(context, node)
+
+
 def detect(context: Context) -> None:
-    """Mark all nodes PFAIL that have timed out."""
+    """Mark all nodes PFAIL that have timed out. An early flag becomes an ordinary one."""
     if context.view.awaiting_failover:
         return
     suspects = [
         node
-        for node in context.view.others()
-        if (due_ms := suspect_at_ms(context, node)) is not None and context.now_ms >= due_ms
+        for node in context.view.nodes.values()
+        if node.ping_sent_ms and (due_ms := suspect_at_ms(context, node)) and context.now_ms >= due_ms
     ]
     for node in suspects:
-        context.log(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
-        context.record(changes.suspected(node.id))
-        node.pfail = True
-    for node in suspects:
-        _fail_if_quorum(context, node)
-    if suspects:
-        context.changed()
+        node.is_early = False
+        if node.fail:
+            context.persist()
+        elif not node.pfail:
+            suspect(context, node)
+    if any(node.pfail for node in suspects):
+        for node in suspects:
+            fail_if_quorum(context, node)
         _notify_voters(context)
 
 
-def _notify_voters(context: Context) -> None:
-    """Report a new PFAIL to the other voters now, instead of with the next routine ping.
+def suspect(context: Context, node: Node) -> None:
+    """Mark `node` PFAIL."""
+    context.log(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
+    context.record(changes.suspected(node.id))
+    node.pfail = True
+    context.changed()
 
-    All voters time out at about the same time, so the majority is complete one round trip later.
+
+def _notify_voters(context: Context) -> None:
+    """Report a new PFAIL now, instead of with the next routine ping.
+
+    All voters report to the same few, which then have a majority one round trip after the timeout. If each
+    reported to all, each would also broadcast the FAIL, and the packets would grow with the square of the
+    cluster's size.
     """
     if context.myself.votes:
-        for node in context.view.others():
-            if node.votes and not node.is_failing:
-                gossip.send_ping(context, node)
+        voters = [node for node in context.view.others() if node.votes and not node.is_failing]
+        for node in sorted(voters, key=lambda node: node.id)[:NOTIFIED_VOTERS]:
+            gossip.send_ping(context, node)
 
 
 def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntry]) -> None:
-    """Record a voting primary's failure reports, and check each reported node for a quorum."""
+    """Record a voter's failure reports and check them for a quorum, or a replica's report on its primary."""
+    if sender.primary is not None:
+        primary_id = sender.primary.id
+        sender.has_lost_primary = any(entry.node == primary_id and entry.flags & FAILING for entry in entries)
     if not sender.votes:
         return
     for entry in entries:
@@ -74,7 +94,8 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
             continue
         if entry.flags & FAILING:
             node.fail_reports[sender.id] = context.now_ms
-            _fail_if_quorum(context, node)
+            if not node.is_early:
+                fail_if_quorum(context, node)
         else:
             node.fail_reports.pop(sender.id, None)
 
@@ -87,7 +108,7 @@ def count_reports(node: Node, now_ms: int, node_timeout_ms: int) -> int:
     return len(node.fail_reports)
 
 
-def _fail_if_quorum(context: Context, node: Node) -> None:
+def fail_if_quorum(context: Context, node: Node) -> None:
     """Change PFAIL to FAIL if a majority of the voting primaries agrees.
 
     How it arises: a node cannot distinguish a dead peer from a broken network path.
@@ -133,10 +154,12 @@ def _mark_failed(context: Context, node: Node) -> None:
 def receive_pong(context: Context, node: Node) -> None:
     """Handle a PONG on our link to `node`. It always clears PFAIL, and may clear FAIL."""
     node.pong_received_ms = context.now_ms
-    node.ping_sent_ms = 0
+    node.ping_sent_ms = node.refused_ms = 0
+    for replica in node.replicas:
+        replica.has_lost_primary = False
     if node.pfail:
         context.record(changes.recovered(node.id))
-        node.pfail = False
+        node.pfail = node.is_early = False
         context.changed()
         context.persist()
     elif node.fail:
@@ -148,14 +171,17 @@ def _clear_failed(context: Context, node: Node) -> None:
 
     A node without slots is cleared at once, since no failover can depend on its flag. For a primary with
     slots, an election may be in progress. It is cleared only if it still has its slots after two node
-    timeouts.
+    timeouts. An early FAIL is cleared sooner, because its election started at once.
 
     Source: Redis Cluster specification, "Failure detection".
     """
+    undo_ms = UNDO_FACTOR * context.settings.node_timeout_ms
+    if node.is_early:
+        undo_ms = min(undo_ms, EARLY_UNDO_MS)
     if not node.votes:
         what = "replica" if node.is_replica else "master without slots"
         context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
-    elif context.now_ms - node.failed_at_ms > UNDO_FACTOR * context.settings.node_timeout_ms:
+    elif context.now_ms - node.failed_at_ms > undo_ms:
         context.log(
             Level.NOTICE,
             f"Clear FAIL state for node {name_of(node)}: "
@@ -164,6 +190,6 @@ def _clear_failed(context: Context, node: Node) -> None:
     else:
         return
     context.record(changes.recovered(node.id))
-    node.fail = False
+    node.fail = node.is_early = False
     context.changed()
     context.persist()

@@ -39,7 +39,7 @@ def on_connected(context: Context, link_id: int) -> None:
     link = context.view.links.get(link_id)
     if link is None or link.node is None:
         return
-    link.connected = True
+    link.connected = link.node.was_connected = True
     send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
 
 
@@ -151,14 +151,15 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
 
 
 def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
-    """Select a few random nodes, all PFAIL nodes, and recently added nodes."""
+    """Select a few random nodes, all PFAIL nodes, our primary if it has failed, and recently added nodes."""
     nodes = [node for node in context.view.others() if node is not receiver and _is_gossip_candidate(node)]
     wanted = max(3, len(context.view.nodes) // 10)
     if len(nodes) <= wanted:
         return nodes
     fresh = [node for node in nodes if context.now_ms - node.created_ms < FRESH_MS][-FRESH_ENTRIES:]
     chosen = {node.id: node for node in context.rng.sample(nodes, wanted)}
-    chosen.update((node.id, node) for node in nodes if node.pfail)
+    primary = context.myself.primary
+    chosen.update((node.id, node) for node in nodes if node.pfail or (node.fail and node is primary))
     chosen.update((node.id, node) for node in fresh)
     return list(chosen.values())
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.context import Context
 from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
+from shoal.cluster.events import LinkClosed
 from shoal.cluster.history import Kind, Note
 from shoal.cluster.messages import Header
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address
@@ -36,17 +37,25 @@ def connect(context: Context, node: Node) -> None:
     context.emit(Connect(node.link.id, node.id, node.ip, node.bus_port))
 
 
-def on_closed(context: Context, link_id: int, error: str) -> None:
-    """Handle a closed link. Reconnect at once if it had been up for a while, otherwise in the next tick.
+def on_closed(context: Context, event: LinkClosed) -> Node | None:
+    """Handle a closed link in either direction. Return its peer, if that is known."""
+    link = context.view.links.pop(event.link, None)
+    if link is None or link.node is None:
+        return None
+    if link.node.link is link:
+        _on_outbound_closed(context, link.node, link, event)
+    return link.node
+
+
+def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClosed) -> None:
+    """Reconnect at once if the link had been up for a while, otherwise in the next tick.
 
     The node timeout starts now, even if no ping was pending.
     """
-    link = context.view.links.pop(link_id, None)
-    if link is None or link.node is None or link.node.link is not link:
-        return
-    node = link.node
     node.link = None
-    if error and not node.handshake:
+    if event.refused and node.was_connected and not (node.refused_ms or node.handshake):
+        node.refused_ms = context.now_ms
+    if (error := event.error) and not node.handshake:
         context.record(Note(Kind.BUS, node.id, f"No link to bus port {node.bus_port} of {node.id}: {error}"))
     if node.ping_sent_ms == 0 and not node.handshake:
         node.ping_sent_ms = context.now_ms
@@ -92,7 +101,7 @@ def end_silence(context: Context) -> None:
         context.emit(CloseLink(link_id))
     context.view.links.clear()
     for node in context.view.others():
-        node.link, node.ping_sent_ms = None, 0
+        node.link, node.ping_sent_ms, node.refused_ms = None, 0, 0
         if node.handshake:
             # The other side may have given up its half of the handshake meanwhile.
             node.created_ms, node.meet = context.now_ms, True
@@ -206,6 +215,7 @@ def set_address(
     if is_same and (node.ip, node.bus_port) == (ip, bus_port):
         return
     node.ip, node.bus_port, node.noaddr = ip, bus_port, False
+    node.was_connected, node.refused_ms = False, 0
     _set_port(context, node, port)
     close(context, node)
     connect(context, node)

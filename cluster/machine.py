@@ -28,6 +28,7 @@ from shoal.cluster import (
     election,
     empty_restart,
     failure_detection,
+    fast_failover,
     gossip,
     handoffs,
     hostnames,
@@ -130,8 +131,7 @@ class ClusterMachine:
         context = self._context
         due: float = self._last_cron_ms + CRON_MS
         for node in context.view.nodes.values():
-            suspect_ms = failure_detection.suspect_at_ms(context, node)
-            if suspect_ms is not None:
+            if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
                 due = min(due, suspect_ms)
         due = min(due, election.deadline_ms(context))
         due = min(due, context.manual.until_ms or inf)
@@ -157,8 +157,9 @@ class ClusterMachine:
                 packets.receive(context, event)
             case LinkConnected(link):
                 gossip.on_connected(context, link)
-            case LinkClosed(link, error):
-                links.on_closed(context, link, error)
+            case LinkClosed():
+                if (peer := links.on_closed(context, event)) is not None:
+                    fast_failover.suspect_if_exited(context, peer)
             case HostnameResolved():
                 hostnames.on_resolved(context, event)
             case DataLoaded(slots):
@@ -205,6 +206,7 @@ class ClusterMachine:
     def _after_event(self) -> None:
         """Apply the rules that any event can trigger."""
         context = self._context
+        fast_failover.advance(context)
         if context.myself.is_replica:
             ownership.follow_grandparent(context)
             election.advance(context)
@@ -273,7 +275,10 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
         context.has_shard_data or primary is None or event.primary_last_seen_ms is not None
     )
     context.offset = event.offset if context.has_shard_data else 0
+    if context.primary_link_up and not event.primary_link_up:
+        context.primary_link_lost_ms, context.primary_link_lost_offset = context.now_ms, context.offset
     context.primary_link_up = event.primary_link_up
+    context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
     context.myself.replication_offset = context.offset
     election.update_rank(context)

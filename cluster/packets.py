@@ -75,6 +75,7 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
         case Publish(_, channel, payload, sharded):
             context.emit(DeliverPublish(channel, payload, sharded))
         case FailoverAuthRequest():
+            election.record_rival(context, header)
             voting.grant_or_deny_vote(context, sender, header, link)
         case FailoverAuthAck():
             election.receive_vote(context, sender, header)
@@ -163,6 +164,7 @@ def _sender(context: Context, link: Link, header: Header) -> Node | None:
         return None
     if not link.is_outbound:
         link.node = node
+        node.inbound_link = min(node.inbound_link, link.id)
     return node
 
 

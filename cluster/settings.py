@@ -18,6 +18,7 @@ class ClusterSettings:
     require_full_coverage: bool = True
     replica_validity_factor: int = 10
     replica_no_failover: bool = False
+    fast_failover: bool = True
     migration_barrier: int = 1
     allow_replica_migration: bool = True
     allow_reads_when_down: bool = False

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import field, replace
 
 from shoal.cluster.handoff_records import Handoff
-from shoal.cluster.messages import MessageType, NodeFlag, node_flags
+from shoal.cluster.messages import FAILING, MessageType, NodeFlag, node_flags
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
     NO_SLOTS,
@@ -58,6 +58,12 @@ class Node:
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
     - `claimed_on` is the link on which it last claimed slots that were new to us, or 0.
     - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
+    - `inbound_link` is the newest link that it has opened to us, or 0.
+    - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
+      first refused connection since its last PONG.
+    - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
+    - `has_lost_primary` is set while this replica reports its primary as failing.
+    - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     """
 
     id: str
@@ -83,6 +89,9 @@ class Node:
     extensions_supported: bool = False
     knows_us: bool = False
     light_header_publish: bool = False
+    was_connected: bool = False
+    is_early: bool = False
+    has_lost_primary: bool = False
 
     primary: Node | None = None
     replicas: list[Node] = field(default_factory=list)
@@ -97,11 +106,15 @@ class Node:
     data_received_ms: int = 0
     meet_sent_ms: int = 0
     failed_at_ms: int = 0
+    refused_ms: int = 0
     voted_about_ms: int = 0
+    voted_for: str = ""
+    voted_in_epoch: int = 0
     orphaned_since_ms: int = 0
     dropped_claim_ms: int = 0
     fail_reports: dict[str, int] = field(default_factory=dict)
     link: Link | None = None
+    inbound_link: int = 0
     claimed_on: int = 0
     resolved_ip: str = ""
     resolved_ms: int = 0
@@ -135,6 +148,11 @@ class Node:
     @property
     def is_failing(self) -> bool:
         return self.fail or self.pfail
+
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the node is failing, and its time for a quick restart is over."""
+        return (self.fail or self.pfail) and not self.is_early
 
     @property
     def connected(self) -> bool:
@@ -234,6 +252,11 @@ class ClusterView:
     def quorum(self) -> int:
         """How many voting primaries are a majority."""
         return self.size // 2 + 1
+
+    def has_heard_from_majority(self) -> bool:
+        """Whether a majority of the voters has sent a packet since this node started."""
+        heard = [node for node in self.nodes.values() if node.is_myself or node.data_received_ms]
+        return sum(node.votes for node in heard) >= self.quorum
 
     def count_voters(self) -> None:
         """Recompute `size`, the number of primaries with slots."""
@@ -365,13 +388,18 @@ class ClusterView:
     def saved(self) -> SavedConfig:
         """Return the state to save. Nodes in handshake are left out, because their ids are temporary."""
         return SavedConfig(
-            nodes=tuple(self.saved_node(node) for node in self.nodes.values() if not node.handshake),
+            nodes=tuple(self._to_save(node) for node in self.nodes.values() if not node.handshake),
             current_epoch=self.current_epoch,
             last_vote_epoch=self.last_vote_epoch,
             migrating=tuple((slot, node.id) for slot, node in sorted(self.migrating.items(), key=_slot_of)),
             importing=tuple((slot, node.id) for slot, node in sorted(self.importing.items(), key=_slot_of)),
             handoffs=tuple(self.handoffs.values()),
         )
+
+    def _to_save(self, node: Node) -> SavedNode:
+        """Leave out early flags. Otherwise a cluster that stops node by node would restart as failed."""
+        saved = self.saved_node(node)
+        return replace(saved, flags=saved.flags & ~FAILING) if node.is_early else saved
 
     def saved_node(self, node: Node) -> SavedNode:
         """Describe a node for nodes.conf and CLUSTER NODES."""

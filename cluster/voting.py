@@ -29,7 +29,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     The rule: only a primary with slots votes, and only if
     - the epoch is not older than its own, and it has not voted in that epoch;
     - it has marked the candidate's primary FAIL, or this is a manual failover;
-    - it has not voted on that primary within two node timeouts, which lets a winner announce itself;
+    - it has not voted for another replica of that primary within two node timeouts, which lets a winner
+      announce itself. A vote that is older than the primary's config epoch does not count;
     - no slot that the candidate claims has an owner with a greater config epoch.
     The vote is saved before it is sent, so a voter that restarts cannot vote twice.
 
@@ -47,6 +48,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     view.last_vote_epoch = view.current_epoch
     if sender.primary is not None:
         sender.primary.voted_about_ms = context.now_ms
+        sender.primary.voted_for, sender.primary.voted_in_epoch = sender.id, view.current_epoch
     context.persist(fsync=True)
     link = sender.link if sender.link is not None and sender.link.connected else arrived_on
     context.send(link, FailoverAuthAck(context.header()))
@@ -67,7 +69,8 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
     if not primary.fail and not header.message_flags & MessageFlag.FORCE_ACK:
         return "its master is up"
     wait = primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms
-    if primary.voted_about_ms and wait > 0:
+    voted_for_sibling = primary.voted_for not in ("", sender.id)
+    if voted_for_sibling and wait > 0 and primary.voted_in_epoch >= primary.config_epoch:
         return f"can't vote about this master before {wait} milliseconds"
     claimed = bitmap_to_bits(header.slots)
     for owner in view.nodes.values():

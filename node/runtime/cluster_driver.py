@@ -106,3 +106,5 @@ class ClusterDriver:
     def stop_heartbeat(self) -> None:
         if self._heartbeat is not None:
             self._heartbeat.stop()
+            if self.server.is_primary:
+                self._heartbeat.send_final_offset(self.server.replication.history.offset)

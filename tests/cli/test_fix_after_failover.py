@@ -25,6 +25,8 @@ def shards(nodes: Nodes) -> list[str]:
     lines = {address: own_line(address) for address in addresses}
     primaries = [address for address in addresses if "master" in lines[address]]
     followers = {lines[address].split()[3]: address for address in addresses if "slave" in lines[address]}
+    for address in followers.values():  # each test decides when a replica takes over
+        ask(address, "CONFIG SET", "cluster-replica-no-failover", "yes")
     return primaries + [followers[node_id(primary)] for primary in primaries]
 
 

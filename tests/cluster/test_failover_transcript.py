@@ -33,7 +33,7 @@ class Transcript:
     def record(self, host: Host, event: ev.Event, effects: list[fx.Effect]) -> None:
         if self.names[host.id] == "C" or not is_milestone(event, effects):
             return
-        shown = [effect for effect in effects if not isinstance(effect, OMITTED_EFFECTS)]
+        shown = [effect for effect in effects if not is_omitted(effect)]
         first, *rest = list(self.format_effects(host, shown)) or ["(none)"]
         elapsed = str(self.world.now_ms - self.start_ms)
         self.lines += ["", row(elapsed, self.names[host.id], self.format_event(host, event), first)]
@@ -42,6 +42,8 @@ class Transcript:
     def format_event(self, host: Host, event: ev.Event) -> str:
         if isinstance(event, ev.MessageReceived):
             return f"{self.format_message(event.message)} from {self.peer(host, event.link)}"
+        if isinstance(event, ev.LinkClosed) and event.refused:
+            return "LinkClosed(refused)"
         return type(event).__name__
 
     def format_effects(self, host: Host, effects: list[fx.Effect]) -> Iterator[str]:
@@ -78,12 +80,17 @@ class Transcript:
         return self.names[host.view.links[link].node.id]
 
 
+def is_omitted(effect: fx.Effect) -> bool:
+    is_debug = isinstance(effect, fx.LogLine) and effect.level is fx.Level.DEBUG
+    return is_debug or isinstance(effect, OMITTED_EFFECTS)
+
+
 def is_milestone(event: ev.Event, effects: list[fx.Effect]) -> bool:
-    """Whether a step is a vote, or a tick or message that writes to the log."""
+    """Whether a step is a vote, or an event that writes to the log."""
     match event:
         case ev.MessageReceived(message=FailoverAuthAck()):
             return True
-        case ev.Tick() | ev.MessageReceived():
+        case ev.Tick() | ev.MessageReceived() | ev.LinkClosed():
             return any(isinstance(effect, fx.LogLine) for effect in effects)
     return False
 

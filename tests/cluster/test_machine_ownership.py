@@ -316,8 +316,8 @@ def test_a_promoted_replica_inherits_slots_that_its_primary_had_just_imported() 
     stage = Stage(D, members)
     stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
     stage.fails(A, by=B)
-    stage.votes(B, epoch=9)
-    stage.votes(C, epoch=9)
+    stage.votes(B, epoch=6)
+    stage.votes(C, epoch=6)
     assert stage.view.myself.is_primary
     stage.view.nodes[A].shard_id = stage.view.myself.shard_id
     imported = slots_to_bitmap([*range(5461), 16383])

@@ -44,6 +44,7 @@ class Host:
     keys: dict[int, int] = field(default_factory=dict)
     offset: int = 0
     alive: bool = True
+    refuses: bool = False
     follows: str | None = None
     primary_seen_ms: int | None = None
     paused_until_ms: int = 0
@@ -190,7 +191,9 @@ class ClusterWorld:
             if source.offset >= host.offset and not source.view.awaiting_failover:
                 host.offset, host.keys = source.offset, dict(source.keys)
             host.primary_seen_ms = self.now_ms
-        facts = ev.ReplicationProgress(host.offset, source is not None, host.primary_seen_ms)
+        facts = ev.ReplicationProgress(
+            host.offset, source is not None and not source.refuses, host.primary_seen_ms
+        )
         self._perform(host, self._step_machine(host, facts))
 
     def _step_machine(self, host: Host, event: ev.Event) -> list[fx.Effect]:
@@ -256,7 +259,8 @@ class ClusterWorld:
             if not host.alive or host.machine is not machine or link not in host.view.links:
                 return
             if target is None or not target.alive or self.is_cut(host, target):
-                self.step(host, ev.LinkClosed(link))
+                refused = target is not None and target.refuses and not self.is_cut(host, target)
+                self.step(host, ev.LinkClosed(link, refused=refused))
                 return
             host.outbound[link] = (target, inbound)
             target.inbound[inbound] = (host, link)
@@ -304,7 +308,7 @@ class ClusterWorld:
 
     def crash(self, host: Host) -> None:
         """kill -9: peers see their connections closed; memory is gone, the disk stays."""
-        host.alive = False
+        host.alive, host.refuses = False, True
         for link in [*host.outbound, *host.inbound]:
             self._close(host, link)
 
@@ -319,7 +323,7 @@ class ClusterWorld:
         host.follows, host.primary_seen_ms, host.wake_ms = None, None, -1
         host.outbound, host.inbound, host.log = {}, {}, []
         host.machine = self._machine(host, host.settings, host.disk)
-        host.alive = True
+        host.alive, host.refuses = True, False
         self.step(host, ev.Tick())
 
     def find(self, node_id: str) -> Host | None:

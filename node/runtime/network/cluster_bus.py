@@ -7,6 +7,7 @@ authenticated the link.
 
 from __future__ import annotations
 
+import errno
 import math
 import os
 import socket
@@ -183,7 +184,7 @@ class Bus:
             try:
                 sock = await self._authenticate(link, await self._open(ip, port), ip)
             except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name
-                self._report_closed(link, str(error))
+                self._report_closed(link, str(error), refused=isinstance(error, ConnectionRefusedError))
                 return
             self.handler.cluster_event(LinkConnected(link.id))
             await self._run(link, sock)
@@ -223,12 +224,14 @@ class Bus:
         """Try each address of the host, IPv4 first: the peer redirects clients to our source address."""
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         reason = f"no address of {host} accepts connections"
+        is_refused = False
         for family, *_, address in sorted(found, key=lambda entry: entry[0] != socket.AF_INET):
             try:
                 return await self._open_address(family, address)
             except OSError as error:
                 reason = os.strerror(error.errno) if error.errno else reason
-        raise OSError(reason)
+                is_refused |= error.errno == errno.ECONNREFUSED
+        raise ConnectionRefusedError(reason) if is_refused else OSError(reason)
 
     async def _open_address(self, family: int, address: tuple[object, ...]) -> socket.socket:
         connecting = trio.socket.socket(family, socket.SOCK_STREAM)
@@ -244,11 +247,11 @@ class Bus:
         sock.setblocking(False)
         return sock
 
-    def _report_closed(self, link: BusLink, error: str = "") -> None:
+    def _report_closed(self, link: BusLink, error: str = "", *, refused: bool = False) -> None:
         """Report LinkClosed, unless the state machine closed the link itself."""
         if self.links.get(link.id) is link:
             del self.links[link.id]
-            self.handler.cluster_event(LinkClosed(link.id, error))
+            self.handler.cluster_event(LinkClosed(link.id, error, refused))
 
     async def _read(self, link: BusLink, sock: socket.socket) -> None:
         """Read packets until the link closes. Exceptions from the handler are not treated as link errors."""

@@ -69,14 +69,26 @@ class Heartbeat:
         """Stop at shutdown, so that the node does not look alive while it frees a large dataset."""
         self._is_stopped = True
 
+    def send_final_offset(self, offset: int) -> None:
+        """Send a last heartbeat at shutdown. A replica that is behind it gives this node time to restart."""
+        if self._header is not None:
+            self._send(encode(_heartbeat(self._header._replace(replication_offset=offset))))
+
+    @property
+    def interval_seconds(self) -> float:
+        return max(self._settings.node_timeout_ms / 1000 / BEATS_PER_TIMEOUT, MIN_INTERVAL_SECONDS)
+
+    def beat(self, busy_seconds: float) -> None:
+        """Send a heartbeat if the node is busy, but does not count as hung yet."""
+        header = self._header
+        is_busy = self.interval_seconds <= busy_seconds <= max_busy_seconds(self._settings)
+        if header is not None and is_busy and not self._is_asleep() and not self._is_stopped:
+            self._send(encode(_heartbeat(header)))
+
     def _run(self) -> None:
         while not self._is_stopped:
-            pause = max(self._settings.node_timeout_ms / 1000 / BEATS_PER_TIMEOUT, MIN_INTERVAL_SECONDS)
-            time.sleep(pause)
-            header, busy_for = self._header, time.monotonic() - self._served_at
-            is_busy = pause <= busy_for <= max_busy_seconds(self._settings)
-            if header is not None and is_busy and not self._is_asleep() and not self._is_stopped:
-                self._send(encode(_heartbeat(header)))
+            time.sleep(self.interval_seconds)
+            self.beat(time.monotonic() - self._served_at)
 
 
 def _heartbeat(header: Header) -> Update:

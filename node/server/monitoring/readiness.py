@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.cluster.view import ClusterView
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.server import Server
 
@@ -21,7 +20,8 @@ def why_not_ready(server: Server) -> str | None:
         return "busy with a script"
     if cluster is not None and not cluster.view.state_ok:
         return "the cluster is down"
-    if cluster is not None and not _has_heard_from_majority(cluster.view):
+    # For one node timeout after a restart, the cluster state may be ok although no other node is reachable.
+    if cluster is not None and not cluster.view.has_heard_from_majority():
         return "no contact with the majority of the primaries yet"
     if cluster is not None and cluster.view.myself.is_replica and server.is_primary:
         return "the address of the primary is unknown"
@@ -31,9 +31,3 @@ def why_not_ready(server: Server) -> str | None:
         # If this replica took over now and then crashed, it would restart from outdated files.
         return "writing the AOF after a full sync"
     return None
-
-
-def _has_heard_from_majority(view: ClusterView) -> bool:
-    """For one node timeout after a restart, the cluster state is ok even if no other node is reachable."""
-    heard = [node for node in view.nodes.values() if node.votes and (node.is_myself or node.data_received_ms)]
-    return len(heard) >= view.quorum

@@ -95,6 +95,8 @@ class PrimaryLink:
         self._last_input_ms = context.keyspace.steady_ms
         self._held = bytearray()
         """Input that is held back. See `_must_hold`."""
+        self.has_discarded_input = False
+        """Whether the last working connection ended with input that was held back."""
         self._next_ack_ms = 0
         self._retries_after_script = False
 
@@ -268,6 +270,7 @@ class PrimaryLink:
         if self.is_connected:
             self._retry_ms = FIRST_RETRY_MS
             self.down_since_ms = self._context.keyspace.steady_ms
+            self.has_discarded_input = bool(self._held)
         self._discard_unapplied()
         delay_ms, self._retry_ms = self._retry_ms, min(2 * self._retry_ms, MAX_RETRY_MS)
         self.connect(delay_ms=max(delay_ms, min_delay_ms))

@@ -116,7 +116,12 @@ class Replication:
         link = self.primary_link
         if link is None:
             return ReplicationProgress(self.history.offset)
-        return ReplicationProgress(self.history.offset, link.is_connected, link.last_seen_ms)
+        return ReplicationProgress(
+            self.history.offset,
+            link.is_connected,
+            link.last_seen_ms,
+            may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
+        )
 
     def link_by_id(self, link_id: int) -> PrimaryLink | None:
         """Return the primary link if it still uses this connection."""

@@ -1,4 +1,4 @@
-"""Automatic and manual failover with real processes and files."""
+"""Failover after the node timeout and by hand, with real processes and files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ pytestmark = pytest.mark.processes
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     """Three primaries and a replica of each, in whatever roles the tests before left them."""
     directory = tmp_path_factory.mktemp("cluster")
-    with running_cluster(directory, 3, 1, "--cluster-node-timeout", str(PATIENT_MS)) as nodes:
+    options = ("--cluster-node-timeout", str(PATIENT_MS), "--cluster-fast-failover", "no")
+    with running_cluster(directory, 3, 1, *options) as nodes:
         yield nodes
 
 

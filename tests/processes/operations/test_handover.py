@@ -109,6 +109,7 @@ def test_sigterm_hands_every_write_to_an_eligible_replica(tmp_path: Path, succes
 @needs(VALKEY9_SERVER)
 def test_valkey_hands_over_to_shoal(tmp_path: Path) -> None:
     with shard(tmp_path, VALKEY, SHOAL, other_primaries=2) as (primary, replica):
+        replica.ask("CONFIG", "SET", "cluster-fast-failover", "no")
         shut_down(primary, "FAILOVER")
         wait_until(lambda: role(replica) == "master", "the replica takes over")
         assert replica.ask("GET", "b") == "0"

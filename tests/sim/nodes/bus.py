@@ -51,4 +51,4 @@ class Bus:
         self.links[link] = socket
         socket.on_open = lambda: report(LinkConnected(link))
         socket.on_data = lambda message: report(MessageReceived(link, message, socket.peer.host, self._host))
-        socket.on_close = lambda: report(LinkClosed(link))
+        socket.on_close = lambda: report(LinkClosed(link, refused=socket.is_refused))
