@@ -27,6 +27,8 @@ class ActiveExpiry:
         self._propagation = propagation
         self._timer = timer
         self.next_ms = 0
+        self.saw_expiries = False
+        """Whether any key or field had an expiry in the last cycle."""
         self.is_on = True
         """Tests turn it off with DEBUG SET-ACTIVE-EXPIRE."""
 
@@ -49,14 +51,16 @@ class ActiveExpiry:
         if keyspace.expiry_mode is not ExpiryMode.DELETE:
             return
         began_ns = self._timer.clock_ns()
+        self.saw_expiries = False
         for database in keyspace.databases:
-            if (
-                database.store.expiry_count
-                and database.expire_due(EXPIRED_KEYS_PER_TURN) == EXPIRED_KEYS_PER_TURN
-            ):
-                self.next_ms = steady_ms
-            hashes = database.expiring_hashes
-            if hashes.count and expire_due_fields(database, EXPIRED_KEYS_PER_TURN) >= EXPIRED_KEYS_PER_TURN:
-                self.next_ms = steady_ms
+            if database.store.expiry_count:
+                self._record_batch(database.expire_due(EXPIRED_KEYS_PER_TURN), steady_ms)
+            if database.expiring_hashes.count:
+                self._record_batch(expire_due_fields(database, EXPIRED_KEYS_PER_TURN), steady_ms)
         self._propagation.propagate_each()
         self._timer.record_spike("expire-cycle", began_ns)
+
+    def _record_batch(self, deleted: int, steady_ms: int) -> None:
+        self.saw_expiries = True
+        if deleted >= EXPIRED_KEYS_PER_TURN:
+            self.next_ms = steady_ms

@@ -4,28 +4,29 @@ How it arises: without pipelining, a turn often holds a single GET. `Server.begi
 `Reactor.finish_turn` then cost far more than the command.
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
 replies. A turn is full after Python has handled anything, after much input, and after each return from trio.
-Why it is safe: quick turns go on for at most `MAX_QUICK_MS`, so timers run more often than on an idle node.
+Why it is safe: quick turns go on for at most `MAX_QUICK_MS`, so timers run as often as on an idle node.
 All other work arises from Python code, except that of `maxmemory`, which follows the input. The only effect
 of a quick turn is the write to the AOF, which precedes the replies. If that fails or needs an fsync, the turn
 ends as a full one.
 """
 
 cimport cython
-from cpython.exc cimport PyErr_SetFromErrno
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
 from posix.types cimport clockid_t
 
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
+from shoal.node.runtime.native.poller cimport LINGER_NS, Poller, is_readable
 from shoal.node.runtime.native.quick_writes cimport QuickWrites
-from shoal.node.runtime.native.system cimport EPOLLIN, POLLIN, epoll_event, epoll_wait, poll, pollfd, recv, send
+from shoal.node.runtime.native.system cimport EPOLLIN, recv, send
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.client_input cimport NativeInput
 from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
 
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
+from shoal.node.server.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.session import Session
 
 cdef object Connection = connection_module.Connection
@@ -40,12 +41,9 @@ cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 
 cdef enum:
-    # More ready sockets wait for the next turn, which keeps it short. epoll rotates through them.
-    MAX_EVENTS = 256
     MAX_QUICK_BYTES = 128 * 1024
-    MAX_QUICK_MS = 20
+    MAX_QUICK_MS = 100
     MAX_QUICK_MS_WITH_TIMEOUTS = 4
-    LINGER_MS = 1
     UNKNOWN = -1
 
 
@@ -59,8 +57,7 @@ cdef class EventLoop:
     cdef dict _connections, _by_session
     cdef list _outgoing
     cdef set _busy
-    cdef int _epoll_fd
-    cdef epoll_event[MAX_EVENTS] _events
+    cdef Poller _poller
 
     # Reads wait here for `_run_reads`, so that their keys can be prefetched together.
     cdef bytearray _read_buffer
@@ -70,63 +67,62 @@ cdef class EventLoop:
     cdef Py_ssize_t _read_bytes
 
     cdef bint _needs_full_turn, _wants_turn
+    cdef int64_t _wall_ahead_ns, _steady_ahead_ns
     cdef int64_t _turn_ms, _bytes_since_full_turn
     cdef int64_t _yield_at_ns  # when a task or a timer is due; UNKNOWN after each full turn
     # Not yet in the server's statistics
     cdef int64_t _quick_turns, _writes, _output_bytes, _total_ns, _longest_ns
 
-    def __cinit__(self, reactor, NativeInput native_input not None, int epoll_fd):
+    def __cinit__(self, reactor, NativeInput native_input not None):
         self._reactor, self._server, self._input = reactor, reactor.server, native_input
         self._connections, self._by_session = reactor.connections, reactor.by_session
-        self._outgoing, self._epoll_fd = reactor.server.outgoing, epoll_fd
+        self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
         self._quick_writes = QuickWrites(reactor.server, reactor.node, native_input.dispatcher)
         native_input.dispatcher.compiled_clock = _steady_ns
 
     def serve(self, double seconds, bint lingers, others):
-        """Run turns while there is work. Return whether to linger next time.
+        """Run turns until the `OtherTasks` or a timer are due. Return whether to linger next time.
 
-        At intervals of `seconds`, stop unless the `OtherTasks` can wait.
+        While clients are busy, this is checked only at intervals of `seconds`.
         """
-        cdef int64_t began_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
-        cdef int64_t until_ns = now_ns + interval_ns
+        cdef int64_t began_ns, free_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
+        cdef int64_t check_at_ns = now_ns + interval_ns
         cdef int count
-        self._needs_full_turn, self._wants_turn = True, self._server.wants_turn
-        while now_ns < until_ns:
-            count = self._wait(LINGER_MS if lingers and not self._wants_turn else 0)
-            if not count and not self._wants_turn:
-                lingers = False
-                break
+        self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
+        self._wall_ahead_ns, self._steady_ahead_ns = clock.offsets_ns()  # only another task changes them
+        while True:
+            count = self._poller.linger(now_ns) if lingers and not self._wants_turn else self._poller.poll()
             began_ns = _steady_ns()
+            if not count and not self._wants_turn:
+                free_ns = self._free_ns(others, began_ns)
+                if not (free_ns and self._poller.sleep(others.wakeup_fd, free_ns)):
+                    lingers = False
+                    break
+                now_ns = _steady_ns()
+                lingers, check_at_ns = now_ns - began_ns < LINGER_NS, now_ns + interval_ns
+                continue
             self._turn(count)
             now_ns = _steady_ns()
             self._total_ns += now_ns - began_ns
             self._longest_ns = max(self._longest_ns, now_ns - began_ns)
-            if now_ns >= until_ns and self._may_stay(others, now_ns):
-                until_ns = now_ns + interval_ns
+            if now_ns >= check_at_ns:
+                if not self._free_ns(others, now_ns) or is_readable(others.wakeup_fd):
+                    break
+                check_at_ns = now_ns + interval_ns
+        self._poller.stop_timer()
         self._hand_over()
         return lingers
 
-    cdef bint _may_stay(self, others, int64_t now_ns) except -1:
-        cdef pollfd wakeup
+    cdef int64_t _free_ns(self, others, int64_t now_ns) except -1:
+        """How long the loop may go on, unless `others.wakeup_fd` becomes readable."""
         if self._yield_at_ns == UNKNOWN:
-            limit_ms = MAX_QUICK_MS_WITH_TIMEOUTS if _has_timeouts(self._server) else MAX_QUICK_MS
-            self._yield_at_ns = now_ns + <int64_t>(min(others.idle_seconds() * 1000, limit_ms) * 1e6)
-        if now_ns >= self._yield_at_ns:
-            return False
-        wakeup = pollfd(others.wakeup_fd, POLLIN, 0)
-        return poll(&wakeup, 1, 0) == 0
-
-    cdef int _wait(self, int timeout_ms) except -1:
-        cdef int count
-        with nogil:
-            count = epoll_wait(self._epoll_fd, self._events, MAX_EVENTS, timeout_ms)
-        if count < 0 and errno != EINTR:
-            PyErr_SetFromErrno(OSError)
-        return max(count, 0)
+            free_ms = min(others.idle_seconds() * 1000, _max_quick_ms(self._server))
+            self._yield_at_ns = now_ns + <int64_t>(free_ms * 1e6)
+        return max(self._yield_at_ns - now_ns, 0)
 
     cdef int _turn(self, int count) except -1:
-        cdef int64_t now_ms = _read_ns(CLOCK_REALTIME) // 1_000_000
+        cdef int64_t now_ms = (_read_ns(CLOCK_REALTIME) + self._wall_ahead_ns) // 1_000_000
         cdef bint is_full = self._needs_full_turn or self._bytes_since_full_turn > MAX_QUICK_BYTES
         cdef int index
         if is_full:
@@ -136,12 +132,11 @@ cdef class EventLoop:
         else:
             self._quick_turns += 1
             if now_ms != self._turn_ms:
-                clock.update_clocks(self._server.keyspace)
-                self._input.read_clocks()
+                self._input.set_clocks(now_ms, (_steady_ns() + self._steady_ahead_ns) // 1_000_000)
         self._turn_ms = now_ms
         self._needs_full_turn = self._input.used_python = False
         for index in range(count):
-            self._read(self._events[index].fd, self._events[index].events)
+            self._read(self._poller.events[index].fd, self._poller.events[index].events)
         self._run_reads()
         self._needs_full_turn |= self._input.used_python
         if not (is_full or self._needs_full_turn):
@@ -279,9 +274,11 @@ cdef class EventLoop:
         return not out
 
 
-cdef bint _has_timeouts(server) except -1:
-    """Whether a client may be waiting for a point in time, which only a full turn notices."""
-    return server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms
+cdef int _max_quick_ms(server) except -1:
+    """How long the server's own timers may wait for the next full turn."""
+    if server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms:
+        return MAX_QUICK_MS_WITH_TIMEOUTS
+    return EXPIRE_EVERY_MS if server.active_expiry.saw_expiries else MAX_QUICK_MS
 
 
 cdef int64_t _steady_ns() noexcept:

@@ -20,11 +20,16 @@ cdef extern from * nogil:
     """
     #ifdef __linux__
     #include <sys/epoll.h>
+    #include <sys/timerfd.h>
+    #define set_timerfd(fd, ns) timerfd_settime(fd, 0, &(struct itimerspec){.it_value.tv_nsec = ns}, NULL)
     #else
     /* Other systems never run this loop, but it has to compile there. */
     struct epoll_event { unsigned events; struct { int fd; } data; };
     #define EPOLLIN 1
+    #define TFD_CLOEXEC 0
     #define epoll_wait(fd, events, count, timeout_ms) (errno = ENOSYS, -1)
+    #define timerfd_create(clock_id, flags) (errno = ENOSYS, -1)
+    #define set_timerfd(fd, ns) (errno = ENOSYS, -1)
     #endif
     """
     struct epoll_event:
@@ -33,5 +38,8 @@ cdef extern from * nogil:
 
     enum:
         EPOLLIN
+        TFD_CLOEXEC
 
     int epoll_wait(int fd, epoll_event* events, int count, int timeout_ms)
+    int timerfd_create(int clock_id, int flags)
+    int set_timerfd(int fd, long delay_ns)  # less than a second; 0 stops the timer

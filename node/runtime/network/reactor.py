@@ -92,7 +92,7 @@ class Reactor:
         """If False, every turn of the compiled loop ends with `finish_turn`."""
         self._event_loop: EventLoop | None = None
         if self.epoll is not None and server.native_input is not None:
-            self._event_loop = EventLoop(self, server.native_input, self.epoll.fileno())
+            self._event_loop = EventLoop(self, server.native_input)
 
     async def run(self) -> None:
         """Serve until cancelled. Without epoll, each connection has its own task instead."""

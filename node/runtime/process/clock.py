@@ -39,6 +39,11 @@ def both_ms() -> tuple[int, int]:
     return time_ns() // 1_000_000 + _wall_ahead_ms, (monotonic_ns() + _STARTED_AHEAD_NS) // 1_000_000
 
 
+def offsets_ns() -> tuple[int, int]:
+    """How far the wall clock and the steady clock are ahead of the system's real time and monotonic time."""
+    return _wall_ahead_ms * 1_000_000, _STARTED_AHEAD_NS
+
+
 def update_clocks(keyspace: Keyspace) -> None:
     """Update the server's clocks for work that starts outside the reactor."""
     keyspace.now_ms, keyspace.steady_ms = both_ms()

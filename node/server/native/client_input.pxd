@@ -19,7 +19,7 @@ cdef class NativeInput:
     cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_read_bytes
 
     cdef void prefetch(self, const Slice* reads, int count) noexcept
-    cdef int read_clocks(self) except -1
+    cdef int set_clocks(self, now_ms, steady_ms) except -1
     cdef int feed(self, session, Slice data) except -1
     cdef int end(self) except -1
 

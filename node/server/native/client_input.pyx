@@ -65,10 +65,9 @@ cdef class NativeInput:
                 found += 1
         self.dispatcher.prefetch_keys(keys, found)
 
-    cdef int read_clocks(self) except -1:
-        """Call this if the keyspace's clocks change before `end`."""
-        self._steady_ms = self._context.keyspace.steady_ms
-        self.dispatcher.read_clocks()
+    cdef int set_clocks(self, now_ms, steady_ms) except -1:
+        self._steady_ms = steady_ms
+        self.dispatcher.set_clocks(now_ms, steady_ms)
 
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""

@@ -73,7 +73,7 @@ cdef class NativeDispatcher:
     cdef Slice undelivered(self) noexcept
     cdef int propagate(self) except -1
     cdef int end(self) except -1
-    cdef int read_clocks(self) except -1
+    cdef int set_clocks(self, now_ms, steady_ms) except -1
     cdef void prefetch_keys(self, const Slice* keys, int count) noexcept
 
     # For `scripts.pyx`, between batches

@@ -114,9 +114,10 @@ cdef class NativeDispatcher:
         self._served = None if is_replay else self._gates.served
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
 
-    cdef int read_clocks(self) except -1:
-        """The keyspace's clocks are the only state that may change before `end`. Call this when they do."""
-        self._call.now_ms, self._call.steady_ms = self._keyspace.now_ms, self._keyspace.steady_ms
+    cdef int set_clocks(self, now_ms, steady_ms) except -1:
+        """Advance the keyspace's clocks. They are the only state that may change before `end`."""
+        self._keyspace.now_ms, self._keyspace.steady_ms = now_ms, steady_ms
+        self._call.now_ms, self._call.steady_ms = now_ms, steady_ms
 
     cdef int begin_client(self, session, Py_ssize_t room) except -1:
         if load(session, DB) is not self._call.db:

@@ -12,12 +12,14 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL
+from shoal.node.runtime.process import clock
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.patience import DEADLINE_SECONDS
 from tests.unit.runtime.network.test_reactor import new_server
 
 pytestmark = pytest.mark.skipif(not (IS_COMPILED and HAS_EPOLL), reason="needs the compiled event loop")
 INCR = encode_command((b"INCR", b"n"))
+GET = encode_command((b"GET", b"n"))
 QUICK_TURNS = 200
 BUSY_TASKS = SimpleNamespace(idle_seconds=lambda: 0)
 
@@ -33,6 +35,9 @@ class Node:
         self.client = self.connect()
         self.replies = b""
         self.persisted = self.quick_turns = 0
+        self.reader: socket.socket | None = None
+        """A client that sends a GET after each INCR."""
+        self.sent_at_ms = clock.both_ms()
         self.disk_fails = self.needs_fsync = False
 
     def connect(self) -> socket.socket:
@@ -57,12 +62,19 @@ class Node:
             self.persisted += self.server.aof.take().count(INCR)
             assert self.persisted < 50 * QUICK_TURNS, "there are no quick turns"
             if self.quick_turns < QUICK_TURNS:
+                self.sent_at_ms = clock.both_ms()
+                self.reactor.epoll.poll(0)  # epoll then lists the sockets in the order of these sends
                 self.client.send(INCR)
+                if self.reader is not None:
+                    self.reader.send(GET)
 
     def direct_fd(self) -> None:
         return None
 
     def append_pending(self) -> bool:
+        keyspace = self.server.keyspace
+        assert self.sent_at_ms[0] <= keyspace.now_ms <= clock.unix_ms()
+        assert self.sent_at_ms[1] - 1 <= keyspace.steady_ms <= clock.steady_ms()
         self.quick_turns += 1
         if self.needs_fsync:
             return False
@@ -87,6 +99,19 @@ def test_every_write_is_persisted_before_its_reply(node, needs_fsync):
     node.run()
     assert node.quick_turns == QUICK_TURNS
     assert node.replies == b"".join(b":%d\r\n" % (number + 1) for number in range(node.persisted))
+
+
+def test_a_write_is_persisted_before_its_reply_if_the_next_client_reads_another_database(node):
+    with node.connect() as node.reader:
+        node.reader.send(b"SELECT 1\r\n")
+        node.run()
+    assert node.quick_turns == QUICK_TURNS
+
+
+def test_quick_turns_follow_a_clock_that_is_set_ahead(node, monkeypatch):
+    monkeypatch.setattr(clock, "_wall_ahead_ms", 3_600_000)
+    node.run()
+    assert node.quick_turns == QUICK_TURNS
 
 
 def test_quick_turns_are_counted(node):
