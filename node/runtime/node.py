@@ -237,6 +237,8 @@ class NodeRuntime:
             case CloseLink():
                 self.bus.close(effect)
             case MigrateKeys():
+                if self.config_saves is not None and self.server.config.appendonly:
+                    self.config_saves.save_before_migrate()
                 self.migrations.begin(effect)
             case MigrationEffect():
                 self.migration_driver.perform(effect)

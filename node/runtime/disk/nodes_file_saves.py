@@ -102,6 +102,11 @@ class NodesFileSaves:
         self._save()
         return self.cluster.save_error
 
+    def save_before_migrate(self) -> None:
+        """Write the open slots before the AOF gets the deletions, which outlive a kill without an fsync."""
+        if self.is_due and not self.cluster.save_error:
+            self._save()
+
     def sync_before_data(self) -> Callable[[], None] | None:
         """Return a function to call, in any thread, before data is fsynced. None if there is no need.
 

@@ -390,3 +390,14 @@ def test_the_step_that_reaches_a_large_value_sends_its_first_piece():
     move.ask(move.source, "SET", KEY, "x" * 2_000_000)
     move.hold_in_snapshot()
     assert move.finish()["state"] == "success"
+
+
+def test_a_source_that_is_killed_right_after_migrate_still_redirects():
+    move = Move(appendonly=True)
+    move.ask(move.source, "CLUSTER", "SAVECONFIG")  # the next save is not due for a while
+    move.send_keys(KEY)
+    move.source.kill()
+    move.source.start()
+    move.run_until(move.is_settled, "the source serves again")
+    with pytest.raises(ReplyError, match="ASK"):
+        move.ask(move.source, "GET", KEY)
