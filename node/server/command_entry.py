@@ -14,10 +14,10 @@ HISTOGRAM_BUCKETS = 64
 NO_CALLS = [0] * HISTOGRAM_BUCKETS
 """The histogram of most commands. Comparing with it is much faster than summing."""
 
-NOT_SERVED, SERVED_IF_ASKED, SERVED = range(3)
-"""Which commands may take the fast path for a slot: none, those that imply ASKING, or all.
+NOT_SERVED, SERVED_TO_MIGRATE, SERVED_IF_ASKED, SERVED = range(4)
+"""Which commands may take the fast path for a slot: none, MIGRATE, also those that imply ASKING, or all.
 
-An importing slot is SERVED_IF_ASKED. A slot is SERVED if this node owns it and it is not open.
+The last three are for a slot that is migrating, one that is importing, and one that is owned and not open.
 """
 
 ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
@@ -96,7 +96,7 @@ class CommandEntry:
         self.key_slice = _key_slice(spec)
         """The positions of the keys, if they depend only on the number of arguments."""
         self.names_keys = bool(spec.keys)
-        self.needs_slot = SERVED_IF_ASKED if Flag.ASKING in spec.flags else SERVED
+        self.needs_slot = _needed_level(spec)
         """The lowest level in `Gates.served` at which the command takes the fast path."""
         self.flag_bits = int(spec.flags)
         """The flags as an int, which is faster to test than an enum."""
@@ -149,6 +149,12 @@ class CommandEntry:
     @property
     def calls(self) -> int:
         return sum(self.histogram_ns)
+
+
+def _needed_level(spec: CommandSpec) -> int:
+    if spec.name == "MIGRATE":
+        return SERVED_TO_MIGRATE
+    return SERVED_IF_ASKED if Flag.ASKING in spec.flags else SERVED
 
 
 def _count_position(spec: CommandSpec) -> int:

@@ -258,12 +258,14 @@ class Dispatcher:
         self._runner.finish(session, entry, argv, reply)
 
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
-        flags = self._checks.check(session, entry, argv)
-        is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
-        if self._checks.hold(session, entry, argv, flags, is_queued=is_queued):
-            return NO_REPLY
-        if is_queued:
-            return self._queue(session, entry, argv, flags)
+        # Subcommands always come this way, but need no checks where the fast path would make none.
+        if entry.names_keys or not (session.plain and self._gates.open_for[entry.gate]):
+            flags = self._checks.check(session, entry, argv)
+            is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
+            if self._checks.hold(session, entry, argv, flags, is_queued=is_queued):
+                return NO_REPLY
+            if is_queued:
+                return self._queue(session, entry, argv, flags)
         self._pubsub.running = session
         return self._runner.run(session, entry, argv)
 

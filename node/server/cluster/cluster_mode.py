@@ -44,7 +44,6 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.handoffs import hidden_slots, paused_slots
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.slot_sets import ranges_of, without
 from shoal.cluster.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
@@ -52,8 +51,8 @@ from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.host_problems import HostProblems
+from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
-from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED
 from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import ServerEffect
 from shoal.node.server.propagation import Propagation
@@ -110,8 +109,8 @@ class ClusterMode:
         self._progress: ReplicationProgress | None = None
         self._followed: str | None = None
         """The ID of this node's primary."""
-        self._served_bits = (0, 0)
-        """The slots that are SERVED, and those SERVED_IF_ASKED."""
+        assert context.gates.served is not None
+        self._served_slots = ServedSlots(context.gates.served)
         self.hidden_slots = 0
         """The slot set whose keys are only the copy of a migration."""
         self.on_topology_changed: Callable[[], None] = lambda: None
@@ -229,35 +228,13 @@ class ClusterMode:
                 raise AssertionError(f"unhandled effect {effect!r}")
 
     def update_gates(self) -> None:
-        """Copy the cluster state and the served slots to the gates.
-
-        Moving one slot changes the topology four times, so only the slots that differ are updated.
-        """
-        view, gates, served = self.view, self._context.gates, self._context.gates.served
-        assert served is not None
+        """Copy the cluster state and the served slots to the gates."""
+        view, gates = self.view, self._context.gates
         if gates.cluster_ok != view.state_ok:
             gates.cluster_ok = view.state_ok
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
-        owned, arriving = (view.myself.slot_bits, view.importing_bits) if view.myself.is_primary else (0, 0)
-        stable = without(owned, gates.exported_slots | gates.paused_slots | view.migrating_bits | arriving)
-        if (stable, arriving) == self._served_bits:
-            return
-        (was_stable, was_arriving), self._served_bits = self._served_bits, (stable, arriving)
-        changed = (stable ^ was_stable) | (arriving ^ was_arriving)
-        slot = changed.bit_length() - 1
-        if changed == 1 << slot:
-            served[slot] = (
-                SERVED if stable & changed else SERVED_IF_ASKED if arriving & changed else NOT_SERVED
-            )
-            return
-        for level, slots in (
-            (NOT_SERVED, changed),
-            (SERVED, changed & stable),
-            (SERVED_IF_ASKED, changed & arriving),
-        ):
-            for first, last in ranges_of(slots):
-                served[first : last + 1] = bytes([level]) * (last + 1 - first)
+        self._served_slots.update(view, gates.exported_slots | gates.paused_slots)
 
     def _apply_handoffs(self) -> None:
         gates, keyspace = self._context.gates, self._context.keyspace

@@ -10,7 +10,7 @@ from shoal.cluster.effects import ClusterStateChanged, TopologyChanged
 from shoal.cluster.events import Tick
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.server.clients.client_state import ReplyMode
-from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED
+from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
 from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A, B
@@ -174,7 +174,10 @@ def test_served_slots_follow_random_slot_changes():
     rng, member, seen = Random(0), Member(A), set()
     client, view, gates = member.client(), member.cluster.view, member.server.gates
     slots = (0, 1, 8000, 8001)
-    changes = [f"SETSLOT {{}} {how}" for how in (f"MIGRATING {B}", f"IMPORTING {B}", f"NODE {A}", "STABLE")]
+    changes = [
+        f"SETSLOT {{}} {how}"
+        for how in (f"MIGRATING {B}", f"IMPORTING {B}", f"NODE {A}", f"NODE {B}", "STABLE")
+    ]
     for _ in range(200):
         client(
             "CLUSTER", *rng.choice([*changes, "DELSLOTS {}", "ADDSLOTS {}"]).format(rng.choice(slots)).split()
@@ -186,8 +189,11 @@ def test_served_slots_follow_random_slot_changes():
                 member.cluster.apply(effect)
         assert gates.open_for == [view.state_ok] * 2
         for slot in slots:
-            is_stable = view.slot_owner[slot] is view.myself and slot not in view.migrating
-            level = SERVED_IF_ASKED if slot in view.importing else SERVED if is_stable else NOT_SERVED
+            level = NOT_SERVED
+            if slot in view.importing and view.slot_owner[slot] is not None:
+                level = SERVED_IF_ASKED
+            elif view.slot_owner[slot] is view.myself:
+                level = SERVED_TO_MIGRATE if slot in view.migrating else SERVED
             assert gates.served[slot] == level
             seen.add(level)
-    assert len(seen) == 3
+    assert len(seen) == 4
