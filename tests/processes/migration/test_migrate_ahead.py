@@ -67,6 +67,11 @@ def listed(client: redis.Redis, count: int = 10) -> list[str]:
     return keys
 
 
+def all_listed(client: redis.Redis) -> list[str]:
+    """All keys, starting with those of `listed`. GETKEYSINSLOT's order depends on the count."""
+    return list(dict.fromkeys(listed(client) + listed(client, len(KEYS))))
+
+
 def move(client: redis.Redis, target: Node | LossyRelay, keys: list[str], *options: str) -> str:
     args = ("MIGRATE", HOST, target.port, "", 0, TIMEOUT_MS, *options, "KEYS", *keys)
     try:
@@ -209,7 +214,7 @@ def test_busykey_is_reported_only_for_named_keys(ends: tuple[Node, Node]) -> Non
     source, target = ends
     with client_of(source) as client, client_of(target) as other:
         assert move(client, target, KEYS[:2]) in ("OK", "True")  # the target is known from now on
-        keys = listed(client, 100)
+        keys = all_listed(client)
         other.execute_command("ASKING")
         other.execute_command("SET", keys[-1], "theirs")
         assert move(client, target, listed(client)) in ("OK", "True")
@@ -226,11 +231,11 @@ def test_migrating_ahead_overwrites_nothing(ends: tuple[Node, Node]) -> None:
     source, target = ends
     with client_of(source) as client, client_of(target) as other:
         assert move(client, target, KEYS[:2]) in ("OK", "True")
-        keys = listed(client, 100)
+        keys = all_listed(client)
         other.execute_command("ASKING")
         other.execute_command("SET", keys[-1], "theirs")
         assert move(client, target, listed(client), "REPLACE") in ("OK", "True")
-        assert keys[-1] in listed(client, 100)
+        assert keys[-1] in all_listed(client)
         other.execute_command("ASKING")
         assert other.execute_command("GET", keys[-1]) == "theirs"
 
