@@ -6,7 +6,17 @@ from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.cluster import election, epochs, gossip, handoffs, links, manual_failover, ownership, setslot
+from shoal.cluster import (
+    election,
+    epochs,
+    gossip,
+    handoffs,
+    links,
+    manual_failover,
+    ownership,
+    setslot,
+    terms,
+)
 from shoal.cluster.context import AdminError, Context, Election
 from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
@@ -248,6 +258,7 @@ def _failover(context: Context, mode: FailoverMode) -> None:
         context.log(Level.WARNING, "Taking over the master (user request).")
         context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")
         epochs.set_own(context, epochs.next_epoch(context))
+        terms.force(context)
         election.replace_primary(context, primary)
         return
     manual_failover.request(context, force=mode is FailoverMode.FORCE)

@@ -29,6 +29,7 @@ from shoal.cluster.config_checks import (
     resolve_duplicate_slots,
 )
 from shoal.cluster.handoff_records import Handoff, format_handoffs, parse_handoffs
+from shoal.cluster.markers import NO_TERM, Term, parse_term
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
@@ -46,6 +47,8 @@ __all__ = [
 
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
+_TERM = "durableTerm"
+"""A variable that is written only in durable mode. Redis and Valkey skip it."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -102,7 +105,12 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
     resolve_duplicate_slots(lines, warn)
     nodes = (*(line.node for line in lines), *missing_nodes(lines, warn))
     return SavedConfig(
-        nodes, *epochs, migrating=mine.migrating, importing=mine.importing, handoffs=_handoffs(data)
+        nodes,
+        *epochs,
+        migrating=mine.migrating,
+        importing=mine.importing,
+        handoffs=_handoffs(data),
+        promised_term=_promised_term(text),
     )
 
 
@@ -121,7 +129,8 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         if node.flags & NodeFlag.MYSELF:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
-    lines.append(f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}\n")
+    term = "" if saved.promised_term == NO_TERM else f" {_TERM} {saved.promised_term}"
+    lines.append(f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}{term}\n")
     return "\n".join(lines).encode("ascii")
 
 
@@ -235,6 +244,16 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     if may_be_truncated and 0 < 10 * last_vote <= current:
         last_vote = current  # digits may be missing, and no vote was later than this
     return current, last_vote
+
+
+def _promised_term(text: str) -> Term:
+    match = re.search(rf"(?m)^[ \t]*vars\s.*\s{_TERM}[ \t]+(\S+)", text)
+    if match is None:
+        return NO_TERM
+    try:
+        return parse_term(match[1])
+    except ValueError as problem:
+        raise NodesConfError(text.count("\n", 0, match.start()) + 1, f"{_TERM}: {problem}") from None
 
 
 def _handoffs(data: bytes) -> tuple[Handoff, ...]:

@@ -28,6 +28,7 @@ from shoal.cluster.messages import (
     Update,
 )
 from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.term_state import TermState
 from shoal.cluster.view import ClusterView, Link, Node
 from shoal.lazy_dataclasses import dataclass
 
@@ -127,6 +128,8 @@ class Context:
 
         self.election = Election()
         self.manual = ManualFailover()
+        self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
+        """None without durable mode."""
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}

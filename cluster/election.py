@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from math import inf
 
-from shoal.cluster import epochs, gossip, open_slots, ownership
+from shoal.cluster import epochs, gossip, open_slots, ownership, terms
 from shoal.cluster.context import Context, Election
 from shoal.cluster.effects import Level
 from shoal.cluster.history import Kind
@@ -37,10 +37,10 @@ def advance(context: Context) -> None:
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
     # first, and by then the primary may be accepting writes again.
     is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
-    if (
-        primary is None
-        or not (primary.slot_count or context.view.handoffs)
-        or not (primary.fail or is_manual)
+    must_rescue = terms.is_primary_behind(context)
+    terms.withdraw(context)
+    if primary is None or not (
+        must_rescue or ((primary.slot_count or context.view.handoffs) and (primary.fail or is_manual))
     ):
         _abandon_attempt(context)
         return
@@ -53,18 +53,20 @@ def advance(context: Context) -> None:
         _schedule(context, is_manual)
     election = context.election
     if not election.requested:
-        if context.now_ms >= start_at_ms(context):
-            _request_votes(context, primary, is_manual)
-        else:
+        if context.now_ms < start_at_ms(context):
             _log_obstacle(context, "waiting the delay before a new failover can start")
+        elif terms.may_take_over(context):
+            _request_votes(context, primary, is_manual or must_rescue)
     elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
         _log_obstacle(context, "the failover attempt expired")
         votes = f"{len(election.votes[election.epoch])} of {context.view.quorum} required votes"
         context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
+    elif not terms.may_take_over(context):
+        _log_obstacle(context, "waiting for a new term")
     elif won := [epoch for epoch, voters in election.votes.items() if len(voters) >= context.view.quorum]:
         _win(context, primary, max(won))
     elif not is_manual and _should_ask_again(context, primary):
-        _request_votes(context, primary, is_manual)
+        _request_votes(context, primary, must_rescue)
     else:
         _log_obstacle(context, "waiting for votes")
 
@@ -107,6 +109,8 @@ def _abandon_attempt(context: Context) -> None:
 def _reason_ineligible(context: Context) -> str | None:
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
+    if context.terms is not None and context.terms.marker is not None:
+        return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
         return "this replica does not have its primary's data yet"
     if _data_too_old(context):
@@ -159,6 +163,8 @@ def retry_at_ms(context: Context) -> float:
 def deadline_ms(context: Context) -> float:
     """When `advance` must run next if no event arrives."""
     if not context.election.started_ms or context.myself.primary is None:
+        return inf
+    if context.terms is not None and context.terms.waiting_since_ms:
         return inf
     return retry_at_ms(context) if context.election.requested else start_at_ms(context)
 
@@ -249,7 +255,7 @@ def _log_obstacle(context: Context, reason: str) -> None:
     context.log(Level.NOTICE, f"Currently unable to failover: {reason}.")
 
 
-def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
+def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     """Request votes from all nodes in a new epoch, which is saved before it is announced.
 
     A voter must itself have marked the primary FAIL. That message may still be in transit on another link, so
@@ -271,7 +277,7 @@ def _request_votes(context: Context, primary: Node, is_manual: bool) -> None:
     if primary.fail:
         context.broadcast(Fail(context.header(), primary.id))
     context.broadcast(
-        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if is_manual else MessageFlag.NONE))
+        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE))
     )
 
 

@@ -25,9 +25,12 @@ GRACE_TIMEOUTS = 3
 
 
 def start_silence_if_empty(context: Context) -> None:
-    """At startup: go silent if this primary has slots and replicas but no keys."""
+    """At startup: go silent if this primary has slots and replicas but no keys.
+
+    Durable mode has a stronger rule, for which the node must answer (see terms.py).
+    """
     me = context.myself
-    if not (me.votes and me.replicas and context.dataset.is_empty()):
+    if context.terms is not None or not (me.votes and me.replicas and context.dataset.is_empty()):
         return
     grace_ms = GRACE_TIMEOUTS * context.settings.node_timeout_ms + election.vote_wait_ms(context)
     context.view.awaiting_failover = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 from shoal.cluster.handoff_records import Handoff
+from shoal.cluster.markers import Marker
 from shoal.cluster.messages import Message
 from shoal.lazy_dataclasses import dataclass
 
@@ -67,6 +68,7 @@ class ReplicationProgress:
     primary_link_up: bool = False
     primary_last_seen_ms: int | None = None
     primary: str | None = None
+    marker: Marker | None = None
     may_take_over_early: bool = True
     """False if this replica is shutting down, or has discarded writes that it received."""
 

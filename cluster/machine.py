@@ -38,6 +38,7 @@ from shoal.cluster import (
     ownership,
     packets,
     replica_migration,
+    terms,
 )
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Effect, TopologyChanged
@@ -67,6 +68,7 @@ from shoal.cluster.events import (
 from shoal.cluster.history import History
 from shoal.cluster.messages import Header, Publish
 from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.term_state import TermState
 from shoal.cluster.view import ClusterView, Node, SavedConfig, restore_view
 
 CRON_MS = 100
@@ -113,6 +115,11 @@ class ClusterMachine:
         """The history, up to the last step. The server adds notes of its own."""
         self._context.record_changes()
         return self._context.history
+
+    @property
+    def terms(self) -> TermState | None:
+        """The state of durable mode, if it is on."""
+        return self._context.terms
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
@@ -210,6 +217,8 @@ class ClusterMachine:
         if context.myself.is_replica:
             ownership.follow_grandparent(context)
             election.advance(context)
+        if context.terms is not None:
+            terms.advance(context, context.terms)
         empty_restart.end_silence_if_due(context)
         if context.view.handoffs:
             ownership.follow_successor(context)
@@ -232,6 +241,8 @@ class ClusterMachine:
             return
         self._last_cron_ms = context.now_ms
         context.record_changes()
+        if context.terms is not None:
+            terms.update_nodes(context, context.terms)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)
@@ -268,6 +279,8 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     node ranks first and wins, and the others discard their copies of the data.
     The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
     """
+    if context.terms is not None:
+        terms.record_marker(context.terms, event.marker)
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return
@@ -311,6 +324,7 @@ def _apply_settings(context: Context) -> None:
     me.nofailover = settings.replica_no_failover
     me.light_header_publish = True
     links.apply_announced_ip(context)
+    terms.apply_setting(context)
 
 
 def _fresh_view(rng: Random, now_ms: int) -> ClusterView:

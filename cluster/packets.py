@@ -15,6 +15,7 @@ from shoal.cluster import (
     manual_failover,
     ownership,
     probes,
+    terms,
     voting,
 )
 from shoal.cluster.context import Context, message_type
@@ -28,11 +29,13 @@ from shoal.cluster.messages import (
     ManualFailoverStart,
     MessageFlag,
     MessageType,
+    Module,
     NodeFlag,
     Ping,
     Publish,
     Update,
 )
+from shoal.cluster.term_state import MODULE_ID
 from shoal.cluster.view import Link, Node
 
 MAX_HANDSHAKES = 256
@@ -83,6 +86,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             ownership.receive_update(context, update)
         case ManualFailoverStart():
             manual_failover.receive_start(context, sender)
+        case Module() as module if module.module == MODULE_ID and context.terms is not None:
+            terms.receive(context, context.terms, sender, module)
 
 
 def _on_ping(

@@ -41,6 +41,8 @@ def migrate(context: Context) -> None:
     me, view = context.myself, context.view
     if me.primary is None or not context.settings.allow_replica_migration or not view.state_ok:
         return
+    if context.terms is not None:
+        return  # in durable mode, we may hold the only other copy of a confirmed write
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
     if me.primary.fail or len(_reachable_replicas(me.primary)) <= max(1, context.settings.migration_barrier):
         return

@@ -19,6 +19,7 @@ class ClusterSettings:
     replica_validity_factor: int = 10
     replica_no_failover: bool = False
     fast_failover: bool = True
+    durable_replicas: int = 0
     migration_barrier: int = 1
     allow_replica_migration: bool = True
     allow_reads_when_down: bool = False

@@ -36,6 +36,7 @@ from shoal.cluster.messages import (
     Header,
     ManualFailoverStart,
     Message,
+    Module,
     NodeFlag,
     Update,
 )
@@ -44,8 +45,10 @@ from shoal.lazy_dataclasses import dataclass
 
 Other = TypeVar("Other")
 _ROLES = NodeFlag.PRIMARY | NodeFlag.REPLICA
-_NEED_SAVE = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Update)
-"""An UPDATE may carry this node's own epoch, and a manual failover ends in a request for votes."""
+_NEED_SAVE = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Module, Update)
+"""An UPDATE may carry this node's own epoch, and a MODULE message its promised term. A manual failover ends
+in a request for votes.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import field, replace
 
 from shoal.cluster.handoff_records import Handoff
+from shoal.cluster.markers import NO_TERM, Term
 from shoal.cluster.messages import FAILING, MessageType, NodeFlag, node_flags
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
@@ -211,6 +212,7 @@ class SavedConfig:
     migrating: tuple[tuple[int, str], ...] = ()
     importing: tuple[tuple[int, str], ...] = ()
     handoffs: tuple[Handoff, ...] = ()
+    promised_term: Term = NO_TERM
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -235,6 +237,8 @@ class ClusterView:
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
+    promised_term: Term = NO_TERM
+    """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
     state_ok: bool = False
     size: int = 0
     awaiting_failover: bool = False
@@ -394,6 +398,7 @@ class ClusterView:
             migrating=tuple((slot, node.id) for slot, node in sorted(self.migrating.items(), key=_slot_of)),
             importing=tuple((slot, node.id) for slot, node in sorted(self.importing.items(), key=_slot_of)),
             handoffs=tuple(self.handoffs.values()),
+            promised_term=self.promised_term,
         )
 
     def _to_save(self, node: Node) -> SavedNode:
@@ -437,7 +442,11 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     if len(mine) != 1:
         raise ValueError(f"{len(mine)} nodes are marked as myself")
     view = ClusterView(
-        mine[0], loaded, current_epoch=saved.current_epoch, last_vote_epoch=saved.last_vote_epoch
+        mine[0],
+        loaded,
+        current_epoch=saved.current_epoch,
+        last_vote_epoch=saved.last_vote_epoch,
+        promised_term=saved.promised_term,
     )
     for entry in saved.nodes:
         if entry.primary is not None:

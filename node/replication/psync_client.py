@@ -23,6 +23,8 @@ Other primaries ignore capabilities that they do not know.
 """
 EXPECTS_PRIMARY = b"primary-id="
 """The prefix of a capability that names the cluster node which the replica means to follow."""
+PROMISED_TERM = b"durable-term="
+"""The prefix of a capability that names the only term in which the replica may follow."""
 
 
 class LinkState(Enum):
@@ -53,6 +55,7 @@ class Introduction:
     node_id: str = ""
     primary_id: str = ""
     """In a cluster, the IDs of the replica and of its primary."""
+    term: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +213,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     if introduction.primary_id:
         expected, node_id = EXPECTS_PRIMARY + introduction.primary_id.encode(), introduction.node_id.encode()
         commands.append((b"REPLCONF", b"capa", expected, b"set-cluster-node-id", node_id))
+    if introduction.term:
+        commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands
 
 

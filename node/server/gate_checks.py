@@ -19,6 +19,7 @@ from shoal.node.server.clients.transaction import keys_of
 from shoal.node.server.cluster.migration.paused_slots import must_wait
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
+from shoal.node.server.durable.command_check import check_durable
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.session import Session
@@ -65,8 +66,11 @@ class GateChecks:
         if is_exec and len(argv) > 1:
             flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
         is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
-        if self._context.cluster is not None and entry.names_keys:
-            self._check_slot(session, entry, argv, is_write)
+        if self._context.cluster is not None:
+            if self._context.config.cluster_durable_replicas:
+                check_durable(self._gates, session, entry)
+            if entry.names_keys:
+                self._check_slot(session, entry, argv, is_write)
         if self._gates.is_near_maxmemory and not self._gates.is_script_suspended:
             self._eviction.before_command(entry, argv)
             if session.tracker is not None and session.tracker.pending:

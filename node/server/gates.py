@@ -45,6 +45,8 @@ class Gates:
     paused_slots = FlagInput[int]()
     """The slot set that a migration is handing off, to or from this node."""
     measures_every_reply = FlagInput[bool]()
+    durability_problem = FlagInput[str]()
+    """Why a primary in durable mode must not serve its data, if it must not."""
 
     # Conditions that affect writes
     is_primary = FlagInput[bool]()
@@ -52,6 +54,7 @@ class Gates:
     aof_error = FlagInput[str | None]()
     is_near_maxmemory = FlagInput[bool]()
     is_out_of_memory = FlagInput[bool]()
+    lacks_durable_replicas = FlagInput[bool]()
     migrating_keys = FlagInput[frozenset[bytes]]()
     """The keys that MIGRATE has in flight."""
 
@@ -69,6 +72,7 @@ class Gates:
         self._is_near_maxmemory = self._is_out_of_memory = False
         self._has_backlog = self._is_aof_recording = False
         self._aof_error: str | None = None
+        self._durability_problem, self._lacks_durable_replicas = "", False
         self._migrating_keys: frozenset[bytes] = frozenset()
         self._paused_slots = self._exported_slots = 0
         self.handoff_deadline_ms = 0
@@ -99,11 +103,13 @@ class Gates:
             or self._paused_slots
             or self._has_monitors
             or self._measures_every_reply
+            or self._durability_problem
         )
         writes = reads and not (
             not self._is_primary
             or self._migrating_keys
             or self.needs_replicas
+            or self._lacks_durable_replicas
             or self.cannot_save
             or self._aof_error is not None
             or self._is_out_of_memory
@@ -142,5 +148,7 @@ class Gates:
             raise CommandError(_MISCONF)
         elif self._aof_error is not None:
             raise CommandError(f"MISCONF Errors writing to the AOF file: {self._aof_error}")
-        elif self.needs_replicas and self.count_good_replicas() < self._config.min_replicas_to_write:
+        elif self._lacks_durable_replicas or (
+            self.needs_replicas and self.count_good_replicas() < self._config.min_replicas_to_write
+        ):
             raise CommandError("NOREPLICAS Not enough good replicas to write.")

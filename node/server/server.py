@@ -71,6 +71,7 @@ if IS_COMPILED:
 
 if TYPE_CHECKING:
     from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+    from shoal.node.server.durable.durable_mode import DurableMode
 
 
 class Server:
@@ -87,6 +88,7 @@ class Server:
         self.effects, self.outgoing, self.closing = context.effects, context.outgoing, context.closing
         self.cluster: ClusterMode | None = None
         self.slot_migrations: SlotMigrations | None = None
+        self.durable: DurableMode | None = None
         self.link_buffer: Callable[[int], LinkBuffer] = lambda link: LinkBuffer()
         """Describes the send buffer of a bus link. The runtime sets it."""
         self.cron_is_paused = False
@@ -145,8 +147,8 @@ class Server:
             self.aof,
             self.blocked,
             self.replay,
-            on_demotion=self.keys_in_flight.give_up,
-            on_full_sync=self._copy_slot_states,
+            on_demotion=self._step_down,
+            on_full_sync=self._copy_cluster_state,
         )
         self.gates.count_good_replicas = self.replication.stream.count_good_replicas
 
@@ -177,7 +179,13 @@ class Server:
         first = self.native_input or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 
-    def _copy_slot_states(self, auxiliary: Mapping[bytes, bytes]) -> None:
+    def _step_down(self) -> None:
+        if self.durable is not None:
+            self.durable.step_down()
+        self.keys_in_flight.give_up()
+
+    def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        self.replication.markers.load(auxiliary)
         if self.cluster is not None and self.slot_migrations is not None:
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
             self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS_FIELD, b""))
@@ -260,6 +268,8 @@ class Server:
         self.statistics.connections_received += 1
         session = ServerSession(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
+        if self.durable is not None:
+            session.skips_confirmation = True
         self.client_limits.add(session)
         return session
 
@@ -356,7 +366,19 @@ class Server:
             self.context, machine, self.replication, self.propagation, self.blocked_on_keys, self.pubsub
         )
         self._create_slot_migrations(self.cluster)
+        self._apply_durable_mode()
+        self.config.on_change(["cluster-durable-replicas"], self._apply_durable_mode)
         return self.cluster
+
+    def _apply_durable_mode(self) -> None:
+        assert self.cluster is not None
+        if self.config.cluster_durable_replicas and self.durable is None:
+            from shoal.node.server.durable.durable_mode import DurableMode
+
+            self.durable = DurableMode(self.context, self.cluster, self.replication, self.blocked)
+        elif not self.config.cluster_durable_replicas and self.durable is not None:
+            self.durable.turn_off()
+            self.durable = None
 
     def _create_slot_migrations(self, cluster: ClusterMode) -> None:
         # Imported late, so that a node outside a cluster starts faster.

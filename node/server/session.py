@@ -52,6 +52,7 @@ class Session(Call, ABC):
         "_no_touch",
         "_readonly",
         "_reply_mode",
+        "_skips_confirmation",
         "_subscriptions",
         "_tracker",
         "_transaction",
@@ -107,6 +108,8 @@ class Session(Call, ABC):
     is_primary_link = FlagInput[bool]()
     """Whether the commands come from the primary or the AOF, so that no gate applies."""
     is_replica_link = FlagInput[bool]()
+    skips_confirmation = FlagInput[bool]()
+    """In durable mode: whether this turn's output is known to say nothing about the dataset."""
     divert = FlagInput[Callable[["Session", Arguments], None] | None]()
     """Gets the commands instead of the dispatcher, if they come from the source of a slot migration."""
 
@@ -156,7 +159,7 @@ class Session(Call, ABC):
         self._divert: Callable[[Session, Arguments], None] | None = None
         self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self._is_redirect_target = False
-        self._is_primary_link = self._is_replica_link = False
+        self._is_primary_link = self._is_replica_link = self._skips_confirmation = False
         self.user_changed()
 
     def reset(self) -> None:
@@ -182,7 +185,7 @@ class Session(Call, ABC):
             and self._divert is None
             and self._reply_mode is ReplyMode.ON
             and not (self._readonly or self._asking or self._no_touch or self._is_redirect_target)
-            and not (self._is_primary_link or self._is_replica_link)
+            and not (self._is_primary_link or self._is_replica_link or self._skips_confirmation)
         )
         self.plain = is_plain and self._transaction is None
         """Whether this client's commands may take the fast path."""

@@ -112,6 +112,7 @@ class AofLoader:
                         yield rdb.feed(chunk)
                         if not rdb.reader.finished:
                             continue
+                        self._server.replication.markers.load(rdb.auxiliary)
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)

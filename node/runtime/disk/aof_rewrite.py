@@ -26,6 +26,7 @@ from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.server.persistence.aof_state import AofMode, timestamp
 from shoal.node.server.replication.auxiliary_fields import basic_fields
+from shoal.node.server.replication.marker_log import marker_command, marker_fields
 from shoal.node.server.server import Server
 
 
@@ -94,10 +95,13 @@ class AofRewrite:
 
     def _encoder(self) -> SnapshotEncoder:
         keyspace, config = self._server.keyspace, self._server.config
+        marker = self._server.replication.stream.marker
         if not config.aof_use_rdb_preamble:
             annotation = timestamp(keyspace.now_ms // 1000) if config.aof_timestamp_enabled else b""
-            return SnapshotEncoder(keyspace, AofWriter(annotation))
-        auxiliary = {**basic_fields(keyspace), b"aof-base": b"1"}
+            return SnapshotEncoder(
+                keyspace, AofWriter(annotation + (marker_command(marker) if marker else b""))
+            )
+        auxiliary = {**basic_fields(keyspace), **marker_fields(marker), b"aof-base": b"1"}
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
         )

@@ -54,11 +54,9 @@ class Connection:
             sent = 0
         except OSError:
             return False
-        if sent == len(data):
-            session.out_bytes = 0
-        else:
+        session.out_bytes -= sent
+        if sent < len(data):
             self.unsent.append(memoryview(data)[sent:])
-            session.out_bytes -= sent
         return True
 
     def _buffer(self, out: Iterable[bytes]) -> None:

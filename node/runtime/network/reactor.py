@@ -201,9 +201,15 @@ class Reactor:
         server = self.server
         if server.client_limits.deferred:
             self._mute_flooding_clients()
-        self.node.perform_effects()
+        if server.durable is None:
+            self.node.perform_effects()
+        if server.durable is not None:  # an effect may have turned it on
+            server.durable.perform_with_markers(self.node.perform_effects)
         if server.tracking.has_broadcasts:
             server.tracking.broadcast()
+        self.allows_quick_turns = server.durable is None
+        if server.durable is not None:
+            server.durable.sort_output()
         while server.outgoing:
             if server.client_eviction.limit:
                 server.client_eviction.touched.update(server.outgoing)
@@ -213,7 +219,7 @@ class Reactor:
             server.closing.clear()
             for session in closing:
                 connection = self.by_session.get(session.id)
-                if connection is not None and not connection.unsent:
+                if connection is not None and not session.out_bytes:
                     self._close(connection)
         if self.muted:
             self._unmute()
@@ -274,7 +280,7 @@ class Reactor:
         server.statistics.writes += 1
         server.statistics.output_bytes += pending - session.out_bytes
         if not connection.unsent:
-            if session.closing and not session.out:
+            if session.closing and not session.out_bytes:
                 self._close(connection)
                 return
             self._watch(connection)
@@ -325,7 +331,7 @@ class Reactor:
         """Resume reading from clients that have caught up. Close those that sent EOF and are done."""
         for connection in list(self.muted):
             if connection.at_eof:
-                if not connection.session.has_input and not connection.unsent:
+                if not connection.session.has_input and not connection.session.out_bytes:
                     self._close(connection)
             elif len(connection.session.read_ahead) <= _read_ahead_limit(connection.session) // 2:
                 self.muted.discard(connection)

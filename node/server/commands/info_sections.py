@@ -442,7 +442,10 @@ SECTIONS: dict[str, Callable[[Server], Fields]] = {
     "memory": _memory,
     "persistence": _persistence,
     "stats": _stats,
-    "replication": lambda server: replication_fields(server.context, server.replication),
+    "replication": lambda server: [
+        *replication_fields(server.context, server.replication),
+        *(server.durable.info_fields() if server.durable else ()),
+    ],
     "cpu": _cpu,
     "hotkeys": _hotkeys,
     "modules": _modules,

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from shoal.cluster.markers import parse_term
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
-from shoal.node.replication.psync_client import EXPECTS_PRIMARY, READS_REDIS_8
+from shoal.node.replication.psync_client import EXPECTS_PRIMARY, PROMISED_TERM, READS_REDIS_8
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
+from shoal.node.server.replication import marker_log
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.replication.replica import Replica
 from shoal.node.server.server_session import ServerSession
@@ -228,6 +230,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
     for option, value in zip(args[::2], args[1::2], strict=True):
         name = option.lower()
         if name == b"getack":
+            if session.is_primary_link and value.startswith(marker_log.PREFIX):
+                replication.markers.apply(value)
             if session.is_primary_link and replication.primary_link is not None:
                 if session.server.slot_migrations is not None:
                     session.server.slot_migrations.journal.receive_getack(value)
@@ -239,6 +243,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
             if args[2:3] and args[2].lower() == b"fack":
                 replica.synced_offset = parse_integer(args[3]) or 0
             if session.is_replica_link and offset is not None:
+                if session.server.durable is not None and args[-2] == b"MARKER":
+                    session.server.durable.acknowledge(replica, parse_integer(args[-1]) or 0)
                 replication.acknowledge(replica, offset)
             return NO_REPLY
         _set_replica_option(replica, name, value, option)
@@ -258,6 +264,11 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.reads_redis_8 |= value.lower() == READS_REDIS_8
         if value.startswith(EXPECTS_PRIMARY):
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
+        elif value.startswith(PROMISED_TERM):
+            try:
+                replica.term = parse_term(value.removeprefix(PROMISED_TERM).decode("latin-1"))
+            except ValueError:
+                raise CommandError("ERR Invalid term") from None
     elif name == b"set-cluster-node-id":
         replica.node_id = _node_id(value)
     elif name == b"rdb-only":

@@ -12,6 +12,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.history import REPLID_SIZE
 from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.marker_log import marker_fields
 from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.versions import REDIS_VERSION
 
@@ -27,7 +28,7 @@ def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
 
 def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[bytes, bytes]:
     """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
-    fields, history = basic_fields(context.keyspace), stream.history
+    fields, history = basic_fields(context.keyspace) | marker_fields(stream.marker), stream.history
     if history.backlog is not None:
         fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)
         fields[b"repl-id"] = history.replid.encode()

@@ -35,6 +35,7 @@ from shoal.node.server.replay import Replay
 from shoal.node.server.replication.applier import ReplicationApplier
 from shoal.node.server.replication.failover import CoordinatedFailover, FailoverState
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
+from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.session import Session
@@ -69,12 +70,16 @@ class PrimaryLink:
         psync_server: PsyncServer,
         failover: CoordinatedFailover,
         aof: AofState,
+        markers: MarkerLog,
         replay: Replay,
         new_receiver: Callable[[str, int], FullSyncReceiver],
         link_ids: Iterator[int],
     ) -> None:
         self._context, self._stream, self._psync_server = context, stream, psync_server
         self._failover, self._aof = failover, aof
+        self._markers = markers
+        self._term = markers.promised
+        """In durable mode, the term of the current connection."""
         self._new_receiver, self._link_ids = new_receiver, link_ids
         self.host = host
         self.port = port
@@ -129,6 +134,7 @@ class PrimaryLink:
     def connect(self, *, delay_ms: int) -> None:
         """Request a new connection. The runtime then calls `opened` or `closed`."""
         self.link_id = next(self._link_ids)
+        self._term = self._markers.promised
         self._set_state(LinkState.CONNECTING)
         self._last_input_ms = self._context.keyspace.steady_ms + delay_ms
         self._context.effects.append(OpenPrimaryLink(self.link_id, self.host, self.port, delay_ms))
@@ -153,6 +159,7 @@ class PrimaryLink:
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
                 node_id=me.id if me is not None else "",
                 primary_id=me.primary.id if me is not None and me.primary is not None else "",
+                term=str(self._term or ""),
             )
         )
         self._set_state(LinkState.HANDSHAKE)
@@ -237,6 +244,13 @@ class PrimaryLink:
         if self.incoming is not None:
             self.incoming.close()
             self.incoming = None
+
+    def keep_promise(self) -> None:
+        """Reconnect if this node has promised a new term. The primary may not be its leader."""
+        if self._term != self._markers.promised and not self._retries_after_script:
+            self._retry_ms = FIRST_RETRY_MS
+            self._context.effects.append(ClosePrimaryLink(self.link_id))
+            self._retry()
 
     def reconnect(self) -> None:
         """Handle CLIENT KILL of the primary link."""
@@ -351,4 +365,5 @@ class PrimaryLink:
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
         durable = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
-        self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *durable)))
+        marker = () if self._term is None else self._markers.acknowledgement(self._term)
+        self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *durable, *marker)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
+from shoal.cluster.markers import Term
 from shoal.node.persistence.rdb_writer import has_expiring_fields
 from shoal.node.replication.stream import (
     PING,
@@ -65,20 +66,30 @@ class PsyncServer:
         self._begin_full_sync(replica)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """The first two checks protect what may be the last copy of a shard's data.
+        """The first three checks protect what may be the last copy of a shard's data.
 
         A full sync would replace it if this node has inherited the address of the replica's primary, or is a
-        primary that restarted empty.
+        primary that restarted with less data.
         """
         cluster, expected = self._context.cluster, replica.expected_primary
         if expected and (cluster is None or cluster.view.myself.id != expected):
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
         if cluster is not None and cluster.view.awaiting_failover:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
+        if cluster is not None and cluster.terms is not None:
+            self._check_term(replica, cluster.terms.leading)
         if self._context.gates.is_primary_link_down:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:
             raise CommandError("ERR Filtered replica requires EOF capability")
+
+    def _check_term(self, replica: Replica, leading: Term | None) -> None:
+        marker = self._stream.marker
+        has_begun = marker is not None and marker.term == leading
+        if self._stream.is_origin and not has_begun:
+            raise CommandError("NOMASTERLINK Can't SYNC while another node may have newer data")
+        if replica.term not in (None, leading):
+            raise CommandError("NOMASTERLINK Can't SYNC: the replica has promised another term")
 
     def _check_can_read(self, replica: Replica) -> None:
         """Refuse to send a snapshot that the replica cannot load.
@@ -127,7 +138,8 @@ class PsyncServer:
         """Supervise and ping the replicas. Without replicas, free the backlog after `repl-backlog-ttl`."""
         config, stream = self._context.config, self._stream
         if not stream.attached:
-            if stream.is_recording and 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms:
+            is_expired = 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms
+            if is_expired and stream.is_recording and stream.marker is None:
                 stream.restart_history()  # writes go uncounted from now on, which invalidates the offset
             return
         self.alone_since_ms = steady_ms
@@ -156,6 +168,12 @@ class PsyncServer:
         """Make every replica reconnect, so that it learns the new replication ID."""
         for replica in self._stream.attached:
             self._full_sync.disconnect(replica)
+
+    def disconnect_other_terms(self, term: Term) -> None:
+        """In durable mode, a connection serves one term."""
+        for replica in self._stream.attached:
+            if replica.term not in (None, term):
+                self._full_sync.disconnect(replica)
 
     def forget(self, session: Session) -> None:
         """Drop the replica state of a disconnected client, if it has any."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import Enum
 
+from shoal.cluster.markers import Term
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.session import Session
 
@@ -40,6 +41,8 @@ class Replica:
         """Its ID in the cluster. Only a replica that supports a handover sends it."""
         self.expected_primary = ""
         """The ID of the cluster node that it means to follow, if it sent one."""
+        self.term: Term | None = None
+        """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False
         self.knows_second_id = False
         self.knows_open_slots = False

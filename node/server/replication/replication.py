@@ -25,6 +25,7 @@ from shoal.node.server.replication.auxiliary_fields import parse_position
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
+from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.replication.replica import Replica
@@ -56,6 +57,7 @@ class Replication:
         self._context, self._aof, self._blocked, self._replay = context, aof, blocked, replay
         self._on_demotion = on_demotion
         self.stream, self.history = stream, stream.history
+        self.markers = MarkerLog(context, stream, aof)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
         self.psync_server = PsyncServer(context, stream, self.full_sync)
         self.failover = CoordinatedFailover(
@@ -115,11 +117,12 @@ class Replication:
         """Report the offset and the state of the primary link to the cluster."""
         link = self.primary_link
         if link is None:
-            return ReplicationProgress(self.history.offset)
+            return ReplicationProgress(self.history.offset, marker=self.stream.marker)
         return ReplicationProgress(
             self.history.offset,
             link.is_connected,
             link.last_seen_ms,
+            marker=self.stream.marker,
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
         )
 
@@ -137,6 +140,7 @@ class Replication:
         In a cluster, an empty dataset gets no history. Its offset would look as good as a replica's, and
         defeat the rule that protects the replicas of a primary that restarted empty.
         """
+        self.markers.load(auxiliary)
         keyspace, position = self._context.keyspace, parse_position(auxiliary)
         if position is None or (self._context.config.cluster_enabled and not len(keyspace)):
             return
@@ -190,6 +194,7 @@ class Replication:
             psync_server=self.psync_server,
             failover=self.failover,
             aof=self._aof,
+            markers=self.markers,
             replay=self._replay,
             new_receiver=self._new_receiver,
             link_ids=self._link_ids,

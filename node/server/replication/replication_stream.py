@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.cluster.markers import Marker
 from shoal.node.replication.history import History
 from shoal.node.replication.stream import (
     GETACK,
@@ -37,6 +38,14 @@ class ReplicationStream:
         self._selector = DatabaseSelector()
         self._acks_requested_at = -1
 
+        # Durable mode
+        self.marker: Marker | None = None
+        """The last marker in the dataset's history."""
+        self.needs_marker = False
+        self.has_new_replica = False
+        """Whether the next marker must be sent in full, because a replica may have ignored earlier ones."""
+        self.confirmed_sequence = 0
+
     # --- writing -----------------------------------------------------------------------------------
 
     @property
@@ -65,6 +74,7 @@ class ReplicationStream:
         if len(operations) > 1 or operations[0][0] != self._selector.database:
             rendered = self._selector.take(operations, rendered)
         self.forward(rendered)
+        self.needs_marker = True
 
     def forward(self, data: bytes) -> None:
         """Append raw bytes. Replicas that are behind will read them from the backlog."""
@@ -117,6 +127,8 @@ class ReplicationStream:
     def put_online(self, replica: Replica, next_offset: int) -> None:
         """Start streaming to a replica that has everything before `next_offset`."""
         replica.state = ReplicaState.ONLINE
+        if replica.term is not None:
+            self.needs_marker = self.has_new_replica = True
         replica.last_catch_up_offset = self.history.offset
         self.retain(replica, next_offset)
         self.catching_up.append(replica)
@@ -166,6 +178,11 @@ class ReplicationStream:
         if self.attached and not self.is_frozen and self._acks_requested_at != self.history.offset:
             self.forward(GETACK)
             self._acks_requested_at = self.history.offset
+
+    @property
+    def needed_sequence(self) -> int:
+        """The number of the marker that covers all writes so far. It may not be sent yet."""
+        return (0 if self.marker is None else self.marker.sequence) + self.needs_marker
 
     def count_acknowledged(self, offset: int) -> int:
         """Count the replicas that have applied everything up to `offset`."""

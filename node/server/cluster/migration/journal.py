@@ -35,8 +35,8 @@ class Journal:
         self.view = cluster.view
         self.records = cluster.view.handoffs
         self._published = published
-        self._position = ("", 0)
-        """The replication ID and offset after the last change."""
+        self._position = ("", 0, 0)
+        """The replication ID, offset and marker after the last change."""
 
     # --- writing -----------------------------------------------------------------------------------
 
@@ -65,10 +65,11 @@ class Journal:
             stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
             self._position = self._request_acks()
 
-    def _request_acks(self) -> tuple[str, int]:
+    def _request_acks(self) -> tuple[str, int, int]:
         """Return the current position. An acknowledgement covers only what precedes its request."""
         stream = self._stream
-        position = stream.history.replid, stream.history.offset
+        stream.needs_marker = True
+        position = stream.history.replid, stream.history.offset, stream.needed_sequence
         if stream.attached:
             stream.forward(GETACK)
         return position
@@ -106,7 +107,7 @@ class Journal:
     @property
     def has_all_replicas(self) -> bool:
         """Whether all working replicas are connected and have finished their sync."""
-        return self._is_replicated("", 0)
+        return self._is_replicated("", 0, 0)
 
     def is_confirmed(self) -> bool:
         """Whether the records of earlier turns are on disk and on all working replicas."""
@@ -141,12 +142,16 @@ class Journal:
         while not self._is_replicated(*position):
             yield WAIT
 
-    def _is_replicated(self, replid: str, offset: int) -> bool:
-        """Whether every working replica has reached an offset.
+    def _is_replicated(self, replid: str, offset: int, sequence: int) -> bool:
+        """Whether every working replica has reached an offset, and durable mode has confirmed a marker.
 
         A replica that does not give its node id cannot be recognized, so those are only counted. If the
         history has restarted since, any replica that is online has synced with a later state.
         """
+        if self._context.config.cluster_durable_replicas:
+            sequence = min(sequence, self._stream.needed_sequence)  # numbers restart with the mode
+            if self._stream.confirmed_sequence < sequence or self._context.gates.durability_problem:
+                return False
         offset = max(offset, 1) if replid == self._stream.history.replid else 1
         reached = [
             replica.node_id

@@ -188,7 +188,11 @@ class SlotMigrations:
         """Whether the dataset must not be read or changed now."""
         gates = self._context.gates
         return bool(
-            gates.pause.until_ms or gates.is_script_suspended or gates.loading or self._view.awaiting_failover
+            gates.pause.until_ms
+            or gates.is_script_suspended
+            or gates.loading
+            or gates.durability_problem
+            or self._view.awaiting_failover
         )
 
     def _adopt_records(self) -> None:

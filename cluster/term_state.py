@@ -1,0 +1,104 @@
+"""A node's part in choosing its shard's term, and the status that it sends to the shard's other nodes."""
+
+from __future__ import annotations
+
+from shoal.cluster.markers import (
+    NO_POSITION,
+    NO_TERM,
+    Marker,
+    Position,
+    Term,
+    format_ids,
+    parse_ids,
+    parse_number,
+    parse_term,
+)
+from shoal.lazy_dataclasses import dataclass
+
+MODULE_ID = int.from_bytes(b"ShoalDur")
+"""A status travels as a MODULE message, which other servers ignore."""
+REPORT, QUESTION = 0, 1
+"""The kinds of that message. The receiver of a question replies with its own status."""
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    shard: str
+    promised: Term
+    position: Position
+    nodes: frozenset[str]
+    """The nodes of the shard in the sender's view."""
+    is_complete: bool
+    wants_to_lead: bool
+    is_leading: bool
+
+    def encode(self) -> bytes:
+        flags = "".join("01"[flag] for flag in (self.is_complete, self.wants_to_lead, self.is_leading))
+        fields = (self.shard, self.promised, *self.position, format_ids(self.nodes), flags)
+        return " ".join(map(str, fields)).encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> Status:
+        """Raises ValueError. Later versions may add fields."""
+        shard, promised, term, sequence, nodes, flags, *_ = payload.decode("ascii").split()
+        is_complete, wants_to_lead, is_leading = (flag == "1" for flag in flags)
+        position = parse_term(term), parse_number(sequence)
+        return cls(
+            shard, parse_term(promised), position, parse_ids(nodes), is_complete, wants_to_lead, is_leading
+        )
+
+
+class TermState:
+    """What a restart or a move to another shard discards. The promise itself is saved with the view."""
+
+    def __init__(self, shard: str, marker: Marker | None = None) -> None:
+        self.shard = shard
+        self.dataset_marker = marker
+        """The dataset's last marker. It may be from another shard."""
+        self.complete_at: Position | None = None
+        """The position that includes every write which this node may have confirmed. None if unknown."""
+        self.statuses: dict[str, Status] = {}
+        """The latest status of each of the other nodes."""
+        self.nodes: frozenset[str] = frozenset()
+        """The nodes of the shard in our view, including this one."""
+
+        self.is_candidate = False
+        """Whether this replica's election needs a term now."""
+        self.proposed: Term | None = None
+        self.won: Term | None = None
+        self.forced: Term | None = None
+        """The term that an operator imposed with TAKEOVER."""
+        self.leading: Term | None = None
+        """The term in which this primary may send markers now."""
+        self.waiting_since_ms = 0
+        """Since when this node has been trying to win a term, or 0."""
+        self.answered: set[str] = set()
+        """The nodes whose status has arrived since then."""
+        self.obstacle = ""
+        """What this node is waiting for, if that takes long."""
+        self.rival = NO_TERM
+        self.rival_until_ms = 0
+        """Another node's proposal, and how long we let it try."""
+
+        self.announced: tuple[object, ...] = ()
+        self.announced_ms = 0
+
+    @property
+    def marker(self) -> Marker | None:
+        marker = self.dataset_marker
+        return marker if marker is not None and marker.shard == self.shard else None
+
+    @property
+    def position(self) -> Position:
+        marker = self.marker
+        return NO_POSITION if marker is None else marker.position
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether this node still has every write that it ever confirmed for this shard."""
+        return self.complete_at is not None and self.position >= self.complete_at
+
+    @property
+    def nodes_ahead(self) -> list[str]:
+        position = self.position
+        return [node for node, status in self.statuses.items() if status.position > position]

@@ -1,0 +1,153 @@
+"""A primary's markers: sends them, counts their acknowledgements and keeps the members up to date."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Set as AbstractSet
+
+from shoal.cluster.effects import Level
+from shoal.cluster.markers import Marker, Members, Term
+from shoal.cluster.term_state import TermState
+from shoal.cluster.terms import nodes_in_shard
+from shoal.cluster.view import ClusterView
+from shoal.node.server.context import ServerContext
+from shoal.node.server.replication.replica import Replica
+from shoal.node.server.replication.replication import Replication
+
+
+class Confirmations:
+    """Lasts as long as this node is a primary, which may be several terms."""
+
+    def __init__(self, context: ServerContext, view: ClusterView, replication: Replication) -> None:
+        self._context, self._view, self._replication = context, view, replication
+        self._stream = stream = replication.stream
+        self._sequence = stream.confirmed_sequence = 0 if stream.marker is None else stream.marker.sequence
+        self._marker: Marker | None = None
+        """The last marker that we sent."""
+        self._acknowledged: dict[str, int] = {}
+        """The last marker of the current term that each replica has applied."""
+        self._members_changed_at = 0
+        """The sequence number of the first marker with the current term and members."""
+        self._in_shard: frozenset[str] = frozenset()
+        self._unconfirmed: deque[tuple[int, int]] = deque()
+        """Sequence numbers, each with the time when it was first needed."""
+        stream.needs_marker = True  # the data that we start with may be unconfirmed
+
+    @property
+    def waited_ms(self) -> int:
+        """The age of the oldest unconfirmed write."""
+        return self._context.keyspace.steady_ms - self._unconfirmed[0][1] if self._unconfirmed else 0
+
+    @property
+    def working_replicas(self) -> set[str]:
+        """The replicas that can confirm writes now."""
+        term = self._view.promised_term
+        online = {each.node_id for each in self._stream.attached if each.is_online and each.term == term}
+        return {node.id for node in self._view.myself.replicas if node.id in online and not node.is_failing}
+
+    # --- sending -----------------------------------------------------------------------------------
+
+    def send_marker(self, state: TermState) -> None:
+        """Send a marker if one is needed and allowed."""
+        stream, marker, term = self._stream, self._marker, state.leading
+        if stream.needs_marker:
+            self._start_waiting(stream.needed_sequence)
+        if term is None or stream.is_frozen:
+            return
+        if marker is None or marker.term != term:
+            self._begin_term(state, term)
+        elif stream.needs_marker:
+            self._send(term, marker.shard, marker.members)
+
+    def _begin_term(self, state: TermState, term: Term) -> None:
+        """Keep the members of the last term. They may change once this marker has reached their quorum."""
+        stream, last = self._stream, self._stream.marker
+        if stream.history.backlog is None:
+            stream.restart_history()
+            stream.keep_backlog()
+        self._replication.psync_server.disconnect_other_terms(term)
+        self._acknowledged.clear()
+        self._in_shard = nodes_in_shard(self._view, state)
+        if last is None or last.shard != state.shard or term == state.forced:
+            self._send(term, state.shard, (Members(frozenset([term.node]), self._copies),))
+        else:
+            self._send(term, state.shard, last.members)
+
+    def _send(self, term: Term, shard: str, members: tuple[Members, ...]) -> None:
+        self._sequence += 1
+        last, self._marker = self._marker, Marker(self._sequence, term, shard, members)
+        if last is None or last.term != term or last.members != members:
+            self._members_changed_at = self._sequence
+        self._start_waiting(self._sequence)
+        self._replication.markers.send(self._marker)
+
+    def _start_waiting(self, sequence: int) -> None:
+        """Times are kept to a tenth of a second, so that the queue stays short."""
+        now_ms, unconfirmed = self._context.keyspace.steady_ms, self._unconfirmed
+        if unconfirmed and (unconfirmed[-1][0] == sequence or unconfirmed[-1][1] // 100 == now_ms // 100):
+            now_ms = unconfirmed.pop()[1]
+        unconfirmed.append((sequence, now_ms))
+
+    # --- acknowledgements --------------------------------------------------------------------------
+
+    def acknowledge(self, replica: Replica, sequence: int) -> None:
+        stream, marker, node = self._stream, self._marker, replica.node_id
+        if marker is None or replica.term != marker.term or sequence > self._sequence:
+            return
+        self._acknowledged[node] = max(sequence, self._acknowledged.get(node, 0))
+        for candidate in self._acknowledged.values():
+            if candidate > stream.confirmed_sequence and self._is_confirmed(marker, candidate):
+                stream.confirmed_sequence = candidate
+        while self._unconfirmed and self._unconfirmed[0][0] <= stream.confirmed_sequence:
+            self._unconfirmed.popleft()
+
+    def _holders(self, marker: Marker, sequence: int) -> set[str]:
+        return {marker.term.node, *(node for node, last in self._acknowledged.items() if last >= sequence)}
+
+    def _is_confirmed(self, marker: Marker, sequence: int) -> bool:
+        """A shard that is too small may still change its members, but confirms no write."""
+        holders = self._holders(marker, sequence)
+        return len(marker.members[-1].ids & holders) >= self._copies and self._is_quorum(marker, holders)
+
+    def _is_quorum(self, marker: Marker, holders: AbstractSet[str]) -> bool:
+        return all(members.is_write_quorum(holders, self._in_shard) for members in marker.members)
+
+    @property
+    def _copies(self) -> int:
+        return self._context.config.cluster_durable_replicas + 1
+
+    # --- members -----------------------------------------------------------------------------------
+
+    def update_members(self, state: TermState) -> None:
+        """Take the next step towards the wanted members, if the last step has reached a write quorum.
+
+        How it arises: replicas are added and removed, and the nodes learn of that at different times.
+        Why it matters: a takeover quorum of the old members need not overlap with a write quorum of the new.
+        The rule: first a marker names both, and every quorum must be one of both. Once a write quorum has it,
+        no node with an older marker can win a term. Only then does a marker name the new members alone.
+
+        Source: joint consensus, in Ongaro and Ousterhout's Raft paper (2014).
+        """
+        marker = self._marker
+        if marker is None or marker.term != state.leading or self._stream.is_frozen:
+            return
+        self._in_shard = nodes_in_shard(self._view, state)
+        if not self._is_quorum(marker, self._holders(marker, self._members_changed_at)):
+            return
+        current = marker.members[-1]
+        if len(marker.members) > 1:
+            self._send(marker.term, marker.shard, (current,))
+            self._context.log(
+                Level.NOTICE, f"Durable mode: the members are {', '.join(sorted(current.ids))}."
+            )
+        elif (wanted := self._wanted_members(state, current)) != current:
+            self._send(marker.term, marker.shard, (current, wanted))
+
+    def _wanted_members(self, state: TermState, current: Members) -> Members:
+        """Add replicas that have caught up. A failed member stays until another node has replaced it."""
+        nodes = self._view.nodes
+        working = self.working_replicas & self._acknowledged.keys() & state.nodes
+        ids = {self._view.myself.id, *working, *(current.ids & self._in_shard)}
+        failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
+        spare = max(len(ids) - (2 * self._copies - 1), 0)
+        return Members(frozenset(ids.difference(failed[:spare])), self._copies)

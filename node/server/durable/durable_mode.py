@@ -1,0 +1,174 @@
+"""Ends each turn in durable mode: sends a marker, holds and releases replies, and sets the gates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.cluster.effects import Level
+from shoal.cluster.history import Kind
+from shoal.cluster.term_state import TermState
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.client_state import BlockReason
+from shoal.node.server.cluster.cluster_mode import ClusterMode
+from shoal.node.server.context import ServerContext
+from shoal.node.server.durable.confirmations import Confirmations
+from shoal.node.server.durable.held_replies import HeldReplies
+from shoal.node.server.replication.replica import Replica
+from shoal.node.server.replication.replication import Replication
+
+RECONNECT_MS = 1000
+"""How long clients wait for a replica that is not connected. Replicas reconnect whenever the term changes."""
+
+MAY_BE_OUTDATED = "Another node of this shard may have newer data"
+UNCONFIRMED = "Too few replicas have confirmed the latest writes of this shard"
+
+
+class DurableMode:
+    """Exists while `cluster-durable-replicas` is set."""
+
+    def __init__(
+        self, context: ServerContext, cluster: ClusterMode, replication: Replication, blocked: BlockedClients
+    ) -> None:
+        self._context, self._cluster, self._replication, self._blocked = (
+            context,
+            cluster,
+            replication,
+            blocked,
+        )
+        self._stream = replication.stream
+        self.held = HeldReplies(context)
+        self.confirmations: Confirmations | None = None
+        """None on a replica."""
+        self.disconnected_clients = 0
+        self._had_replicas_ms = 0
+        self._reviewed_ms = 0
+        self._follow_role()
+        if self.confirmations is not None:
+            self._update_gates(self.confirmations)
+
+    @property
+    def state(self) -> TermState:
+        state = self._cluster.machine.terms
+        assert state is not None
+        return state
+
+    def perform_with_markers(self, perform_effects: Callable[[], None]) -> None:
+        """Perform the turn's effects, with a marker after its writes.
+
+        The marker comes first, so that it shares the turn's write to the AOF. Effects can resume clients or
+        change the role, which may call for another marker.
+        """
+        self._advance()
+        perform_effects()
+        while self._advance():
+            perform_effects()
+
+    def sort_output(self) -> None:
+        """Leave in `outgoing` only what may be sent now."""
+        needed, confirmed = self._stream.needed_sequence, self._stream.confirmed_sequence
+        if self.confirmations is not None and (needed > confirmed or self.held.clients):
+            self.held.hold(needed)
+            self.held.release(confirmed)
+
+    def _advance(self) -> bool:
+        """Returns whether there may be new effects."""
+        context = self._context
+        if not context.config.cluster_durable_replicas:
+            return False
+        self._follow_role()
+        confirmations, state = self.confirmations, self.state
+        if confirmations is None:
+            self._replication.markers.is_promise_saved = not self._cluster.save_error
+            if self._replication.primary_link is not None:
+                self._replication.primary_link.keep_promise()
+            return bool(context.effects)
+        last, gates = self._stream.marker, context.gates
+        confirmations.send_marker(state)
+        is_troubled = gates.durability_problem or gates.lacks_durable_replicas or state.leading is None
+        if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
+            self._reviewed_ms = context.keyspace.steady_ms
+            confirmations.update_members(state)
+            self._update_gates(confirmations)
+        return self._stream.marker is not last or bool(context.effects)
+
+    def _follow_role(self) -> None:
+        if self.confirmations is None and self._context.gates.is_primary:
+            self.confirmations = Confirmations(self._context, self._cluster.view, self._replication)
+            self._had_replicas_ms = self._context.keyspace.steady_ms
+
+    def _update_gates(self, confirmations: Confirmations) -> None:
+        context, gates, state = self._context, self._context.gates, self.state
+        now_ms, timeout_ms = context.keyspace.steady_ms, context.config.repl_timeout * 1000
+        if (
+            len(confirmations.working_replicas) >= context.config.cluster_durable_replicas
+            or gates.pause.until_ms
+        ):
+            self._had_replicas_ms = now_ms
+        lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
+        problem = ""
+        if not state.is_complete or (state.leading is None and state.nodes_ahead):
+            problem = MAY_BE_OUTDATED
+        elif confirmations.waited_ms > (RECONNECT_MS if lacks_replicas else timeout_ms):
+            problem = UNCONFIRMED
+        if problem:
+            self._disconnect_waiting_clients()
+        if problem != gates.durability_problem:
+            self._report(problem)
+            gates.durability_problem = problem
+        if lacks_replicas != gates.lacks_durable_replicas:
+            gates.lacks_durable_replicas = lacks_replicas
+
+    def _report(self, problem: str) -> None:
+        if self._cluster.view.myself.votes:
+            text = f"stopped serving. {problem}" if problem else "is serving again"
+            self._context.log(Level.WARNING if problem else Level.NOTICE, f"Durable mode: this node {text}.")
+            self._context.record(Kind.REPLICATION, text)
+
+    def _disconnect_waiting_clients(self) -> None:
+        self.sort_output()
+        self.disconnected_clients += self.held.disconnect()
+
+    def acknowledge(self, replica: Replica, sequence: int) -> None:
+        if self.confirmations is not None:
+            self.confirmations.acknowledge(replica, sequence)
+
+    def step_down(self) -> None:
+        """This node has become a replica, so nothing more will be confirmed."""
+        if self.confirmations is not None:
+            self._disconnect_waiting_clients()
+            for session in self._blocked.waiting_for(BlockReason.SCRIPT):
+                self._context.drop(session)
+        self._open_gates()
+
+    def turn_off(self) -> None:
+        """Send the held replies, as without durable mode."""
+        self._stream.confirmed_sequence = self._stream.needed_sequence
+        self.sort_output()
+        self._stream.marker = None
+        for session in self._context.sessions.values():
+            session.skips_confirmation = False
+        if self._replication.primary_link is not None:
+            self._replication.primary_link.keep_promise()
+        self._open_gates()
+
+    def _open_gates(self) -> None:
+        self.confirmations = None
+        self._context.gates.durability_problem, self._context.gates.lacks_durable_replicas = "", False
+
+    def info_fields(self) -> list[tuple[str, object]]:
+        marker, gates = self._stream.marker, self._context.gates
+        if gates.durability_problem == MAY_BE_OUTDATED or not self.state.is_complete:
+            status = "recovering"
+        elif gates.durability_problem:
+            status = "unconfirmed"
+        else:
+            status = "no-replicas" if gates.lacks_durable_replicas else "ok"
+        return [
+            ("durable_replicas", self._context.config.cluster_durable_replicas),
+            ("durable_status", status),
+            ("durable_term", self._cluster.view.promised_term.number),
+            ("durable_members", 0 if marker is None else len(marker.members[0].ids)),
+            ("durable_marker", 0 if marker is None else marker.sequence),
+            ("durable_waiting_clients", len(self.held.clients)),
+            ("durable_disconnected_clients", self.disconnected_clients),
+        ]

@@ -1,0 +1,80 @@
+"""Carries the markers of durable mode in the replication stream, the AOF and snapshots.
+
+A marker is the argument of REPLCONF GETACK, or an auxiliary field. Other servers ignore both.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.cluster.markers import Marker, Term, parse_marker
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.context import ServerContext
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.replication.replication_stream import ReplicationStream
+
+PREFIX = b"marker="
+FIELD = b"shoal-marker"
+
+
+def marker_command(text: Marker | int) -> bytes:
+    return encode_command((b"REPLCONF", b"GETACK", PREFIX + str(text).encode()))
+
+
+def marker_fields(marker: Marker | None) -> dict[bytes, bytes]:
+    return {} if marker is None else {FIELD: str(marker).encode()}
+
+
+class MarkerLog:
+    """Keeps `ReplicationStream.marker` in step with the dataset. Without durable mode, it stays None."""
+
+    def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
+        self._context, self._stream, self._aof = context, stream, aof
+        self.is_promise_saved = True
+
+    @property
+    def promised(self) -> Term | None:
+        """The only term in which this node may replicate. None without durable mode."""
+        cluster = self._context.cluster
+        return None if cluster is None or cluster.terms is None else cluster.view.promised_term
+
+    def send(self, marker: Marker) -> None:
+        """On a primary, append a marker after all writes so far."""
+        stream = self._stream
+        stream.forward(self._record(marker, in_full=stream.has_new_replica))
+        stream.needs_marker = stream.has_new_replica = False
+
+    def apply(self, argument: bytes) -> None:
+        """Handle a marker from the primary or the AOF."""
+        if marker := self._parse(argument.removeprefix(PREFIX), self._stream.marker):
+            self._record(marker)
+
+    def load(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        """Take the marker of a snapshot that has replaced the dataset."""
+        self._stream.marker = self._parse(auxiliary.get(FIELD, b""), None)
+
+    def acknowledgement(self, term: Term) -> tuple[bytes, ...]:
+        """The arguments with which REPLCONF ACK confirms the last marker, if this replica may do that."""
+        marker, aof = self._stream.marker, self._aof
+        if marker is None or not marker.term == term == self.promised or not self.is_promise_saved:
+            return ()
+        if self._context.config.appendonly and aof.syncs_always and not aof.is_whole:
+            return ()  # after a full sync, a power failure would bring back the old dataset
+        return b"MARKER", b"%d" % marker.sequence
+
+    def _record(self, marker: Marker, *, in_full: bool = False) -> bytes:
+        last, self._stream.marker = self._stream.marker, marker
+        is_short = not in_full and last is not None and last[1:] == marker[1:]
+        command = marker_command(marker.sequence if is_short else marker)
+        if self._aof.is_recording:
+            self._aof.pending.append(command)
+        return command
+
+    def _parse(self, text: bytes, previous: Marker | None) -> Marker | None:
+        config = self._context.config
+        if not (config.cluster_enabled and config.cluster_durable_replicas):
+            return None
+        try:
+            return parse_marker(text.decode("latin-1"), previous)
+        except ValueError:
+            return None
