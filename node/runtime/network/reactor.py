@@ -44,8 +44,8 @@ if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop
 
 STAY_SECONDS = 0.001
-"""How long a busy reactor runs turns before it yields to other tasks. Yielding costs more than a turn, so the
-compiled loop stays longer while they have nothing to do.
+"""How long a busy reactor runs turns before it yields to other tasks. Yielding costs more than a turn, so it
+stays longer while they have nothing to do.
 """
 
 LINGER_SECONDS = 0.001
@@ -113,6 +113,8 @@ class Reactor:
                 lingers = self._event_loop.serve(STAY_SECONDS, lingers, others)
             else:
                 lingers = self._serve(STAY_SECONDS, lingers)
+                while lingers and others.are_idle():
+                    lingers = self._serve(STAY_SECONDS, lingers)
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
@@ -143,7 +145,9 @@ class Reactor:
         busy = server.input.busy
         received: list[tuple[Session, bytes]] = []
         for fd, events in ready:
-            connection = self.handle_event(fd, events)
+            connection = self.connections.get(fd)
+            if connection is None or events != READABLE:
+                connection = self.handle_event(fd, events)
             if connection is None or connection.session in busy:
                 continue
             try:

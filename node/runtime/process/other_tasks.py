@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 from operator import attrgetter
 from time import perf_counter_ns
 
@@ -27,6 +28,14 @@ class OtherTasks(trio.abc.Instrument):
         if self._runnable or self.wakeup_fd is None:
             return 0
         return max(trio.lowlevel.current_statistics().seconds_to_next_deadline, 0)
+
+    def are_idle(self) -> bool:
+        """Whether no task needs to run now."""
+        if self.wakeup_fd is None or not self.idle_seconds():
+            return False
+        wakeups = select.poll()
+        wakeups.register(self.wakeup_fd, select.POLLIN)
+        return not wakeups.poll(0)
 
     def task_scheduled(self, task: trio.lowlevel.Task) -> None:
         self._runnable.add(task)
