@@ -30,6 +30,7 @@ from shoal.node.server.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.native.dispatch import NativeDispatcher
+    from shoal.node.server.native.scripts import NativeScripts
 
 COMPILED_TRIES = 3
 """After this many failed offers to the compiled handlers in a row, the rest of a pipeline runs in Python."""
@@ -53,6 +54,7 @@ class Dispatcher:
         client_limits: ClientLimits,
         suspension: Suspension,
         native: NativeDispatcher | None,
+        native_scripts: NativeScripts | None,
     ) -> None:
         self._context, self._keyspace, self._gates = context, context.keyspace, context.gates
         self.table, self.entries = table, table.entries
@@ -61,7 +63,7 @@ class Dispatcher:
         self._tracking, self._pubsub = runner.replies.tracking, runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
-        self._native, self._tries = native, COMPILED_TRIES
+        self._native, self._native_scripts, self._tries = native, native_scripts, COMPILED_TRIES
 
     @property
     def all_entries(self) -> list[CommandEntry]:
@@ -160,7 +162,8 @@ class Dispatcher:
     def _offer(self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int) -> bool:
         """`_run_compiled`, unless this pipeline has used up its tries."""
         has_run = self._tries > 0 and self._run_compiled(session, argv, waiting, budget)
-        self._tries = COMPILED_TRIES if has_run else self._tries - 1
+        # Scripts always use up a try, because one that is handed over to Python gains nothing.
+        self._tries = COMPILED_TRIES if has_run and not self.entries[argv[0]].script_at else self._tries - 1
         return has_run
 
     def _run_compiled(
@@ -170,13 +173,14 @@ class Dispatcher:
 
         Switching costs as much as a Python handler, so it takes two such commands in a row.
         """
-        if self._native is None or not self.entries.get(waiting[0][0], UNKNOWN).is_compiled:
+        native = self._native_scripts if self.entries[argv[0]].script_at else self._native
+        if native is None or not self.entries.get(waiting[0][0], UNKNOWN).is_compiled:
             return False
         self._timer.flush()
         self._timer.shared_by = None
         self._propagation.flush()
         waiting.appendleft(argv)
-        if self._native.run_leading(session, waiting, budget - session.out_bytes):
+        if native.run_leading(session, waiting, budget - session.out_bytes):
             return True
         waiting.popleft()
         return False
@@ -224,7 +228,7 @@ class Dispatcher:
         waiting.clear()
         if not session.closing:
             self._client_limits.check_output(session)
-        if session.blocked is not None:
+        if session.blocked is not None and not session.blocked.argv:  # compiled code sets it for its scripts
             session.blocked.argv = argv
             self._suspension.set_command(session, argv)
         return session

@@ -162,7 +162,7 @@ class Server:
         self.eviction = Eviction(context, self.memory, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.dispatcher = Dispatcher(
-            context, table, checks, runner, self.client_limits, self.suspension, native
+            context, table, checks, runner, self.client_limits, self.suspension, native, native_scripts
         )
         self.input = ClientInput(
             context,

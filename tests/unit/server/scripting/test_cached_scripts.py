@@ -1,0 +1,127 @@
+"""A cached script starts in compiled code, if there is any. It must not show when Python takes over."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.resp.parser import CommandParser
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.scripting.scripts import Scripts
+from tests.bench.scripts import CASES
+from tests.unit.server.client import Client, World
+
+SPIN = "for i = 1, 100000 do end "
+
+either_path = pytest.mark.parametrize(
+    "prefix", [b"", encode_command([b"DBSIZE"])], ids=["from bytes", "parsed by Python"]
+)
+
+
+def evalsha(client: Client, script: str) -> bytes:
+    return encode_command([b"EVALSHA", client("SCRIPT", "LOAD", script).encode(), b"1", b"k", b"v"])
+
+
+def finish(world: World) -> None:
+    world.timer.step_us = 0
+    for _ in range(20):
+        world.pass_time(1)
+
+
+def appended(world: World) -> list[bytes]:
+    return [b" ".join(argv) for argv in CommandParser().feed(world.server.aof.take())]
+
+
+@pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
+@either_path
+@pytest.mark.parametrize("name", CASES)
+def test_a_common_script_never_needs_python(
+    name: str, prefix: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = World().client()
+    monkeypatch.delattr(Scripts, "enter")
+    client.send(prefix + evalsha(client, CASES[name]) * 500)  # enough for a poll
+    assert client.received()[-500:] == [None] + ["v"] * 499
+
+
+@either_path
+def test_the_writes_of_a_busy_script_are_propagated_together_when_it_ends(prefix: bytes) -> None:
+    world = World(busy_reply_threshold=1, slowlog_log_slower_than=1000)
+    client, other = world.client(), world.client()
+    quick = evalsha(client, "return redis.call('INCR', 'quick')")
+    slow = evalsha(client, f"redis.call('SET', 'a', 1) {SPIN * 20} return redis.call('SET', 'b', 2)")
+    world.server.aof.record(AofMode.ON, recording=True)
+    world.timer.step_us = 20
+    client.send(prefix + quick + slow + quick)
+    assert client.received()[-1] == 1
+    assert appended(world) == [b"SELECT 0", b"INCR quick"]
+    other.send(quick)
+    assert other.received()[0].startswith("BUSY")
+    assert other("SCRIPT", "KILL").startswith("UNKILLABLE")
+    while world.server.scripts.busy:
+        world.pass_time(1)
+    finish(world)
+    assert client.received() == ["OK", 2]
+    assert appended(world) == [b"MULTI", b"SET a 1", b"SET b 2", b"EXEC", b"INCR quick"]
+    assert [encode_command([word.encode() for word in entry[3]]) for entry in other("SLOWLOG", "GET")] == [
+        slow
+    ]
+
+
+def test_a_script_that_has_only_read_can_be_killed_and_the_next_one_runs() -> None:
+    world = World(busy_reply_threshold=1)
+    client, other = world.client(), world.client()
+    writer = evalsha(client, "return redis.call('INCR', 'n')")
+    endless = evalsha(client, "while true do redis.call('GET', 'n') end")
+    world.timer.step_us = 10
+    client.send(writer + endless)
+    assert other("SCRIPT", "KILL") == "OK"
+    finish(world)
+    client.send(writer)
+    first, killed, last = client.received()
+    assert (first, last) == (1, 2) and "killed by user" in killed
+
+
+def test_a_client_that_a_script_unblocks_sees_all_of_its_writes() -> None:
+    world = World()
+    client, waiter = world.client(), world.client()
+    push = evalsha(
+        client, "redis.call('INCR', 'n') redis.call('RPUSH', 'k', 'v') return redis.call('INCR', 'n')"
+    )
+    read = evalsha(client, "return redis.call('GET', 'n')")
+    waiter.send(b"BLPOP k 0\r\n" + read * 2)
+    client.send(read + push + read)
+    finish(world)
+    assert client.received() == [None, 2, "2"]
+    assert waiter.received() == [["k", "v"], "2", "2"]
+
+
+@pytest.mark.parametrize(
+    ("ending", "expected"),
+    [
+        ("redis.call('SET', 'b', ('x'):rep(1e5)) return #redis.call('GET', 'b')", 100_000),
+        ("local t = {} for i = 1, 2000 do t[i] = i end return redis.call('SADD', 'b', unpack(t))", 2000),
+        ("redis.call('SET', 'b', 1) local t = {} for i = 1, 2000 do t[i] = 7 end return t", [7] * 2000),
+    ],
+    ids=["argument", "command", "result"],
+)
+def test_something_large_does_not_split_the_transaction(ending: str, expected: object) -> None:
+    world = World()
+    client = world.client()
+    script = evalsha(client, f"redis.call('SET', 'a', 1) {ending}")
+    world.server.aof.record(AofMode.ON, recording=True)
+    client.send(script)
+    assert client.received() == [expected]
+    _, multi, first, _, end = appended(world)
+    assert (multi, first, end) == (b"MULTI", b"SET a 1", b"EXEC")
+
+
+def test_a_script_cannot_write_when_memory_is_full() -> None:
+    world = World()
+    client = world.client()
+    script = evalsha(client, "return redis.call('SET', 'k', 'v')")
+    client("CONFIG", "SET", "maxmemory", 1)
+    world.pass_time(100)
+    client.send(script)
+    assert client.received()[0].startswith("OOM")
