@@ -32,6 +32,7 @@ from shoal.cluster.term_state import TermState
 from shoal.cluster.view import ClusterView, Link, Node
 from shoal.lazy_dataclasses import dataclass
 
+_SAVE = PersistConfig(fsync=False)
 _TYPE_OF = {
     Fail: MessageType.FAIL,
     FailoverAuthRequest: MessageType.FAILOVER_AUTH_REQUEST,
@@ -174,7 +175,7 @@ class Context:
         if self._barrier_at is not None:
             effects.insert(self._barrier_at, PersistConfig(fsync=True))
         elif self._save_needed:
-            effects.append(PersistConfig(fsync=False))
+            effects.append(_SAVE)
         return effects
 
     def emit(self, effect: Effect) -> None:

@@ -303,8 +303,9 @@ class ClusterView:
 
     def _refresh(self, node: Node) -> None:
         node.bitmap = bits_to_bitmap(node.slot_bits)
-        node.slot_count = node.slot_bits.bit_count()
-        self.count_voters()
+        had_slots, node.slot_count = node.slot_count > 0, node.slot_bits.bit_count()
+        if not (had_slots and node.slot_count):
+            self.count_voters()
 
     # Open slots
 
@@ -321,7 +322,7 @@ class ClusterView:
             self.changed_marks.add(slot)
         if peer is None:
             marks.pop(slot, None)
-            return bits & ~(1 << slot)
+            return without(bits, 1 << slot)
         marks[slot] = peer
         return bits | 1 << slot
 

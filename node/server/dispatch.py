@@ -263,7 +263,8 @@ class Dispatcher:
 
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         # Subcommands always come this way, but need no checks where the fast path would make none.
-        if entry.names_keys or not (session.plain and self._gates.open_for[entry.gate]):
+        is_plain = session.plain and self._gates.open_for[entry.gate]
+        if not is_plain or entry.names_keys or self._context.config.cluster_durable_replicas:
             flags = self._checks.check(session, entry, argv)
             is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
             if self._checks.hold(session, entry, argv, flags, is_queued=is_queued):

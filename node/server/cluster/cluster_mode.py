@@ -169,7 +169,7 @@ class ClusterMode:
         """Handle an operator's request. The reply is sent after all of its effects."""
         if self.save_error and isinstance(request, NEED_A_SAVE):
             raise CommandError(f"ERR Nothing was changed: nodes.conf cannot be saved: {self.save_error}")
-        if not (isinstance(request, SetSlot) and self.view.myself.is_primary):
+        if not (isinstance(request, SetSlot) and self.view.myself.is_primary and self.machine.terms is None):
             self._report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         answer: Reply = None
         for effect in self._step(request):
