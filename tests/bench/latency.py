@@ -3,6 +3,9 @@
 Fifty clients SET random keys of a cluster node, in three phases of equal length: alone, during one BGSAVE
 after another, and during one full sync after another. A real replica would run on another machine, so this
 one discards the snapshot instead of loading it.
+
+A turn's duration includes any time without a core. The last table shows how long a hypervisor withheld the
+machine's cores, because each such pause makes some turn long.
 """
 
 from __future__ import annotations
@@ -12,6 +15,8 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+
+import psutil
 
 from tests.bench.load import Case, Result, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
@@ -78,25 +83,30 @@ def main() -> int:
     probe = Case(
         "SET", 1, int(options.seconds * 2000), arguments=("-r", str(options.keys), "SET", RANDOM_KEY, VALUE)
     )
-    latency, turn_rows = Table("p99.9 ms", options.servers), {}
+    latency, turn_rows, steal_rows = Table("p99.9 ms", options.servers), {}, {}
     with clusters(options.servers, *NO_SYNC_DELAY) as servers:
         for server in servers.values():
             fill(server.port, range(options.keys))
         for phase in options.cases:
-            p999, turn_rows[phase] = {}, {}
+            p999, turn_rows[phase], steal_rows[phase] = {}, {}, {}
             for name, server in servers.items():
                 # Percentiles cannot be merged, so a phase is one run. A short probe determines its size.
                 requests = int(run_during(PHASES[phase], probe, server).throughput * options.seconds)
                 ask(server.port, "CONFIG", "RESETSTAT")
+                steal_before = psutil.cpu_times().steal
                 p999[name] = run_during(PHASES[phase], replace(probe, requests=requests), server).p999
                 if name in shoals:
                     turn_rows[phase][name] = longest_turn_ms(server.port)
+                    steal_rows[phase][name] = 1000 * (psutil.cpu_times().steal - steal_before)
             latency.add(phase, p999, at_most=P999_TARGET)
     if not shoals:
         return exit_status(latency)
     turns = Table("Longest turn, ms", shoals)
     for phase, figures in turn_rows.items():
         turns.add_absolute(phase, figures, at_most=TURN_TARGET_MS)
+    steal = Table("Total steal time, ms", shoals, ".0f")
+    for phase, figures in steal_rows.items():
+        steal.add(phase, figures)
     return exit_status(latency, turns)
 
 

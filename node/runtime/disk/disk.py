@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import errno
 import os
+from _thread import start_new_thread
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from threading import Thread
 from typing import BinaryIO
 
 from shoal.node.runtime.disk.file_writer import Writer, WriterProcess
@@ -176,6 +176,6 @@ def _freed_in_background(path: Path) -> Iterator[None]:
     finally:
         if fd is not None:
             try:
-                Thread(target=os.close, args=(fd,), daemon=True).start()
+                start_new_thread(os.close, (fd,))  # `Thread.start` would wait until the thread gets a core
             except RuntimeError:  # the process may not start another thread
                 os.close(fd)

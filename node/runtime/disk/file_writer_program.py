@@ -14,6 +14,7 @@ import fcntl
 import os
 import socket
 import sys
+from contextlib import suppress
 
 CHUNK_BYTES = 64 * 1024
 _fdatasync = getattr(os, "fdatasync", os.fsync)
@@ -54,8 +55,16 @@ def write_file(source: socket.socket, sync_every: int) -> None:
     sync_file(fd)
 
 
+def _run_as_batch_job() -> None:
+    """Keep the same share of the CPU, but do not preempt the node whenever it sends more bytes."""
+    if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
 def main() -> None:
     """Standard input is the socket. The only argument is `sync_every`."""
+    with suppress(OSError):  # a sandbox may forbid it
+        _run_as_batch_job()
     source = socket.socket(fileno=os.dup(0))
     try:
         write_file(source, int(sys.argv[1]))

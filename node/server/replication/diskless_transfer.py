@@ -10,8 +10,8 @@ nothing for `repl-timeout` is disconnected, and the others continue.
 from __future__ import annotations
 
 from collections import deque
+from typing import NamedTuple
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
@@ -47,8 +47,7 @@ def turn_budget(received: int, quiet_ms: int) -> int:
     return min(max(MIN_BYTES_PER_TURN, received), MAX_BYTES_PER_TURN)
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotOptions:
+class SnapshotOptions(NamedTuple):
     """Replicas can share a snapshot only if they need the same options."""
 
     with_data: bool
