@@ -20,12 +20,12 @@ from tests.bench.servers import (
     RANDOM_KEY,
     VALUE,
     all_started,
+    attach,
     clusters,
     fill,
     info,
 )
-from tests.ports import HOST
-from tests.processes.nodes import ask, wait_until
+from tests.processes.nodes import ask
 
 
 @dataclass(frozen=True)
@@ -86,14 +86,6 @@ def measure(workload: Workload, options: Namespace) -> list[Row]:
             replicas = int(info(port, "replication")["connected_slaves"])
             assert replicas == int(workload.has_replica), f"{name} lost its replica"
     return rows
-
-
-def attach(replica: int, primary: int) -> None:
-    primary_id = ask(primary, "CLUSTER", "MYID")
-    ask(replica, "CLUSTER", "MEET", HOST, primary)
-    wait_until(lambda: primary_id in ask(replica, "CLUSTER", "NODES"), "the nodes met")
-    ask(replica, "CLUSTER", "REPLICATE", primary_id)
-    wait_until(lambda: info(replica, "replication").get("master_link_status") == "up", "synchronized")
 
 
 if __name__ == "__main__":

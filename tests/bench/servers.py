@@ -100,6 +100,14 @@ def clusters(names: Iterable[str], *options: str, save: bool = False) -> Iterato
         yield servers
 
 
+def attach(replica: int, primary: int) -> None:
+    primary_id = ask(primary, "CLUSTER", "MYID")
+    ask(replica, "CLUSTER", "MEET", HOST, primary)
+    wait_until(lambda: primary_id in ask(replica, "CLUSTER", "NODES"), "the nodes met")
+    ask(replica, "CLUSTER", "REPLICATE", primary_id)
+    wait_until(lambda: info(replica, "replication").get("master_link_status") == "up", "synchronized")
+
+
 def info(port: int, *sections: str) -> dict[str, str]:
     return dict(line.split(":", 1) for line in ask(port, "INFO", *sections).splitlines() if ":" in line)
 
