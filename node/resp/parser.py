@@ -217,12 +217,19 @@ def parse_short(data: bytes) -> Arguments | None:
     Every length is verified, so an argument that contains CRLF safely gives None.
     """
     parts = data.split(b"\r\n")
+    headers = _BULK_HEADERS
+    match parts:  # the most common cases avoid the loop
+        case [b"*2", size, name, key_size, key, b""]:
+            return [name, key] if size == headers[len(name)] and key_size == headers[len(key)] else None
+        case [b"*3", size, name, key_size, key, value_size, value, b""]:
+            is_valid = size == headers[len(name)] and key_size == headers[len(key)]
+            return [name, key, value] if is_valid and value_size == headers[len(value)] else None
     args = parts[2::2]
     if not args or parts[0] != _ARRAY_HEADERS[len(args)] or len(parts) % 2 or parts[-1]:
         return None
     header_at = 1
     for arg in args:
-        if parts[header_at] != _BULK_HEADERS[len(arg)]:
+        if parts[header_at] != headers[len(arg)]:
             return None
         header_at += 2
     return args

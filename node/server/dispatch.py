@@ -101,7 +101,7 @@ class Dispatcher:
             budget = self._client_limits.output_budget(session) if session.out_bytes else credit
             self._tries = COMPILED_TRIES
             while waiting:
-                argv, size = waiting.popleft(), 0
+                argv, size, slot = waiting.popleft(), 0, None
                 entry, count = entries.get(argv[0], UNKNOWN), len(argv)
                 is_plain = session.plain and is_open[entry.gate] and entry.min_args <= count <= entry.max_args
                 if served is not None and is_plain and (at := entry.key_position):
@@ -140,7 +140,7 @@ class Dispatcher:
                     else:
                         data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
                     size = len(data)
-                    timer.calls.append((session.db, entry, argv, 0, size, False))
+                    timer.calls.append((session.db, entry, argv, slot, 0, size, False))
                     if ready_keys:
                         self._runner.serve_blocked()
                     if data:

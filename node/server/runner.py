@@ -161,7 +161,7 @@ class CommandRunner:
         if not is_resumed:
             entry.histogram_ns[elapsed_ns.bit_length()] += 1
         if session.is_metered and entry.is_metered and argv:
-            self._metered.append((session.db, entry, argv, elapsed_ns, 0, is_resumed))
+            self._metered.append((session.db, entry, argv, None, elapsed_ns, 0, is_resumed))
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
             timer.record_slow(session, entry, list(argv), elapsed_ns // 1000)
         return now_ns

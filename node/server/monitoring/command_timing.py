@@ -86,7 +86,7 @@ class CommandTimer:
         calls, session = self.calls, self.session
         if not calls:
             return
-        _, entry, argv, _, _, _ = calls[-1]
+        _, entry, argv, _, _, _, _ = calls[-1]
         entry.nanoseconds += elapsed
         entry.histogram_ns[(elapsed // len(calls)).bit_length()] += len(calls)
         if entry.is_metered:

@@ -19,9 +19,9 @@ from shoal.node.server.monitoring.slot_counters import SlotCounters
 
 EXACT_PER_TICK = 50
 
-MeteredCall = tuple[Database, CommandEntry, Sequence[bytes], int, int, bool]
-"""Database, command, arguments, nanoseconds, reply bytes, and whether the call continues a blocked or
-suspended command. The request of such a command has been counted already.
+MeteredCall = tuple[Database, CommandEntry, Sequence[bytes], int | None, int, int, bool]
+"""Database, command, arguments, slot if known, nanoseconds, reply bytes, and whether the call continues a
+blocked or suspended command. The request of such a command has been counted already.
 """
 
 
@@ -62,7 +62,7 @@ class Meter:
         if self.profile is not None:
             self.profile.sampler.gap -= count
             for call, weight in self.profile.sampler.pick(calls):
-                _, entry, argv, nanoseconds, reply_bytes, is_resumed = call
+                _, entry, argv, _, nanoseconds, reply_bytes, is_resumed = call
                 size = reply_bytes + _part(shared_bytes, calls, call) + _request_bytes(argv, is_resumed)
                 nanoseconds += shared_ns // count
                 self.profile.add(named_keys(entry, argv), weight * nanoseconds, weight * size)
@@ -72,15 +72,15 @@ class Meter:
         self, slots: SlotCounters, calls: list[MeteredCall], each_ns: int, shared_bytes: int
     ) -> None:
         for call, weight in self._slot_sampler.pick(calls):
-            _, entry, argv, nanoseconds, reply_bytes, is_resumed = call
-            if (slot := entry.slot(argv)) < SLOT_COUNT:
+            _, entry, argv, known_slot, nanoseconds, reply_bytes, is_resumed = call
+            if (slot := entry.slot(argv) if known_slot is None else known_slot) < SLOT_COUNT:
                 bytes_in = _request_bytes(argv, is_resumed)
                 bytes_out = reply_bytes + _part(shared_bytes, calls, call)
                 slots.add(slot, weight * (nanoseconds + each_ns), weight * bytes_in, weight * bytes_out)
 
     def _count_accesses(self, sampler: Sampler, calls: list[MeteredCall]) -> None:
         samples = self._rates.samples
-        for (db, entry, argv, _, _, is_resumed), _ in sampler.pick(calls):
+        for (db, entry, argv, _, _, _, is_resumed), _ in sampler.pick(calls):
             for key in () if is_resumed else named_keys(entry, argv):
                 samples.append((db.index, key[:MAX_KEY_BYTES]))
         if len(samples) >= MAX_WAITING_SAMPLES:

@@ -66,14 +66,14 @@ cdef class Meter:
         # The rows are rarely in the CPU cache, so each is fetched now and charged later.
         cdef Charge[MAX_CHARGES] charges
         cdef int waiting = 0
-        for db, entry, arguments, nanoseconds, reply_bytes, is_resumed in calls:
+        for db, entry, arguments, known_slot, nanoseconds, reply_bytes, is_resumed in calls:
             argv = arguments if type(arguments) is list else list(arguments)
             usage = Usage(nanoseconds + each_ns, 0, reply_bytes + each_bytes + remainder, 0)
             remainder = 0
             if not is_resumed:
                 usage.bytes_in = _request_bytes(argv)
             if self.rows is not NULL:
-                slot = _slot(entry, argv)
+                slot = _slot(entry, argv) if known_slot is None else <Py_ssize_t>known_slot
                 if slot < SLOT_COUNT:
                     prefetch_memory(self.rows + slot)
                     charges[waiting] = Charge(slot, usage)
