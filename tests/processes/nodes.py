@@ -263,7 +263,9 @@ def form_cluster(nodes: list[Node], primaries: int) -> None:
         node.ask("CLUSTER", "MEET", HOST, nodes[0].port)
     _wait_for_all(nodes, "cluster_known_nodes", str(len(nodes)))
     for index, node in enumerate(nodes[primaries:]):
-        node.ask("CLUSTER", "REPLICATE", nodes[index % primaries].ask("CLUSTER", "MYID"))
+        primary_id = nodes[index % primaries].ask("CLUSTER", "MYID")
+        wait_until(partial(_knows, node, primary_id), f"node {node.port} has met its primary")
+        node.ask("CLUSTER", "REPLICATE", primary_id)
     _wait_for_all(nodes, "cluster_state", "ok")
     _wait_for_replicas(nodes, primaries)
 
@@ -289,6 +291,10 @@ def _wait_for_all(nodes: list[Node], field_name: str, value: str) -> None:
 
 def _sees(node: Node, field_name: str, value: str) -> bool:
     return node.cluster_info()[field_name] == value
+
+
+def _knows(node: Node, node_id: str) -> bool:
+    return any(line.startswith(node_id) for line in node.ask("CLUSTER", "NODES").splitlines())
 
 
 def _follows(node: Node) -> bool:

@@ -195,7 +195,7 @@ class Trial:
         """The target's packets are delayed, so the source's replica is elected before it gets its claim."""
         self.delay_claim(node)
         self._later(
-            200, lambda: self.cluster.connect(self.cluster.shards[2][0]).send(("CLUSTER", "BUMPEPOCH"))
+            50, lambda: self.cluster.connect(self.cluster.shards[2][0]).send(("CLUSTER", "BUMPEPOCH"))
         )
         self._later(100, lambda: self.crash(self.source[0]))
 

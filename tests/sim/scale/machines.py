@@ -1,0 +1,135 @@
+"""A large cluster of real state machines, without servers or data. It starts with all links connected."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from functools import partial
+from random import Random
+
+from shoal.cluster.effects import Connect, Send
+from shoal.cluster.events import Event, LinkClosed, MessageReceived, ReplicationProgress, Tick
+from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.messages import Message, NodeFlag, Ping
+from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.view import Link, SavedConfig, SavedNode
+from shoal.cluster.wire import encode
+from tests.sim.scheduler import Scheduler
+
+PORT, BUS_PORT = 6379, 16379
+START_MS = 1_700_000_000_000
+MAX_DELAY_MS = 4
+OFFSET = 1000
+
+
+class SomeKeys:
+    def count_keys_in_slot(self, slot: int) -> int:
+        return 1
+
+    def is_empty(self) -> bool:
+        return False
+
+
+class Host:
+    """On every host, link `n` leads to the host with that number, and link `-n` comes from it."""
+
+    def __init__(self, number: int, machine: ClusterMachine) -> None:
+        self.number, self.machine, self.view = number, machine, machine.view
+        self.id, self.ip = self.view.myself.id, self.view.myself.ip
+        self.is_alive, self.refuses = True, False
+        self.tick_ms = 0
+
+
+class Machines:
+    """Each shard has a primary and one replica."""
+
+    def __init__(self, shards: int, node_timeout_ms: int, seed: int) -> None:
+        self.rng, self.scheduler = Random(seed), Scheduler()
+        self.scheduler.now = START_MS
+        self.sent_bytes: Counter[Host] = Counter()
+        self._sizes: dict[tuple[int, bool], int] = {}
+        settings = ClusterSettings(node_timeout_ms=node_timeout_ms, tcp_port=PORT, bus_port=BUS_PORT)
+        members = [node for shard in range(shards) for node in self._shard(shard, shards)]
+        self.hosts = [self._start(at, members, settings) for at in range(len(members))]
+        self._by_id = {host.id: host for host in self.hosts}
+
+    def _shard(self, shard: int, shards: int) -> list[SavedNode]:
+        primary, replica = self.rng.randbytes(20).hex(), self.rng.randbytes(20).hex()
+        slots = (shard * SLOT_COUNT // shards, (shard + 1) * SLOT_COUNT // shards - 1)
+        subnet = f"10.{shard // 256}.{shard % 256}"
+        node = partial(SavedNode, tcp_port=PORT, bus_port=BUS_PORT, shard_id=primary, config_epoch=shard + 1)
+        return [
+            node(primary, f"{subnet}.1", flags=NodeFlag.PRIMARY, slots=(slots,)),
+            node(replica, f"{subnet}.2", flags=NodeFlag.REPLICA, primary=primary),
+        ]
+
+    def _start(self, at: int, members: list[SavedNode], settings: ClusterSettings) -> Host:
+        myself = replace(members[at], flags=members[at].flags | NodeFlag.MYSELF)
+        saved = SavedConfig((*members[:at], myself, *members[at + 1 :]))
+        created_ms = START_MS - settings.node_timeout_ms
+        host = Host(at + 1, ClusterMachine(settings, self.rng, SomeKeys(), saved, created_ms))
+        for number, node in enumerate(host.view.nodes.values(), 1):
+            if not node.is_myself:
+                node.link = host.view.links[number] = Link(number, node, created_ms, connected=True)
+                node.was_connected = node.extensions_supported = True
+                age_ms = self.rng.randrange(settings.node_timeout_ms // 3)
+                node.pong_received_ms = node.data_received_ms = START_MS - age_ms
+        host.machine._context.last_link = len(members)
+        progress = ReplicationProgress(OFFSET, myself.primary is not None, START_MS)
+        self.scheduler.after(self.rng.randrange(100), partial(self._step, host, progress))
+        return host
+
+    @property
+    def alive(self) -> list[Host]:
+        return [host for host in self.hosts if host.is_alive]
+
+    def run(self, duration_ms: int) -> None:
+        self.scheduler.run_until(self.scheduler.now + duration_ms)
+
+    def kill(self, victim: Host) -> None:
+        victim.is_alive, victim.refuses = False, True
+        for host in self.alive:
+            self._deliver(victim, host, LinkClosed(victim.number))
+            self._deliver(victim, host, LinkClosed(-victim.number))
+            if host.view.myself.shard_primary.id == victim.id:
+                self._deliver(victim, host, ReplicationProgress(OFFSET, False, self.scheduler.now))
+
+    def _step(self, host: Host, event: Event) -> None:
+        if not host.is_alive:
+            return
+        now = self.scheduler.now
+        for effect in host.machine.step(event, now):
+            match effect:
+                case Send(link, message):
+                    self.sent_bytes[host] += self._size(message)
+                    peer, their_link = self.hosts[abs(link) - 1], -host.number if link > 0 else host.number
+                    self._deliver(host, peer, MessageReceived(their_link, message, host.ip, peer.ip))
+                case Connect(link, node_id):
+                    peer = self._by_id[node_id]
+                    assert not peer.is_alive, "a link between running nodes was closed"
+                    if peer.refuses:
+                        self._deliver(peer, host, LinkClosed(link, refused=True), trips=2)
+        due_ms = max(host.machine.next_deadline(), now + 1)
+        if not host.tick_ms or due_ms < host.tick_ms:
+            host.tick_ms = due_ms
+            self.scheduler.at(due_ms, partial(self._tick, host))
+
+    def _tick(self, host: Host) -> None:
+        if host.tick_ms == self.scheduler.now:
+            host.tick_ms = 0
+            self._step(host, Tick())
+
+    def _deliver(self, sender: Host, receiver: Host, event: Event, trips: int = 1) -> None:
+        """Each pair of hosts has a fixed delay, which keeps its packets in order."""
+        delay_ms = 1 + (sender.number + receiver.number) % MAX_DELAY_MS
+        self.scheduler.after(trips * delay_ms, partial(self._step, receiver, event))
+
+    def _size(self, message: Message) -> int:
+        """The bytes on the wire. Encoding is slow, so each shape of a ping is encoded only once."""
+        if not isinstance(message, Ping):
+            return len(encode(message))
+        shape = len(message.gossip), message.extensions.shard_id is None
+        if shape not in self._sizes:
+            self._sizes[shape] = len(encode(message))
+        return self._sizes[shape]

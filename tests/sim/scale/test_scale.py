@@ -1,0 +1,15 @@
+"""A small run of `python -m tests.sim.scale`."""
+
+from tests.sim.scale.measurement import HEADER_BYTES, TARGET_MS, measure, redis_formula
+
+NODES, NODE_TIMEOUT_MS = 60, 15_000
+EXTRA_PACKETS_PER_NODE = 15
+
+
+def test_the_news_of_a_failure_spreads_in_time_and_without_a_packet_storm():
+    at_rest, silent, killed = measure(NODES, NODE_TIMEOUT_MS, seed=0)
+    assert killed.known_ms <= killed.replaced_ms < TARGET_MS
+    assert NODE_TIMEOUT_MS < silent.replaced_ms < 1.5 * NODE_TIMEOUT_MS + 200
+    assert at_rest.mean < redis_formula(NODES, NODE_TIMEOUT_MS)
+    for failure in (silent, killed):
+        assert failure.traffic.mean < at_rest.mean + EXTRA_PACKETS_PER_NODE * HEADER_BYTES
