@@ -87,10 +87,14 @@ class Trial:
         cluster = self.cluster
         target = max(self.target, key=lambda node: (node.server.is_primary, node.view.myself.config_epoch))
         if cluster.rng.random() < 0.5:
-            cluster.ask_all(target, [("CLUSTER", "MIGRATION", "IMPORT", *SLOTS)])
+            asked, command = target, ("CLUSTER", "MIGRATION", "IMPORT", *SLOTS)
         else:
+            asked = cluster.owner_of(SLOTS[0])
             command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *SLOTS, "NODE", target.id)
-            cluster.ask_all(cluster.owner_of(SLOTS[0]), [command])
+        replies = []
+        cluster.connect(asked).exchange([command], replies.append)
+        # A machine that loses power does not close the connection.
+        cluster.run_until(lambda: replies or not asked.is_alive, f"{asked} replies", every_ms=1)
         cluster.run_until(
             lambda: cluster.scheduler.now > self._fault_ends_ms and cluster.is_settled(), "the migration ends"
         )
