@@ -236,11 +236,6 @@ class Server:
             or self.active_expiry.is_behind
         )
 
-    @property
-    def is_saving(self) -> bool:
-        """Whether a snapshot or an AOF rewrite is being written between turns."""
-        return self.rdb.in_progress_since is not None or self.aof.rewriting_since is not None
-
     def _tick(self) -> None:
         steady_ms = self.keyspace.steady_ms
         self.statistics.sample(steady_ms, self.dispatcher.commands_processed)

@@ -43,7 +43,7 @@ cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 cdef enum:
     MAX_QUICK_BYTES = 128 * 1024
     MAX_QUICK_MS = 100
-    MAX_QUICK_MS_WITH_TIMEOUTS = 4
+    URGENT_QUICK_MS = 4
     UNKNOWN = -1
 
 
@@ -275,9 +275,10 @@ cdef class EventLoop:
 
 
 cdef int _max_quick_ms(server) except -1:
-    """How long the server's own timers may wait for the next full turn."""
-    if server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms:
-        return MAX_QUICK_MS_WITH_TIMEOUTS
+    """How long the server's timers and eviction may wait for the next full turn."""
+    has_timeouts = server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms
+    if has_timeouts or server.eviction.limit:
+        return URGENT_QUICK_MS
     return EXPIRE_EVERY_MS if server.active_expiry.saw_expiries else MAX_QUICK_MS
 
 
