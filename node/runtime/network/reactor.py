@@ -87,6 +87,8 @@ class Reactor:
         """The callbacks of sockets that are not clients, by file descriptor."""
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
+        self.read_waits: dict[Connection, trio.CancelScope] = {}
+        """Without epoll: the tasks that wait only for input. Another task's turn may leave them output."""
         self.epoll = select.epoll() if use_epoll else None
         self.allows_quick_turns = True
         """If False, every turn of the compiled loop ends with `finish_turn`."""
@@ -391,6 +393,8 @@ class Reactor:
             if connection.awaits_writable:
                 events |= WRITABLE
             self.epoll.modify(connection.fd, events)
+        elif connection in self.read_waits:
+            self.read_waits[connection].cancel()
 
     def _close(self, connection: Connection) -> None:
         if self.connections.pop(connection.fd, None) is None:

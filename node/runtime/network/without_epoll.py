@@ -28,6 +28,7 @@ class TurnRunner(Protocol):
     connections: dict[int, Connection]
     callbacks: dict[int, Callable[[], None]]
     muted: set[Connection]
+    read_waits: dict[Connection, trio.CancelScope]
 
     def turn(self, ready: Iterable[tuple[int, int]]) -> None: ...
 
@@ -44,8 +45,7 @@ async def serve(reactor: TurnRunner, connection: Connection) -> None:
                 reactor.turn([(connection.fd, WRITABLE)] if connection.unsent else [])
             elif connection.unsent:
                 reactor.turn([(connection.fd, await _readable_or_writable(connection))])
-            else:
-                await trio.lowlevel.wait_readable(connection.socket)
+            elif await _wait_for_input(reactor, connection):
                 reactor.turn([(connection.fd, READABLE)])
         except (trio.ClosedResourceError, ValueError):
             return
@@ -66,6 +66,17 @@ async def watch_writable(reactor: TurnRunner, sock: socket.socket) -> None:
     with suppress(trio.ClosedResourceError, ValueError):
         await trio.lowlevel.wait_writable(sock)
         reactor.turn([(fd, WRITABLE)])
+
+
+async def _wait_for_input(reactor: TurnRunner, connection: Connection) -> bool:
+    """Returns False if the reactor has interrupted the wait."""
+    with trio.CancelScope() as scope:
+        reactor.read_waits[connection] = scope
+        try:
+            await trio.lowlevel.wait_readable(connection.socket)
+        finally:
+            del reactor.read_waits[connection]
+    return not scope.cancelled_caught
 
 
 async def _readable_or_writable(connection: Connection) -> int:

@@ -111,6 +111,15 @@ async def test_a_reply_larger_than_the_socket_buffer_arrives_complete(connect: C
     assert answer == b"$3000000\r\n%b\r\n+PONG\r\n" % value
 
 
+async def test_a_large_reply_from_the_turn_of_another_client_arrives_complete(connect: Connect) -> None:
+    reader, writer, value = connect(), connect(), b"x" * 3_000_000
+    await reader.send_all(b"PING\r\nBLPOP k 0\r\n")
+    assert await receive_exactly(reader, 7) == b"+PONG\r\n"
+    await writer.send_all(b"*3\r\n$5\r\nRPUSH\r\n$1\r\nk\r\n$%d\r\n%b\r\n" % (len(value), value))
+    expected = b"*2\r\n$1\r\nk\r\n$%d\r\n%b\r\n" % (len(value), value)
+    assert await receive_exactly(reader, len(expected)) == expected
+
+
 async def test_unsent_output_counts_as_used_memory(reactor: Reactor, connect: Connect) -> None:
     client, memory = connect(), reactor.server.eviction
     await client.send_all(b"SET k %b\r\n" % (b"x" * 60_000))
