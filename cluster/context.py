@@ -13,6 +13,7 @@ from random import Random
 from shoal.cluster.changes import Outline, differences
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.history import History, Kind, Note
+from shoal.cluster.markers import Marker
 from shoal.cluster.messages import (
     Fail,
     FailoverAuthAck,
@@ -131,6 +132,8 @@ class Context:
         self.manual = ManualFailover()
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
+        self.marker: Marker | None = None
+        """The dataset's last marker, which it keeps while the mode is off."""
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}

@@ -109,7 +109,7 @@ def _abandon_attempt(context: Context) -> None:
 def _reason_ineligible(context: Context) -> str | None:
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
-    if context.terms is not None and context.terms.marker is not None:
+    if context.terms is not None and (context.terms.marker is not None or terms.is_primary_behind(context)):
         return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
         return "this replica does not have its primary's data yet"

@@ -279,8 +279,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     node ranks first and wins, and the others discard their copies of the data.
     The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
     """
-    if context.terms is not None:
-        terms.record_marker(context.terms, event.marker)
+    terms.record_marker(context, event.marker)
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return

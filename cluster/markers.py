@@ -27,6 +27,8 @@ Position: TypeAlias = tuple[Term, int]
 
 NO_TERM = Term(0, "0" * 40)
 NO_POSITION: Position = (NO_TERM, 0)
+UNMARKED_KEYS: Position = (NO_TERM, 1)
+"""The position of keys from before the shard's first term. They beat a primary that restarted empty."""
 
 
 class Members(NamedTuple):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.cluster.markers import (
     NO_POSITION,
     NO_TERM,
+    UNMARKED_KEYS,
     Marker,
     Position,
     Term,
@@ -55,6 +56,8 @@ class TermState:
         self.shard = shard
         self.dataset_marker = marker
         """The dataset's last marker. It may be from another shard."""
+        self.has_keys = False
+        """Whether the dataset has keys of this shard. This matters only without a marker."""
         self.complete_at: Position | None = None
         """The position that includes every write which this node may have confirmed. None if unknown."""
         self.statuses: dict[str, Status] = {}
@@ -90,8 +93,9 @@ class TermState:
 
     @property
     def position(self) -> Position:
-        marker = self.marker
-        return NO_POSITION if marker is None else marker.position
+        if (marker := self.marker) is not None:
+            return marker.position
+        return UNMARKED_KEYS if self.has_keys else NO_POSITION
 
     @property
     def is_complete(self) -> bool:

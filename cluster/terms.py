@@ -39,16 +39,18 @@ def apply_setting(context: Context) -> None:
     if not context.settings.durable_replicas:
         context.terms, context.view.promised_term = None, NO_TERM
     elif context.terms is None:
-        context.terms = TermState(context.myself.shard_id)
+        context.terms = TermState(context.myself.shard_id, context.marker)
         if context.myself.is_primary and not context.view.awaiting_failover:
             context.terms.complete_at = NO_POSITION
 
 
-def record_marker(state: TermState, marker: Marker | None) -> None:
+def record_marker(context: Context, marker: Marker | None) -> None:
     """A full sync can move the dataset backwards. It is then incomplete until it has caught up again."""
-    if state.is_complete:
-        state.complete_at = state.position
-    state.dataset_marker = marker
+    context.marker, state = marker, context.terms
+    if state is not None:
+        if state.is_complete and state.marker is not None:
+            state.complete_at = state.position
+        state.dataset_marker = marker
 
 
 def receive(context: Context, state: TermState, sender: Node, message: Module) -> None:
@@ -82,6 +84,9 @@ def advance(context: Context, state: TermState) -> None:
         context.view.promised_term = NO_TERM
     if context.topology_changed or not state.nodes:
         update_nodes(context, state)
+    if state.marker is None:
+        has_synced = context.has_shard_data and context.primary_last_seen_ms is not None
+        state.has_keys = (me.is_primary or has_synced) and not context.dataset.is_empty()
     _promise(context, state, state.position[0])
     if me.is_primary:
         state.is_candidate = False
@@ -160,6 +165,8 @@ def _win_term(context: Context, state: TermState) -> bool:
     A proposal interrupts replication. So we ask for fresh statuses first, and propose only if we would win.
     """
     if state.won != (greatest := _greatest_term(context, state)):
+        if state.nodes_ahead:
+            state.won = None  # a later term has begun, and its leader may be our replica by now
         if not state.waiting_since_ms:
             state.waiting_since_ms = context.now_ms
             state.answered.clear()
@@ -200,7 +207,7 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
 
     A node that has restarted may have lost writes which it confirmed, so it is no part of a takeover quorum
     until it has caught up. If too many have restarted, we need all nodes instead: any write that has survived
-    is on one of them.
+    is on one of them. That includes the nodes known only to a primary that is back but still marked FAIL.
     """
     me, marker, position = context.myself.id, state.marker, state.position
     behind = [
@@ -211,7 +218,8 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
         complete.add(me)
     if marker is not None and all(members.is_takeover_quorum(complete) for members in marker.members):
         return True
-    return nodes_in_shard(context.view, state) <= {me, *behind}
+    everyone = nodes_in_shard(context.view, state).union(*(state.statuses[node].nodes for node in behind))
+    return everyone <= {me, *behind}
 
 
 def _propose(context: Context, state: TermState) -> None:

@@ -96,6 +96,8 @@ def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:
         return "does not agree about current slot ownership"
     if slots & recorded_slots(view, *Stage):
         return "has another migration of these slots"
+    if len(view.myself.replicas) < session.server.config.cluster_durable_replicas:
+        return "has fewer replicas than cluster-durable-replicas"
     if not migrations.journal.has_all_replicas:
         return "has a replica that is not in sync"
     return "is paused" if migrations.is_suspended else ""

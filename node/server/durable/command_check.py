@@ -13,7 +13,13 @@ from shoal.node.server.gates import Gates
 from shoal.node.server.session import Session
 
 _READS_OR_WRITES = int(Flag.READONLY | Flag.WRITE)
-_USES_DATA = {"CLUSTER|COUNTKEYSINSLOT": True, "CLUSTER|GETKEYSINSLOT": True, "DBSIZE": False}
+_USES_DATA = {
+    "CLUSTER|COUNTKEYSINSLOT": True,
+    "CLUSTER|GETKEYSINSLOT": True,
+    "DBSIZE": False,
+    "FUNCTION|DUMP": True,
+    "FUNCTION|LIST": True,
+}
 """Exceptions to the flags. Tools close a slot once it is empty. DBSIZE is a statistic, like INFO."""
 
 

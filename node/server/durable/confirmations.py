@@ -14,6 +14,9 @@ from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.replica import Replica
 from shoal.node.server.replication.replication import Replication
 
+MAX_WAITING_TIMES = 1000
+"""Keys still expire while nothing is confirmed, so markers can pile up for days."""
+
 
 class Confirmations:
     """Lasts as long as this node is a primary, which may be several terms."""
@@ -45,6 +48,12 @@ class Confirmations:
         online = {each.node_id for each in self._stream.attached if each.is_online and each.term == term}
         return {node.id for node in self._view.myself.replicas if node.id in online and not node.is_failing}
 
+    @property
+    def has_enough_replicas(self) -> bool:
+        """Whether the working replicas could confirm a write. A new one cannot stand in for a member."""
+        nodes, marker = {self._view.myself.id, *self.working_replicas}, self._marker
+        return len(nodes) >= self._copies and (marker is None or self._is_quorum(marker, nodes))
+
     # --- sending -----------------------------------------------------------------------------------
 
     def send_marker(self, state: TermState) -> None:
@@ -58,6 +67,11 @@ class Confirmations:
             self._begin_term(state, term)
         elif stream.needs_marker:
             self._send(term, marker.shard, marker.members)
+
+    def send_last_marker(self) -> None:
+        """When the mode ends, get ahead of absent replicas. No marker will show the writes that they miss."""
+        if self._marker is not None and not self._stream.is_frozen:
+            self._send(self._marker.term, self._marker.shard, self._marker.members)
 
     def _begin_term(self, state: TermState, term: Term) -> None:
         """Keep the members of the last term. They may change once this marker has reached their quorum."""
@@ -84,8 +98,10 @@ class Confirmations:
     def _start_waiting(self, sequence: int) -> None:
         """Times are kept to a tenth of a second, so that the queue stays short."""
         now_ms, unconfirmed = self._context.keyspace.steady_ms, self._unconfirmed
-        if unconfirmed and (unconfirmed[-1][0] == sequence or unconfirmed[-1][1] // 100 == now_ms // 100):
-            now_ms = unconfirmed.pop()[1]
+        if unconfirmed:
+            last, since_ms = unconfirmed[-1]
+            if last == sequence or since_ms // 100 == now_ms // 100 or len(unconfirmed) >= MAX_WAITING_TIMES:
+                now_ms = unconfirmed.pop()[1]
         unconfirmed.append((sequence, now_ms))
 
     # --- acknowledgements --------------------------------------------------------------------------
@@ -100,6 +116,20 @@ class Confirmations:
                 stream.confirmed_sequence = candidate
         while self._unconfirmed and self._unconfirmed[0][0] <= stream.confirmed_sequence:
             self._unconfirmed.popleft()
+
+    def confirm_if_unused(self, state: TermState) -> bool:
+        """A lone node without slots or keys confirms its own markers. Returns whether this is one.
+
+        Tools send FUNCTION RESTORE to a new primary before it has a replica, and SETSLOT to all primaries.
+        """
+        view, marker = self._view, self._marker
+        if view.myself.slot_count or view.importing or view.handoffs or len(self._context.keyspace):
+            return False
+        if marker is None or state.nodes.union(*(each.ids for each in marker.members)) != {view.myself.id}:
+            return False
+        self._stream.confirmed_sequence = self._sequence
+        self._unconfirmed.clear()
+        return True
 
     def _holders(self, marker: Marker, sequence: int) -> set[str]:
         return {marker.term.node, *(node for node, last in self._acknowledged.items() if last >= sequence)}

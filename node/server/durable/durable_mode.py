@@ -29,19 +29,16 @@ class DurableMode:
     def __init__(
         self, context: ServerContext, cluster: ClusterMode, replication: Replication, blocked: BlockedClients
     ) -> None:
-        self._context, self._cluster, self._replication, self._blocked = (
-            context,
-            cluster,
-            replication,
-            blocked,
-        )
-        self._stream = replication.stream
+        self._context, self._cluster, self._blocked = context, cluster, blocked
+        self._replication, self._stream = replication, replication.stream
         self.held = HeldReplies(context)
         self.confirmations: Confirmations | None = None
         """None on a replica."""
         self.disconnected_clients = 0
         self._had_replicas_ms = 0
         self._reviewed_ms = 0
+        for session in context.sessions.values():
+            session.skips_confirmation = session.blocked is None and not session.in_exec
         self._follow_role()
         if self.confirmations is not None:
             self._update_gates(self.confirmations)
@@ -84,6 +81,8 @@ class DurableMode:
             return bool(context.effects)
         last, gates = self._stream.marker, context.gates
         confirmations.send_marker(state)
+        if confirmations.confirm_if_unused(state):
+            self._had_replicas_ms = context.keyspace.steady_ms
         is_troubled = gates.durability_problem or gates.lacks_durable_replicas or state.leading is None
         if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
             self._reviewed_ms = context.keyspace.steady_ms
@@ -99,10 +98,7 @@ class DurableMode:
     def _update_gates(self, confirmations: Confirmations) -> None:
         context, gates, state = self._context, self._context.gates, self.state
         now_ms, timeout_ms = context.keyspace.steady_ms, context.config.repl_timeout * 1000
-        if (
-            len(confirmations.working_replicas) >= context.config.cluster_durable_replicas
-            or gates.pause.until_ms
-        ):
+        if confirmations.has_enough_replicas or gates.pause.until_ms:
             self._had_replicas_ms = now_ms
         lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
         problem = ""
@@ -142,9 +138,10 @@ class DurableMode:
 
     def turn_off(self) -> None:
         """Send the held replies, as without durable mode."""
+        if self.confirmations is not None:
+            self.confirmations.send_last_marker()
         self._stream.confirmed_sequence = self._stream.needed_sequence
         self.sort_output()
-        self._stream.marker = None
         for session in self._context.sessions.values():
             session.skips_confirmation = False
         if self._replication.primary_link is not None:

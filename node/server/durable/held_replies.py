@@ -42,7 +42,7 @@ class HeldReplies:
                 clients[session] = left
             if session.closing:
                 context.closing.append(session)
-            elif session.pending or session.read_ahead:
+            elif session.has_input:
                 context.run_later(session)  # it may have stopped because of its unsent output
 
     def disconnect(self) -> int:

@@ -26,7 +26,11 @@ def marker_fields(marker: Marker | None) -> dict[bytes, bytes]:
 
 
 class MarkerLog:
-    """Keeps `ReplicationStream.marker` in step with the dataset. Without durable mode, it stays None."""
+    """Keeps `ReplicationStream.marker` in step with the dataset.
+
+    The marker stays when the mode is turned off. Otherwise terms would start from 1 the next time, and an old
+    snapshot or an absent replica would look more recent than the shard.
+    """
 
     def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
         self._context, self._stream, self._aof = context, stream, aof
@@ -71,8 +75,7 @@ class MarkerLog:
         return command
 
     def _parse(self, text: bytes, previous: Marker | None) -> Marker | None:
-        config = self._context.config
-        if not (config.cluster_enabled and config.cluster_durable_replicas):
+        if not self._context.config.cluster_enabled:
             return None
         try:
             return parse_marker(text.decode("latin-1"), previous)

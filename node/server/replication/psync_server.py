@@ -139,7 +139,7 @@ class PsyncServer:
         config, stream = self._context.config, self._stream
         if not stream.attached:
             is_expired = 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms
-            if is_expired and stream.is_recording and stream.marker is None:
+            if is_expired and stream.is_recording and not self._sends_markers:
                 stream.restart_history()  # writes go uncounted from now on, which invalidates the offset
             return
         self.alone_since_ms = steady_ms
@@ -150,6 +150,10 @@ class PsyncServer:
         if is_ping_due and stream.is_origin and not stream.is_frozen:
             self._last_ping_ms = steady_ms
             stream.forward(PING)
+
+    @property
+    def _sends_markers(self) -> bool:
+        return self._context.cluster is not None and self._context.cluster.terms is not None
 
     def _enforce_limits(self, replica: Replica, steady_ms: int) -> None:
         context, config = self._context, self._context.config

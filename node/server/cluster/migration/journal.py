@@ -149,7 +149,7 @@ class Journal:
         history has restarted since, any replica that is online has synced with a later state.
         """
         if self._context.config.cluster_durable_replicas:
-            sequence = min(sequence, self._stream.needed_sequence)  # numbers restart with the mode
+            sequence = min(sequence, self._stream.needed_sequence)  # a full sync can lower the number
             if self._stream.confirmed_sequence < sequence or self._context.gates.durability_problem:
                 return False
         offset = max(offset, 1) if replid == self._stream.history.replid else 1
