@@ -64,6 +64,7 @@ class Dispatcher:
         self._client_limits = client_limits
         self._suspension = suspension
         self._native, self._native_scripts, self._tries = native, native_scripts, COMPILED_TRIES
+        self._share_began_ns = 0
 
     @property
     def all_entries(self) -> list[CommandEntry]:
@@ -99,7 +100,7 @@ class Dispatcher:
             if not session.closing:
                 waiting += commands
             budget = self._client_limits.output_budget(session) if session.out_bytes else credit
-            self._tries = COMPILED_TRIES
+            self._tries, self._share_began_ns = COMPILED_TRIES, now_ns
             while waiting:
                 argv, size, slot = waiting.popleft(), 0, None
                 entry, count = entries.get(argv[0], UNKNOWN), len(argv)
@@ -173,17 +174,20 @@ class Dispatcher:
 
         Switching costs as much as a Python handler, so it takes two such commands in a row.
         """
-        native = self._native_scripts if self.entries[argv[0]].script_at else self._native
-        if native is None or not self.entries.get(waiting[0][0], UNKNOWN).is_compiled:
+        if self._native is None or not self.entries.get(waiting[0][0], UNKNOWN).is_compiled:
             return False
         self._timer.flush()
         self._timer.shared_by = None
         self._propagation.flush()
         waiting.appendleft(argv)
-        if native.run_leading(session, waiting, budget - session.out_bytes):
-            return True
-        waiting.popleft()
-        return False
+        room = budget - session.out_bytes
+        if self._native_scripts is not None and self.entries[argv[0]].script_at:
+            has_run = self._native_scripts.run_leading(session, waiting, room, self._share_began_ns) > 0
+        else:
+            has_run = self._native.run_leading(session, waiting, room) > 0
+        if not has_run:
+            waiting.popleft()
+        return has_run
 
     def _take_slow_path(self, session: Session, argv: Arguments) -> None:
         if not (session.only_queues and self._queue_fast(session, argv)):

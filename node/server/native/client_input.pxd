@@ -3,7 +3,7 @@ cimport cython
 from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.commands cimport Command
 from shoal.node.server.native.dispatch cimport NativeDispatcher
-from shoal.node.server.native.scripts cimport RAISED, NativeScripts, ScriptOutcome
+from shoal.node.server.native.scripts cimport RAISED, NativeScripts, Pipeline, ScriptOutcome
 
 
 @cython.final
@@ -26,7 +26,7 @@ cdef class NativeInput:
     cdef int _begin(self) except -1
     cdef bint _may_run(self, session, Py_ssize_t size) except -1
     cdef int _run(self, session, Slice data) except -1
-    cdef ScriptOutcome _run_script(self, session, const char** at, const char* end) except RAISED
+    cdef ScriptOutcome _run_scripts(self, session, Pipeline* pipeline) except RAISED
     cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1
     cdef Command _first_command(self, Slice data)
     cdef int _pass_on(self, session, Slice data) except -1

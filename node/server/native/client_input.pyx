@@ -6,7 +6,7 @@ From the first command that cannot run this way, the rest of the read goes to `C
 cimport cython
 
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
-from shoal.node.resp.native.parser cimport parse_bulk, parse_header, take_command
+from shoal.node.resp.native.parser cimport parse_bulk, parse_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, Batch
 from shoal.node.server.native.scripts cimport FINISHED, HANDED_OVER, NOT_STARTED
@@ -116,6 +116,7 @@ cdef class NativeInput:
         cdef const char* end = at + data.size
         cdef int added, done, left = COMMANDS_PER_TURN
         cdef Slice last
+        cdef Pipeline pipeline
         dispatcher.begin_client(session, self._credit_bytes)
         while at < end and not dispatcher.is_share_over:
             added = self._fill_batch(at, end, min(left, <int>MAX_BATCH_COMMANDS))
@@ -124,8 +125,9 @@ cdef class NativeInput:
                 last = dispatcher.batch.requests[done - 1].encoded
                 at, left = last.data + last.size, left - done
             if not added and left:
-                outcome = self._run_script(session, &at, end)
-                left -= outcome != NOT_STARTED
+                pipeline = Pipeline(Slice(at, end - at), left)
+                outcome = self._run_scripts(session, &pipeline)
+                at, left = pipeline.unread.data, pipeline.left
                 if outcome != FINISHED:
                     break
             elif not 0 < done == added:
@@ -143,15 +145,11 @@ cdef class NativeInput:
             self.used_python = True
             self._input.postpone(session, to_bytes(Slice(at, end - at)))
 
-    cdef ScriptOutcome _run_script(self, session, const char** at, const char* end) except RAISED:
-        """If the next command is a script that can start here, run it and advance `at`."""
-        cdef Slice rest = Slice(at[0], end - at[0])
-        command = self._first_command(rest)
-        if command is None or not command.runs_script or (argv := take_command(&rest)) is None:
+    cdef ScriptOutcome _run_scripts(self, session, Pipeline* pipeline) except RAISED:
+        command = self._first_command(pipeline.unread)
+        if command is None or not command.runs_script:
             return NOT_STARTED
-        outcome = self._scripts.run(session, command, argv)
-        if outcome != NOT_STARTED:
-            at[0] = rest.data
+        outcome = self._scripts.run(session, pipeline)
         if outcome == HANDED_OVER:
             self._begin()
         if outcome == HANDED_OVER or self._scripts.written_bytes > MAX_SCRIPT_WRITE_BYTES:

@@ -1,7 +1,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from shoal.node.resp.native.buffer cimport Buffer
+from shoal.node.resp.native.buffer cimport Buffer, Slice
 from shoal.node.server.native.commands cimport Command
 from shoal.node.server.native.dispatch cimport NativeDispatcher
 from shoal.node.server.native.meter cimport Meter
@@ -10,7 +10,12 @@ cdef enum ScriptOutcome:
     RAISED = -1
     NOT_STARTED
     FINISHED
-    HANDED_OVER  # Python has finished or suspended the script, after ending the dispatcher
+    HANDED_OVER  # Python has finished or suspended the last script, after ending the dispatcher
+
+
+cdef struct Pipeline:
+    Slice unread
+    int left  # how many more commands may run
 
 
 @cython.final
@@ -23,6 +28,12 @@ cdef class NativeScripts:
     cdef object _switch, _body  # bound methods, for `_execute_in_worker`
     cdef bytearray _served
 
+    # The client's next commands. This is a copy, because the worker cannot read the main greenlet's stack.
+    cdef Pipeline _pipeline
+    cdef object _waiting  # replaces the unread bytes if Python has parsed them
+    cdef int64_t _until_ns
+    cdef tuple _handed_over  # the entry, the arguments and the start of the script that Python has taken over
+
     # The running script. `_caller` is None if there is none, or if Python has taken over.
     cdef object _caller, _script
     cdef Command _command
@@ -31,15 +42,19 @@ cdef class NativeScripts:
     cdef int _flags, _slot
     cdef bint _wrote
     cdef Buffer _reply, _writes
-    cdef Py_ssize_t _write_count
+    cdef Py_ssize_t _write_count, _request_bytes
 
-    cdef ScriptOutcome run(self, session, Command command, list argv) except RAISED
+    cdef ScriptOutcome run(self, session, Pipeline* pipeline) except RAISED
     cdef object call(self, tuple args, interpreter)
 
+    cdef ScriptOutcome _run(self, session, Pipeline* pipeline, waiting, int64_t until_ns) except RAISED
+    cdef bint _start_next(self, session, bint may_be_long) except -1
+    cdef bint _start(self, session, list argv, bint may_be_long) except -1
     cdef bint _check_keys(self, list argv) except -1
     cdef object _find(self, Command command, bytes name)
-    cdef object _execute_in_worker(self, tuple args)
-    cpdef object _execute(self, tuple args)
+    cdef object _execute_in_worker(self)
+    cpdef object _execute_all(self, bint is_in_worker)
+    cdef object _execute(self)
     cdef bint _may_call(self, Command command, int slot) noexcept
-    cdef int _finish(self, Py_ssize_t request_bytes) except -1
+    cdef int _finish(self) except -1
     cdef void _forget(self) noexcept

@@ -12,12 +12,14 @@ handover ends the dispatcher, and the script never uses it again. So a suspended
 cimport cython
 from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
+from libc.stdint cimport INT64_MAX
 
 from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport (
-    Slice, append, contents, literal, parse_integer, release, slice_of, to_bytes,
+    append, contents, literal, parse_integer, release, slice_of, to_bytes,
 )
+from shoal.node.resp.native.parser cimport take_command
 from shoal.node.scripting.native.conversion cimport encode_arguments, to_lua, write_result
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
 from shoal.node.server.native.commands cimport WRITES_OPEN
@@ -66,51 +68,75 @@ cdef class NativeScripts:
 
     # --- starting ----------------------------------------------------------------------------------
 
-    def run_leading(self, session, waiting, Py_ssize_t room):
-        """`NativeDispatcher.run_leading` for scripts. Returns how many ran."""
-        cdef NativeDispatcher dispatcher = self._dispatcher
-        cdef ScriptOutcome outcome = FINISHED
-        cdef Py_ssize_t count = 0
-        dispatcher.begin()
-        dispatcher.begin_client(session, room)
-        while waiting and outcome == FINISHED and not dispatcher.is_share_over:
-            argv = <list?>waiting[0]
-            outcome = self.run(session, dispatcher.commands.find(slice_of(<bytes?>argv[0])), argv)
-            if outcome != NOT_STARTED:
-                waiting.popleft()
-                count += 1
-        dispatcher.end_client()
-        dispatcher.end()
-        return count
+    def run_leading(self, session, waiting, Py_ssize_t room, began_ns):
+        """`NativeDispatcher.run_leading` for scripts, in a share that has begun. Returns how many ran."""
+        cdef Pipeline pipeline = Pipeline(literal(b""), len(waiting))
+        cdef int count = pipeline.left
+        self._dispatcher.begin()
+        self._dispatcher.begin_client(session, room)
+        while self._run(session, &pipeline, waiting, began_ns + SHARE_NS) == FINISHED:
+            pass
+        self._dispatcher.end_client()
+        self._dispatcher.end()
+        return count - pipeline.left
 
-    cdef ScriptOutcome run(self, session, Command command, list argv) except RAISED:
-        """Run a command of the dispatcher's client if it is a script. The batch must be empty."""
-        if command is None or not command.runs_script or not self._dispatcher.is_fully_open():
-            return NOT_STARTED
-        cdef Py_ssize_t request_bytes = _request_bytes(argv)
-        if request_bytes > MAX_REQUEST_BYTES or load(session, DEBUGS_SCRIPTS) or not self._check_keys(argv):
-            return NOT_STARTED
-        script = self._find(command, argv[1])
-        if script is None:
-            return NOT_STARTED
-        self._flags = load(script, FLAGS)
-        if self._flags & NO_CLUSTER and self._served is not None:
-            return NOT_STARTED
-        args = _lua_arguments(self._key_count, argv)
-        cdef int64_t started_ns = self._dispatcher.started_ns()
-        append(&self._writes, MULTI)
-        self._caller, self._script, self._command, self._argv = session, script, command, argv
-        self._started_ns = started_ns
+    cdef ScriptOutcome run(self, session, Pipeline* pipeline) except RAISED:
+        """Run and remove leading scripts of the dispatcher's client. The batch must be empty."""
+        return self._run(session, pipeline, None, INT64_MAX)
+
+    cdef ScriptOutcome _run(self, session, Pipeline* pipeline, waiting, int64_t until_ns) except RAISED:
+        self._pipeline, self._waiting, self._until_ns = pipeline[0], waiting, until_ns
         try:
-            reply = self._execute(args) if load(script, IS_BOUNDED) else self._execute_in_worker(args)
+            if not self._start_next(session, True):
+                return NOT_STARTED
+            reply = self._execute_all(False) if load(self._script, IS_BOUNDED) else self._execute_in_worker()
         except Exception as error:
-            reply = self._runner.failed(command.entry, error)
+            if self._handed_over is None:
+                raise
+            reply = self._runner.failed(self._handed_over[0], error)
+        finally:
+            pipeline[0] = self._pipeline
+            self._pipeline.left, self._waiting = 0, None
         if reply is ENCODED:
-            self._finish(request_bytes)
             return FINISHED
-        ended_ns = self._scripts.suspension.finish_call(session, command.entry, argv, reply, started_ns)
+        entry, argv, started_ns = self._handed_over
+        self._handed_over = None
+        ended_ns = self._scripts.suspension.finish_call(session, entry, argv, reply, started_ns)
         self._dispatcher.is_share_over = ended_ns - started_ns > SHARE_NS
         return HANDED_OVER
+
+    cdef bint _start_next(self, session, bint may_be_long) except -1:
+        """If the next command can start here, remove it from the pipeline and make it the running script."""
+        cdef Slice unread = self._pipeline.unread
+        self._started_ns = self._dispatcher.started_ns()
+        if not self._pipeline.left or self._dispatcher.is_share_over or self._started_ns > self._until_ns:
+            return False
+        argv = take_command(&unread) if self._waiting is None else <list?>self._waiting[0]
+        if argv is None or not self._start(session, argv, may_be_long):
+            return False
+        self._pipeline = Pipeline(unread, self._pipeline.left - 1)
+        if self._waiting is not None:
+            self._waiting.popleft()
+        return True
+
+    cdef bint _start(self, session, list argv, bint may_be_long) except -1:
+        self._request_bytes = _request_bytes(argv)
+        if self._request_bytes > MAX_REQUEST_BYTES or not self._dispatcher.is_fully_open():
+            return False
+        command = self._dispatcher.commands.find(slice_of(argv[0]))
+        if command is None or not command.runs_script:
+            return False
+        if load(session, DEBUGS_SCRIPTS) or not self._check_keys(argv):
+            return False
+        script = self._find(command, argv[1])
+        if script is None or not (may_be_long or load(script, IS_BOUNDED)):
+            return False
+        self._flags = load(script, FLAGS)
+        if self._flags & NO_CLUSTER and self._served is not None:
+            return False
+        append(&self._writes, MULTI)
+        self._caller, self._script, self._command, self._argv = session, script, command, argv
+        return True
 
     cdef bint _check_keys(self, list argv) except -1:
         """Set `_key_count` and `_slot`. Returns whether the keys are in one slot that is served here."""
@@ -141,21 +167,32 @@ cdef class NativeScripts:
 
     # --- running -----------------------------------------------------------------------------------
 
-    cdef object _execute_in_worker(self, tuple args):
-        """`Suspension.run` for `_execute`."""
-        caller, started_ns = self._caller, self._started_ns
+    cdef object _execute_in_worker(self):
+        """`Suspension.run` for `_execute_all`. One switch serves a whole pipeline."""
+        caller = self._caller
         if self._switch is None:
-            self._switch, self._body = self._scripts.suspension.worker.switch, (<object>self)._execute
-        outcome = self._switch(self._body, args)
-        return outcome if outcome is ENCODED else self._scripts.suspension.settle(caller, outcome, started_ns)
+            self._switch, self._body = self._scripts.suspension.worker.switch, (<object>self)._execute_all
+        outcome = self._switch(self._body, True)
+        if outcome is ENCODED:
+            return outcome
+        return self._scripts.suspension.settle(caller, outcome, self._started_ns)
 
-    cpdef object _execute(self, tuple args):
+    cpdef object _execute_all(self, bint is_in_worker):
+        """`_execute` the running script and those that follow, until one is handed over."""
+        caller = self._caller
+        while (reply := self._execute()) is ENCODED:
+            self._finish()
+            if not self._start_next(caller, is_in_worker):
+                break
+        return reply
+
+    cdef object _execute(self):
         """Return ENCODED, or hand over and return or raise the reply."""
         script, caller, reply = self._script, self._caller, None
         cdef int resp = load(caller, RESP)
         try:
             try:
-                result = load(script, COMPILED)(*args)
+                result = load(script, COMPILED)(*_lua_arguments(self._key_count, self._argv))
             except Exception as error:
                 raise script.interpreter.explain(script.name, error) from None
             if self._caller is caller and write_result(&self._reply, result, resp, MAX_REPLY_BYTES):
@@ -202,10 +239,10 @@ cdef class NativeScripts:
 
     # --- ending ------------------------------------------------------------------------------------
 
-    cdef int _finish(self, Py_ssize_t request_bytes) except -1:
+    cdef int _finish(self) except -1:
         """Reply, propagate and count. Several writes become a transaction."""
         cdef Slice writes = _after_multi(&self._writes)
-        cdef Usage usage = Usage(0, request_bytes, self._reply.size, 0)
+        cdef Usage usage = Usage(0, self._request_bytes, self._reply.size, 0)
         try:
             if self._write_count > 1:
                 append(&self._writes, EXEC)
@@ -232,6 +269,7 @@ cdef class NativeScripts:
             return
         self._dispatcher.end_client()
         self._dispatcher.end()
+        self._handed_over = self._command.entry, self._argv, self._started_ns
         caller.last_entry = self._command.entry
         arguments = self._argv[FIRST_KEY:]
         run = ScriptRun(self._script, caller, self._key_count, arguments, False, self._started_ns)

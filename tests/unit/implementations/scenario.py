@@ -24,7 +24,7 @@ TURNS = 40
 
 
 def turns(
-    rng: Random, disturbance: float, draw: Callable[[Random, list[str]], bytes] = command
+    rng: Random, disturbance: float, draw: Callable[[Random, list[str]], bytes] = command, longest: int = 20
 ) -> Iterator[list[tuple[int, bytes]]]:
     """The reads of each turn, by client. Some end in the middle of a command."""
     patterns = [pattern for kind in rng.sample(sorted(BY_TYPE), 2) for pattern in BY_TYPE[kind]]
@@ -35,7 +35,7 @@ def turns(
             sources = rng.choices(
                 [patterns, BY_TYPE["generic"], CONDITIONS],
                 [1, 0.2, disturbance],
-                k=rng.choice([1, 1, 2, 4, 20]),
+                k=rng.choice([1, 1, 2, 4, longest]),
             )
             data = unsent[client] + b"".join(draw(rng, source) for source in sources)
             cut = rng.randint(1, len(data)) if rng.random() < 0.15 else len(data)
@@ -64,8 +64,9 @@ def outcomes(seed: int, with_scripts: bool = False) -> Iterator[dict[str, object
     disturbance = rng.choice([0, 0.02, 0.1])
     scripts = ScriptGrammar(rng) if with_scripts else None
     if scripts:
-        assert world.client()("FUNCTION", "LOAD", scripts.library) == "all"
-    for reads in turns(rng, disturbance, scripts.command if scripts else command):
+        scripts.load(world.client())
+    # Scripts get short pipelines, because Python keeps the rest of one after a few handovers.
+    for reads in turns(rng, disturbance, scripts.command, 4) if scripts else turns(rng, disturbance):
         offset = history.offset
         received = [(sessions[client], data) for client, data in reads]
         # Python parses all reads before it runs any. That shows if one client affects how another is read.

@@ -8,6 +8,7 @@ from random import Random
 from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from tests.unit.implementations import grammar
+from tests.unit.server.client import Client
 
 COMMANDS = ("EVAL", "EVALSHA", "FCALL")
 
@@ -19,11 +20,13 @@ local function run(call)
     return (call or redis.call)(unpack(ARGV, first, at - 1))
 end
 """
-_UNBOUNDED = [
+_COMMON = [
     "return run()",
     "run() run() return run()",
     "return {run(), run(redis.pcall), run()}",
     "local reply = run() return {type(reply), cjson.encode(reply)}",
+]
+_RARE = [
     "run() redis.setresp(3) return {run(), true}",
     "run() redis.set_repl(redis.REPL_AOF) return run()",
     "run() redis.pcall('SELECT', 1) return run()",
@@ -39,7 +42,7 @@ _RESULTS = """
     {double = 1.5}; {{map = {a = 1}}, 2}; ('x'):rep(3e5)"""
 _NUMBERS = ["7", "-1.5", "0 * -ARGV[1]", "2^53", "2^63", "1e300", "1/0", "true"]
 _BODIES = [
-    *(_PROLOGUE + body for body in _UNBOUNDED * 4),
+    *(_PROLOGUE + body for body in _COMMON * 10 + _RARE * 2),
     *(f"redis.call('INCR', '{{b}}runs') return {result}" for result in _RESULTS.split(";")),
     *(f"redis.call('SET', 'b', {number}) return redis.call('GET', 'b')" for number in _NUMBERS),
     "return {KEYS, ARGV}",
@@ -60,6 +63,12 @@ class ScriptGrammar:
                 f" callback=function(KEYS, ARGV) {body} end}}\n"
             )
         self.library = library
+
+    def load(self, client: Client) -> None:
+        """Load all functions, and all scripts but the first."""
+        assert client("FUNCTION", "LOAD", self.library) == "all"
+        for source in self.sources[1:]:
+            assert client("SCRIPT", "LOAD", source) == sha1(source).hexdigest()
 
     def command(self, rng: Random, patterns: list[str]) -> bytes:
         """Like `grammar.command`, but most data commands run in a script."""

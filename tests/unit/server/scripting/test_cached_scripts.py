@@ -49,7 +49,7 @@ def test_a_common_script_never_needs_python(
 def test_the_writes_of_a_busy_script_are_propagated_together_when_it_ends(prefix: bytes) -> None:
     world = World(busy_reply_threshold=1, slowlog_log_slower_than=1000)
     client, other = world.client(), world.client()
-    quick = evalsha(client, "return redis.call('INCR', 'quick')")
+    quick = evalsha(client, "for i = 1, 2 do end return redis.call('INCR', 'quick')")
     slow = evalsha(client, f"redis.call('SET', 'a', 1) {SPIN * 20} return redis.call('SET', 'b', 2)")
     world.server.aof.record(AofMode.ON, recording=True)
     world.timer.step_us = 20
