@@ -234,7 +234,8 @@ cdef class NativeDispatcher:
         if self._is_metered and self._last_command.has_keys:
             self._charge(last + 1 - calls, calls, elapsed_ns // calls)
         if elapsed_ns >= self._slow_after_ns:
-            self._timer.record_slow(self._session, self._last_command.entry, _arguments(last), elapsed_ns // 1000)
+            argv = _arguments(last)
+            self._timer.record_slow(self._session, self._last_command.entry, argv, elapsed_ns // 1000)
 
     cdef int64_t _count(self, Command command, int calls) except? -1:
         """Add the time since the client's previous command to the statistics, and return it."""
