@@ -35,8 +35,13 @@ class BlockTimeouts:
             self._compact_at = 2 * len(self._heap) + _STALE_ENTRIES_MIN
 
     def due(self, steady_ms: int) -> Iterator[tuple[Session, Blocked]]:
-        """Pop the clients that have timed out and are still blocked."""
+        """Pop the clients that have timed out and are still blocked.
+
+        A client that blocks again meanwhile waits for the next call, even if its new deadline has passed too.
+        """
+        expired = []
         while self._heap and self._heap[0][0] <= steady_ms:
-            _, _, session, blocked = heappop(self._heap)
+            expired.append(heappop(self._heap))
+        for _, _, session, blocked in expired:
             if session.blocked is blocked:
                 yield session, blocked

@@ -54,7 +54,7 @@ from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import ServerEffect
+from shoal.node.server.effects import FsyncAofInBackground, ServerEffect
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replication.replication import Replication
 
@@ -210,7 +210,7 @@ class ClusterMode:
                 self._followed = node
                 self._replication.follow_primary(host, port)
             case ResetDataset():
-                self._context.keyspace.flush()
+                self._reset_dataset()
             case ReplicateOpenSlots(requests):
                 self._replicate(requests)
             case PauseWrites(until_ms):
@@ -226,6 +226,14 @@ class ClusterMode:
                     self._pubsub.publish(channel, message)
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
+
+    def _reset_dataset(self) -> None:
+        """Empty the AOF too. After a restart, this node would claim the slots of any keys that it loads."""
+        self._context.keyspace.flush()
+        self._propagation.operations.append((0, (b"FLUSHALL",)))
+        self._propagation.propagate_recorded()
+        if self._context.gates.is_aof_recording:
+            self._context.effects.append(FsyncAofInBackground())
 
     def update_gates(self) -> None:
         """Copy the cluster state and the served slots to the gates."""
