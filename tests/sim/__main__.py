@@ -1,70 +1,97 @@
-"""Run the cluster simulator: `python -m tests.sim --seeds 200`. Replay one run with `--seed 17`."""
+"""Run simulated clusters under faults: `python -m tests.sim --seeds 200`. Replay one with `--seed 17`."""
 
 from __future__ import annotations
 
 import argparse
 import gc
 import os
+import signal
 import sys
-import time
-from concurrent.futures import ProcessPoolExecutor
+from collections import Counter
+from collections.abc import Iterable
+from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
-from functools import partial
 
-from tests.sim.checkers import Violation
-from tests.sim.options import draw_options
-from tests.sim.world import World
+from shoal.node import builtin_commands
+from tests.sim.options import DEFAULT_SECONDS
+from tests.sim.planted_bugs import BUGS, MAX_SEEDS
+from tests.sim.runs import Result, Settings, find_bug
 
-
-def run_seed(seed: int, *, strict: bool = False, trace: int = 0) -> str | None:
-    """Return a line that describes the violation, or None if the run passes."""
-    world = World(seed, replace(draw_options(seed), strict=strict))
-    problem = None
-    try:
-        world.run()
-    except Violation as violation:
-        command = f"python -m tests.sim --seed {seed}{' --strict' if strict else ''}"
-        problem = f"{command}  # {violation} [{world.options.describe()}]"
-    if trace:
-        print(*list(world.lines)[-trace:], sep="\n")
-        print(f"seed {seed}: {world.steps} steps, {world.scheduler.now} ms, digest {world.digest}")
-    return problem
+PROGRESS_EVERY = 250
+FIRST_ROWS = ("seeds", "violations", "simulated seconds", "acknowledged writes", "lost writes")
 
 
-def timed_run(seed: int, *, strict: bool) -> tuple[str | None, float]:
-    """One run without a trace, and the CPU seconds it took."""
-    started = time.process_time()
-    try:
-        problem = run_seed(seed, strict=strict)
-    except Exception as error:
-        raise RuntimeError(f"seed {seed}: {error!r}") from error
-    return problem, time.process_time() - started
-
-
-def main() -> int:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
     parser.add_argument("--seeds", type=int, default=20, help="how many seeds to run")
     parser.add_argument("--start", type=int, default=0, help="the first of them")
+    parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="simulated seconds of faults")
+    parser.add_argument("--durable", action="store_true", help="use durable mode for all seeds, not a share")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
-    parser.add_argument("--trace", type=int, default=60, help="how many last lines of the trace to print")
-    parser.add_argument("--strict", action="store_true", help="expect more than Redis Cluster promises")
+    parser.add_argument("--trace", type=int, default=60, help="how many last lines of it; 0 prints all")
+    parser.add_argument("--plant", choices=BUGS, default="", metavar="BUG", help="run with a planted bug")
+    parser.add_argument("--find-bugs", action="store_true", help="find each planted bug, or that of --plant")
     arguments = parser.parse_args()
-    gc.set_threshold(50_000, 10, 100)  # a run makes many short-lived objects and few cycles
-    strict = arguments.strict
+    if min(arguments.seeds, arguments.seconds, arguments.jobs) < 1:
+        parser.error("--seeds, --seconds and --jobs must be positive")
+    return arguments
+
+
+def prepare_worker() -> None:
+    """A signal ends a worker at once. A run makes few cycles before its end, so collect rarely."""
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_DFL)
+    builtin_commands.load()
+    gc.freeze()
+    gc.set_threshold(200_000, 1, 1)
+
+
+def summarize(results: Iterable[Result]) -> int:
+    """Print the violations as they occur, and the totals at the end or after an interrupt."""
+    default, durable, is_interrupted = Counter(), Counter(), False
+    try:
+        for done, result in enumerate(results, 1):
+            (durable if result.is_durable else default).update(result.counts)
+            if result.problem:
+                print(result.problem, flush=True)
+            if done % PROGRESS_EVERY == 0:
+                print(f"{done} seeds done", file=sys.stderr)
+    except (KeyboardInterrupt, BrokenExecutor):
+        is_interrupted = True
+        print("Interrupted. The totals cover the seeds up to the first unfinished one.")
+    finally:
+        total = default + durable
+        print(f"{'':34}{'default':>12}{'durable':>12}{'total':>12}")
+        others = sorted(total, key=lambda row: (not row.startswith("lost"), row.startswith("CPU"), row))
+        for row in dict.fromkeys([*FIRST_ROWS, *others]):
+            print(f"{row:34}{default[row]:12,}{durable[row]:12,}{total[row]:12,}", flush=True)
+    return 130 if is_interrupted else int(total["violations"] > 0)
+
+
+def find_bugs(pool: Executor, settings: Settings) -> int:
+    searches, status = [replace(settings, bug=name) for name in ([settings.bug] if settings.bug else BUGS)], 0
+    for search, problem in zip(searches, pool.map(find_bug, searches), strict=True):
+        print(problem or f"{search.bug} was not found in {MAX_SEEDS} seeds", flush=True)
+        status |= not problem
+    return status
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    settings = Settings(arguments.seconds, arguments.durable, arguments.plant)
     if arguments.seed is not None:
-        problem = run_seed(arguments.seed, trace=arguments.trace, strict=strict)
-        print(problem or "all invariants held")
-        return 1 if problem else 0
-    failures, spent = 0, 0.0
-    with ProcessPoolExecutor(os.cpu_count()) as pool:
-        seeds = range(arguments.start, arguments.start + arguments.seeds)
-        for problem, seconds in pool.map(partial(timed_run, strict=strict), seeds):
-            spent += seconds
-            if problem:
-                failures += 1
-                print(problem, flush=True)
-    print(f"{arguments.seeds} seeds, {failures} failed, {spent:.1f} s of CPU")
-    return 1 if failures else 0
+        result = settings.run(arguments.seed, keeps_trace=True)
+        print(*result.trace[-arguments.trace :], result.problem or "all invariants held", sep="\n")
+        return int(bool(result.problem))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    pool = ProcessPoolExecutor(arguments.jobs, initializer=prepare_worker)
+    try:
+        if arguments.find_bugs:
+            return find_bugs(pool, settings)
+        return summarize(pool.map(settings.run, range(arguments.start, arguments.start + arguments.seeds)))
+    finally:
+        pool.shutdown(cancel_futures=True)
 
 
 if __name__ == "__main__":

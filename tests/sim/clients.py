@@ -1,84 +1,166 @@
-"""Clients that increment counters and follow the redirections of `cluster/routing.py`."""
+"""Cluster clients that run the workload of `shoal torture` in pipelined bursts, and record its history.
+
+They reach every node that has power, so they keep writing to a primary that its peers have replaced.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import islice
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from shoal.cluster.routing import Ask, Moved, Request, Serve, route
+import hiredis
+
+from shoal.cli.errors import ReplyError
+from shoal.cli.torture.history import History, Operation, Outcome
+from shoal.cli.torture.workload import Request, Workload, spread_tags
 from shoal.cluster.slots import key_slot
-from tests.sim.data import Version
+from tests.sim.checkers import Violation
+from tests.sim.nodes.client import Client, Command
+from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
     from tests.sim.world import World
 
-WRITE_EVERY_MS = 12
-MAX_REDIRECTIONS = 5
-KEYS_PER_SLOT = 3
-
-
-@dataclass(slots=True)
-class Answer:
-    """A key's value and the node that served it. `redirected_by` redirected the client there with ASK."""
-
-    process: Process
-    redirected_by: Process | None
-    version: Version | None
+TAGS = spread_tags(12)
+BUSY_SLOTS = [key_slot(tag) for tag in TAGS]
+TAG_OF = dict(zip(BUSY_SLOTS, TAGS, strict=True))
+CLIENTS = 2
+BURST_SIZE, DURABLE_BURST_SIZE = 18, 40
+MAX_REDIRECTS = 2
+WAIT_SHARE = 0.15
 
 
 class Clients:
-    """All clients. They share one slot map."""
-
     def __init__(self, world: World, rng: Random) -> None:
-        self._world = world
-        self._rng = rng
-        self._owners: dict[int, Process] = {}
-        self.keys = [b"{%d}%d" % (tag, number) for tag in world.tags for number in range(KEYS_PER_SLOT)]
+        self._world, self._rng = world, rng
+        self._burst_size = DURABLE_BURST_SIZE if world.options.durable_replicas else BURST_SIZE
+        self.history = History()
+        self._workload = Workload(rng, TAGS, read_share=0.12, transaction_share=0.1, writes_per_pair=24)
+        self._slot_maps: list[dict[int, Node]] = []
+        self._idle: defaultdict[Node, list[Client]] = defaultdict(list)
+        self._busy: dict[Client, None] = {}
 
     def begin(self) -> None:
-        delay = 1 + int(self._rng.expovariate(1 / WRITE_EVERY_MS))
-        self._world.scheduler.after(delay, self._work)
+        world = self._world
+        self._slot_maps = [{slot: world.owner_of(slot) for slot in BUSY_SLOTS} for _ in range(CLIENTS)]
+        self.burst()
+        world.repeat(self._rng, world.options.fault_every_ms, self.burst)
 
-    def _work(self) -> None:
-        self._increment(self._rng.choice(self.keys))
-        self.begin()
+    def burst(self) -> None:
+        """Let one client send a pipeline to each shard."""
+        if self._world.has_faults:
+            requests = [self._workload.next_request() for _ in range(self._burst_size)]
+            client = self._rng.randrange(CLIENTS)
+            self._send_all(
+                client, [(each, self._slot_maps[client][each.slot], False) for each in requests], 0
+            )
 
-    def _increment(self, key: bytes) -> None:
-        """INCR. The write is dropped if it is refused or would block."""
-        found = self.find(key, is_write=True)
-        if found is None or not found.process.accepts_writes or key in found.process.keys_in_flight:
-            return
-        version = Version(found.version.number + 1 if found.version else 1, found.version)
-        found.process.write(key, version)
-        self._world.writes.written(key, version, found)
+    def bursts(self, count: int) -> None:
+        """Keep the shards busy for a few round trips."""
+        for at in range(count):
+            self._world.scheduler.after(at * 2 * self._world.network.delay_ms(), self.burst)
 
-    def find(self, key: bytes, *, is_write: bool = False) -> Answer | None:
-        """Follow redirections. Return None if no node serves the key now."""
-        slot = key_slot(key)
-        process = self._owners.get(slot) or self._rng.choice(self._world.processes)
-        redirected_by = None
-        for _ in range(MAX_REDIRECTIONS):
-            machine = process.machine
-            if machine is None or process.paused:
-                break
-            data = process.data
-            request = Request((key,), is_write=is_write, asking=redirected_by is not None)
-            decision = route(request, machine.view, process.settings, data.holds)
-            match decision:
-                case Serve():
-                    return Answer(process, redirected_by, data.get(key))
-                case Moved(_, node):
-                    redirected_by, target = None, self._world.process_at(node.ip)
-                    if target is not None:
-                        self._owners[slot] = target
-                case Ask(_, node):
-                    redirected_by, target = process, self._world.process_at(node.ip)
-                case _:
-                    return None
-            if target is None:
-                return None
-            process = target
-        self._owners.pop(slot, None)
-        return None
+    def finish(self) -> dict[bytes, list[bytes]]:
+        """Require every busy slot to accept a write, and return the final lists."""
+        world, first = self._world, len(self.history.operations)
+        world.run_until(lambda: not self._busy, "the clients get their last replies")
+        owners = {slot: world.owner_of(slot) for slot in BUSY_SLOTS}
+        requests = [Request(True, (b"{%s}last" % tag,), slot) for slot, tag in TAG_OF.items()]
+        requests += [Request(False, (key,), key_slot(key)) for key in self.history.used_keys()]
+        requests += [Request(False, each.keys, each.slot) for each in requests[: len(TAGS)]]
+        self._send_all(0, [(each, owners[each.slot], False) for each in requests], 0)
+        world.run_until(lambda: not self._busy, "the final reads end")
+        last = self.history.operations[first:]
+        for operation in last:
+            if operation.outcome is not Outcome.ACKNOWLEDGED:
+                raise Violation(f"the healed cluster does not serve: {operation}")
+        return {each.request.keys[0]: each.lists[0] for each in last if each.lists}
+
+    def disconnect(self) -> None:
+        """Close the idle connections, some of which may lead to a process that has lost power."""
+        for connections in self._idle.values():
+            while connections:
+                connections.pop().socket.close()
+
+    @property
+    def are_waiting(self) -> bool:
+        return bool(self._busy)
+
+    def _send_all(self, client: int, routed: Iterable[tuple[Request, Node, bool]], redirects: int) -> None:
+        pipelines: defaultdict[tuple[Node, bool], list[Request]] = defaultdict(list)
+        for request, node, is_asking in routed:
+            pipelines[node, is_asking].append(request)
+        for (node, is_asking), requests in pipelines.items():
+            self._send(client, node, requests, is_asking, redirects)
+
+    def _send(
+        self, client: int, node: Node, requests: list[Request], is_asking: bool, redirects: int
+    ) -> None:
+        world, connection = self._world, self._connect(node)
+        operations = [self.history.invoke(each, client, node.host, self._now) for each in requests]
+        parts = [[(b"ASKING",)] * is_asking + operation.commands() for operation in operations]
+        commands = [command for part in parts for command in part]
+        waits = world.has_faults and self._rng.random() < WAIT_SHARE
+        if waits:
+            commands.append(("WAIT", self._rng.randint(1, 2), 4 * world.options.max_delay_ms))
+        elif world.has_faults:
+            commands.append(self._other_command(TAG_OF[requests[0].slot]))
+
+        def finish(replies: list[Any]) -> None:
+            del self._busy[connection]
+            left = iter(replies)
+            for operation, part in zip(operations, parts, strict=True):
+                if len(own := list(islice(left, len(part)))) == len(part):
+                    self.history.complete(operation, own[is_asking:], self._now)
+            if waits and isinstance(replicas := next(left, None), int):
+                world.writes.check_wait(node, operations, replicas)
+            if world.has_faults:
+                self._idle[node].append(connection)
+                self._follow_redirects(client, operations, redirects)
+
+        self._busy[connection] = None
+        connection.exchange(commands, finish, timeout_ms=2 * world.options.node_timeout_ms)
+
+    def _follow_redirects(self, client: int, operations: list[Operation], redirects: int) -> None:
+        """After any other failure, the client may ask another node the next time."""
+        slot_map, routed, fallback = self._slot_maps[client], [], self._rng.choice(self._world.nodes)
+        for operation in operations:
+            request = operation.request
+            if operation.error.startswith(("MOVED", "ASK")):
+                code, _, address = operation.error.split()
+                node = self._world.by_host.get(address.partition(":")[0], fallback)
+                routed.append((request, node, code == "ASK"))
+                if code == "MOVED":
+                    slot_map[request.slot] = node
+            elif operation.completed is None or operation.error.startswith("CLUSTERDOWN"):
+                slot_map[request.slot] = fallback
+        if redirects < MAX_REDIRECTS:
+            self._send_all(client, routed, redirects + 1)
+
+    def _connect(self, node: Node) -> Client:
+        while self._idle[node]:
+            if (connection := self._idle[node].pop()).socket.is_open:
+                return connection
+        return Client(self._world.network, node.address, reader=hiredis.Reader(replyError=ReplyError))
+
+    def _other_command(self, tag: bytes) -> Command:
+        """A write to another type. It has no history, but files and replicas must carry it."""
+        number = self._rng.randrange(20)
+        name, *arguments = self._rng.choice(
+            [
+                (b"SET", number, "PX", self._world.options.node_timeout_ms),
+                (b"INCRBY", number),
+                (b"HINCRBY", number, 1),
+                (b"SADD", number),
+                (b"ZINCRBY", 1, number),
+                (b"XADD", "MAXLEN", 3, "*", "number", number),
+            ]
+        )
+        return name, b"{%s}%s" % (tag, name), *arguments
+
+    @property
+    def _now(self) -> float:
+        return self._world.scheduler.now / 1000

@@ -1,110 +1,236 @@
-"""Fault injection: crashes (also within a step), pauses, partitions, resets, delays and full disks."""
+"""Faults of processes, machines, the network and disks. Each strikes while requests are in flight."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import errno
+from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
+from tests.sim.checkers import Violation
+from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.storage import LATENCY_MS
+
 if TYPE_CHECKING:
-    from tests.sim.process import Process
     from tests.sim.world import World
+
+MAX_STEPS = 8
+SLOW_FACTOR = 20
 
 
 class Faults:
-    """Injects faults at random times during the chaos phase."""
+    """Each public method that takes a node is a kind of fault. Only those that take effect are counted."""
 
     def __init__(self, world: World, rng: Random) -> None:
-        self._world = world
-        self._rng = rng
-        self._kinds: dict[str, Callable[[], None]] = {
-            "crash": self._crash,
-            "torn_step": self._torn_step,
-            "pause": self._pause,
-            "partition": self._partition,
-            "one_way": self._one_way,
-            "heal": self._heal,
-            "reset": self._world.network.reset_random_connection,
-            "slow": self._slow,
-            "full_disk": self._fill_disk,
-        }
+        self._world, self._rng, self._network = world, rng, world.network
+        self._timeout_ms = world.options.node_timeout_ms
+        self._repairs: list[Callable[[], None]] = []
+        self._countdowns: dict[tuple[Node, str], int] = {}
+        self.troubled_disks: set[Node] = set()
+        """The nodes whose disk has ever been full or slow."""
+        for node in world.nodes:
+            node.before_disk_change = lambda node, operation: self._count_down(node, "torn_save")
 
     def begin(self) -> None:
-        delay = 1 + int(self._rng.expovariate(1 / self._world.options.fault_every_ms))
-        self._world.scheduler.after(delay, self._inject)
+        self._world.repeat(self._rng, self._world.options.fault_every_ms, self._choose_victim)
 
     def end(self) -> None:
         """Undo all faults, and resume or restart every process."""
-        self._heal()
-        self._world.network.slow_until = 0
-        for process in self._world.processes:
-            process.disk.is_full = False
-            process.crash_after_effects = None
-            if process.paused:
-                process.resume()
-            self._world.restart(process)
+        self._world.note("the faults end")
+        self._world.has_faults = False
+        self._countdowns.clear()
+        while self._repairs:
+            self._repairs.pop()()
+        self._world.clients.disconnect()
 
-    def _inject(self) -> None:
-        if self._world.chaos:
-            kind = self._rng.choice(self._world.options.faults)
-            self._world.log(f"fault: {kind}")
-            self._kinds[kind]()
-            self.begin()
+    def _choose_victim(self) -> None:
+        node = self._rng.choice(self._world.nodes)
+        self.strike_soon((self._rng.random() < 0.4 and self._world.source_of(node)) or node)
 
-    def _random_process(self) -> Process:
-        return self._rng.choice(self._world.processes)
+    def strike_soon(self, node: Node) -> None:
+        def strike() -> None:
+            if self._world.has_faults and node.is_alive and self._may_harm(node):
+                getattr(self, self._rng.choice(self._world.options.faults))(node)
 
-    def _duration(self) -> int:
-        return self._rng.randint(20, 3 * self._world.options.node_timeout_ms)
+        self._world.clients.burst()
+        self._world.scheduler.after(self._rng.randint(0, 2 * self._network.max_delay_ms), strike)
 
-    def _crash(self) -> None:
-        process = self._random_process()
-        if process.alive:
-            process.crash(power_lost=self._rng.random() < 0.7)
-            self._world.restart_later(process)
+    def _may_harm(self, node: Node) -> bool:
+        return node not in self._world.operator.resetting
 
-    def _torn_step(self) -> None:
-        """The process will die between two of its next effects."""
-        self._random_process().crash_after_effects = self._rng.randint(0, 12)
+    def is_unharmed(self, node: Node) -> bool:
+        """Whether the node's process and disk work normally."""
+        storage = node.storage
+        has_good_disk = (
+            storage.free_bytes is node.nodes_conf.error is None and storage.latency_ms == LATENCY_MS
+        )
+        return (
+            node.is_responsive
+            and has_good_disk
+            and not (node.is_stopping or node.server.aof.rewrite_scheduled)
+        )
 
-    def _pause(self) -> None:
-        process = self._random_process()
-        if process.alive and not process.paused:
-            process.paused = True
-            self._world.scheduler.after(self._duration(), partial(self._resume, process, process.incarnation))
+    def _record(self, kind: str, *details: object) -> None:
+        self._world.counts[f"fault: {kind.replace('_', ' ')}"] += 1
+        self._world.note(" ".join(map(str, ("fault:", kind, *details))))
 
-    def _resume(self, process: Process, incarnation: int) -> None:
-        if process.paused and process.incarnation == incarnation:
-            process.resume()
+    def _repair_later(self, repair: Callable[[], None]) -> None:
+        def run() -> None:
+            if repair in self._repairs:
+                self._repairs.remove(repair)
+                self._world.clients.burst()
+                repair()
 
-    def _partition(self) -> None:
-        """Two halves that cannot talk in either direction."""
-        processes = self._world.processes
-        some = self._rng.sample(processes, self._rng.randint(1, len(processes) // 2))
-        for one in some:
-            for other in processes:
-                if other not in some:
-                    self._world.network.block(one, other)
-                    self._world.network.block(other, one)
+        longest_ms = self._rng.choice([100, self._timeout_ms, 3 * self._timeout_ms, 3 * self._timeout_ms])
+        self._repairs.append(repair)
+        self._world.scheduler.after(self._rng.randint(5, longest_ms), run)
 
-    def _one_way(self) -> None:
-        """Block most of one node's outgoing paths, or most of its incoming ones."""
-        one = self._random_process()
-        outward = self._rng.random() < 0.5
-        for other in self._world.processes:
-            if self._rng.random() < 0.8:
-                self._world.network.block(*((one, other) if outward else (other, one)))
+    # --- processes and machines --------------------------------------------------------------------
 
-    def _heal(self) -> None:
-        self._world.network.heal()
+    def restart_later(self, node: Node) -> None:
+        """A node cannot start on a full disk, so its operator makes room first."""
 
-    def _slow(self) -> None:
-        self._world.network.slow_until = self._world.scheduler.now + self._duration()
+        def restart() -> None:
+            node.storage.free_bytes = None
+            self._countdowns = {key: left for key, left in self._countdowns.items() if key[0] is not node}
+            node.start()
 
-    def _fill_disk(self) -> None:
-        """Fill up to three disks for a while, because nodes may share a disk."""
-        for process in self._rng.sample(self._world.processes, self._rng.randint(1, 3)):
-            process.disk.is_full = True
-            self._world.log(f"the disk of node {process.number} is full")
-            self._world.scheduler.after(self._duration(), partial(setattr, process.disk, "is_full", False))
+        self._repair_later(restart)
+
+    def _kill(self, node: Node, kind: str, *, loses_power: bool) -> None:
+        if (
+            node.is_alive
+            and self._may_harm(node)
+            and self._world.loss_budget.allows_kill(node, loses_power=loses_power)
+        ):
+            self._record(kind, node)
+            node.kill(loses_power=loses_power)
+
+    def kill(self, node: Node) -> None:
+        self._kill(node, "kill", loses_power=False)
+
+    def power_failure(self, node: Node) -> None:
+        self._kill(node, "power_failure", loses_power=True)
+
+    def shard_outage(self, node: Node) -> None:
+        loses_power = self._rng.random() < 0.5
+        for member in self._world.lineages.shard_of(node):
+            self._kill(member, "shard_outage", loses_power=loses_power)
+
+    def torn_turn(self, node: Node) -> None:
+        """The process will die between two of its next effects or replies."""
+        self._countdowns[node, "torn_turn"] = self._rng.randint(0, MAX_STEPS)
+        self._world.clients.burst()
+
+    def torn_save(self, node: Node) -> None:
+        """The process will die between two of its next writes, fsyncs and renames."""
+        self._countdowns[node, "torn_save"] = self._rng.randint(0, 2 * MAX_STEPS)
+        self._world.clients.burst()
+        if self._rng.random() < 0.5:
+            self._world.operator.save(node)
+
+    def before_step(self, node: Node) -> None:
+        if self._countdowns:
+            self._count_down(node, "torn_turn")
+
+    def _count_down(self, node: Node, kind: str) -> None:
+        left = self._countdowns.pop((node, kind), None)
+        if left:
+            self._countdowns[node, kind] = left - 1
+        elif left == 0:
+            self._kill(node, kind, loses_power=self._rng.random() < 0.6)
+
+    def shutdown(self, node: Node) -> None:
+        if self._world.loss_budget.reserve(node):
+            self._record("shutdown", node)
+            node.terminate()
+
+    def pause(self, node: Node) -> None:
+        if node.is_responsive:
+            self._record("pause", node)
+            node.pause()
+            self._repair_later(node.process.resume)
+
+    # --- the network -------------------------------------------------------------------------------
+
+    def _cut(
+        self, kind: str, some: list[Node], others: Iterable[Node], port: int | None = None
+    ) -> Callable[[], None]:
+        hosts = [node.host for node in some], [node.host for node in others if node not in some]
+        self._record(kind, *hosts)
+        heal = partial(self._network.heal, self._network.cut(*hosts, port, one_way=kind == "one_way_cut"))
+        self._repair_later(heal)
+        return heal
+
+    def partition(self, node: Node) -> None:
+        nodes = self._world.nodes
+        self._cut("partition", [node, *self._rng.sample(nodes, self._rng.randint(1, len(nodes) // 2))], nodes)
+
+    def isolation(self, node: Node) -> None:
+        """The node's next ping leaves within half a node timeout. It must stop serving a timeout later."""
+
+        def check() -> None:
+            is_undisturbed = node.process is process and pauses == self._world.counts["fault: pause"]
+            if heal in self._repairs and is_undisturbed and node.is_responsive and _serves_with_others(node):
+                raise Violation(f"{node} is cut off and still serves after {limit_ms} ms")
+
+        heal = self._cut("isolation", [node], self._world.nodes)
+        process, pauses = node.process, self._world.counts["fault: pause"]
+        limit_ms = self._timeout_ms * 3 // 2 + 2 * (
+            self._world.options.tick_ms + self._world.options.clock_skew_ms
+        )
+        if node.is_responsive:
+            self._world.scheduler.after(limit_ms, check)
+
+    def one_way_cut(self, node: Node) -> None:
+        most = [other for other in self._world.nodes if other is not node and self._rng.random() < 0.8]
+        self._cut("one_way_cut", *self._rng.sample([[node], most], 2))
+
+    def stalled_replication(self, node: Node) -> None:
+        """The bus works, but replication and migration stall. Often, the primary suffers a fault next."""
+        self._cut("stalled_replication", [node], self._world.nodes, PORT)
+        if self._rng.random() < 0.5:
+            self.strike_soon(self._world.source_of(node) or node)
+
+    def connection_reset(self, node: Node) -> None:
+        self._record("connection_reset", node)
+        for socket in self._network.sockets_of(node.host):
+            if self._rng.random() < 0.5:
+                socket.reset()
+
+    def slow_network(self, node: Node) -> None:
+        self._record("slow_network")
+        usual_ms = self._world.options.max_delay_ms
+        self._network.max_delay_ms = max(SLOW_FACTOR * usual_ms, self._timeout_ms // 10)
+        self._repair_later(partial(setattr, self._network, "max_delay_ms", usual_ms))
+
+    # --- disks -------------------------------------------------------------------------------------
+
+    def full_disk(self, node: Node) -> None:
+        """With `appendfsync always`, the process exits at its next write."""
+        if node.server.aof.syncs_always and not self._world.loss_budget.reserve(node):
+            return
+        self._record("full_disk", node)
+        self.troubled_disks.add(node)
+        node.storage.free_bytes = self._rng.randrange(500)
+        self._repair_later(partial(setattr, node.storage, "free_bytes", None))
+
+    def slow_disk(self, node: Node) -> None:
+        """This delays background work. A slow fsync on the main thread is the same as a pause."""
+        self._record("slow_disk", node)
+        self.troubled_disks.add(node)
+        node.storage.latency_ms = self._rng.randint(50, 3000 + self._timeout_ms)
+        self._repair_later(partial(setattr, node.storage, "latency_ms", LATENCY_MS))
+
+    def broken_nodes_conf(self, node: Node) -> None:
+        """Up to three nodes cannot save the file, because nodes may share a disk."""
+        nodes = [node, *self._rng.sample(self._world.nodes, self._rng.randint(0, 2))]
+        self._record("broken_nodes_conf", nodes)
+        for each in filter(self._may_harm, nodes):
+            each.nodes_conf.error = OSError(errno.EIO, "Input/output error")
+            self._repair_later(partial(setattr, each.nodes_conf, "error", None))
+
+
+def _serves_with_others(node: Node) -> bool:
+    return node.server.gates.cluster_ok and node.view.size > 1

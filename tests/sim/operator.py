@@ -1,245 +1,280 @@
 """An operator who runs failovers and reshards, moves replicas, and adds or removes a node during faults.
 
-An unresponsive node leaves an operation half done. After the faults, the operator runs `shoal fix` and
-finishes adding or removing the spare node.
+An unresponsive node leaves an operation half done. After the faults, the operator finishes those.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import pairwise
 from random import Random
 from typing import TYPE_CHECKING
 
-from shoal.cluster.events import AdminRequest, Failover, FailoverMode, Forget, Meet, Replicate, Reset
-from shoal.cluster.view import ClusterView
-from tests.sim.process import PORT
-from tests.sim.repair import Fixer
-from tests.sim.reshard import Script, Tool, run_script
+from tests.sim import reshard
+from tests.sim.checkers.datasets import database_of, is_in_sync, owns
+from tests.sim.clients import BUSY_SLOTS
+from tests.sim.nodes.node import Node
+from tests.sim.scripts import Script, Scripts, StepFailed
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
     from tests.sim.world import World
 
-WORK_EVERY_MS = 700
-RETRY_MS = 2000
-PACES_MS = (2, 20, 200)
-FIX_PACE_MS = 5
-MAX_SLOTS = 4
-BLACKLIST_TTL_S = 3
-FORGOTTEN_MS = 2 * BLACKLIST_TTL_S * 1000
+MAX_SLOTS = 2
+FIX_SHARE = 0.15
+SABOTAGE_SHARE = 0.3
+"""The share of operations that get a fault of their own. Random faults would rarely hit a short one."""
 
 
 class Operator:
-    """Acts at random during the chaos phase. `tidy_up` runs after it."""
-
     def __init__(self, world: World, rng: Random) -> None:
-        self._world = world
-        self._rng = rng
+        self._world, self._rng, self._options = world, rng, world.options
+        self.scripts = Scripts(world)
         self._moving: set[int] = set()
-        self._fixing = False
-        self._spare_wanted = False
-        self._tidied_at = 0
-        self._forgotten_at = -FORGOTTEN_MS
+        self.resetting: set[Node] = set()
+        """These nodes are spared: a crash between the saves of a reset brings the old keys back."""
+        self._has_fixed = False
+        self._is_spare_wanted = self._has_changed_members = False
+        self._tidied_at = self._may_meet_spare_at = 0
 
-    def expected_members(self) -> list[Process]:
-        spare = self._world.spare
-        return (
-            [*self._world.members, spare] if spare is not None and self._spare_wanted else self._world.members
-        )
+    @property
+    def members(self) -> list[Node]:
+        return [node for node in self._world.nodes if self._is_spare_wanted or node is not self._world.spare]
 
-    def begin(self) -> None:
-        delay = 1 + int(self._rng.expovariate(1 / WORK_EVERY_MS))
-        self._world.scheduler.after(delay, self._work)
-
-    def _work(self) -> None:
-        if not self._world.chaos:
-            return
-        actions: list[Callable[[], None]] = [self._fail_over, self._reshard, self._reshard, self._fix]
-        if self._world.spare is not None:
-            actions.append(self._change_spare)
-        if self._world.options.moves_replicas:
-            actions += [self._move_replica, self._reset_replica]
-        self._rng.choice(actions)()
-        self.begin()
-
-    def _ask(self, process: Process, request: AdminRequest) -> bool:
-        """Return whether the request succeeded."""
-        answer = process.admin(request)
-        text = answer.text if answer else "no answer"
-        self._world.log(f"operator to node {process.number}: {request} -> {text}")
-        return answer is not None and not answer.is_error
-
-    # Failovers
-
-    def _fail_over(self) -> None:
-        """FORCE and TAKEOVER go only to a replica that has synced.
-
-        TAKEOVER is not used during a partition, because it could give each side its own majority.
-        """
-        mode = self._rng.choice(
-            [FailoverMode.NORMAL, FailoverMode.NORMAL, FailoverMode.FORCE, FailoverMode.TAKEOVER]
-        )
-        if mode is FailoverMode.TAKEOVER and not self._world.network.is_fully_connected:
-            return
-        replicas = [p for p, view in self._answering() if view.myself.is_replica]
-        if mode is not FailoverMode.NORMAL:
-            replicas = [replica for replica in replicas if replica.has_synced]
-        if replicas:
-            self._ask(self._rng.choice(replicas), Failover(mode))
-
-    # Replicas
-
-    def _move_replica(self) -> None:
-        """Give a replica to another shard. It keeps its former shard's keys until its full sync ends."""
-        if replicas := self._replicas_in_sync():
-            self._attach(self._rng.choice(replicas))
-
-    def _reset_replica(self) -> None:
-        """Reset a replica, add it again and make it the replica of any primary."""
-
-        def run(replica: Process) -> Script[None]:
-            if self._ask(replica, Reset()):
-                yield self._rng.randint(1, RETRY_MS)
-                self._rejoin(replica)
-                yield self._rng.randint(1, RETRY_MS)
-                if replica.is_primary and not self._moving:
-                    self._attach(replica)
-
-        if replicas := self._replicas_in_sync():
-            run_script(self._world, run(self._rng.choice(replicas)))
-
-    def _replicas_in_sync(self) -> list[Process]:
-        """The replicas that a shard can spare: their primary is up and has all their data."""
+    def primaries(self) -> list[Node]:
         return [
-            process
-            for process, _ in self._answering()
-            if process is not self._world.spare and process.primary_link and process.primary_link.is_in_sync
+            node for node in self._responsive() if node.view.myself.is_primary and len(node.view.nodes) > 1
         ]
 
-    def _attach(self, process: Process) -> None:
-        if owners := [view.myself.id for _, view in self._answering() if view.myself.slot_count]:
-            self._ask(process, Replicate(self._rng.choice(owners)))
+    def _responsive(self) -> list[Node]:
+        return [node for node in self.members if node.is_responsive]
 
-    def _rejoin(self, process: Process) -> None:
-        others = [member for member in self._world.members if member is not process]
-        self._ask(process, Meet(self._rng.choice(others).ip, PORT))
+    def _replicas_of(self, primary: Node) -> list[Node]:
+        known = [(node, node.view.myself.primary) for node in self.members]
+        return [node for node, followed in known if followed is not None and followed.id == primary.id]
 
-    # Slots
+    def begin(self) -> None:
+        if names := self._options.operations:
+            self._world.repeat(
+                self._rng, self._options.operation_every_ms, lambda: getattr(self, self._rng.choice(names))()
+            )
 
-    def _reshard(self) -> None:
+    def _sabotage(self, nodes: list[Node], *, round_trips: int) -> None:
+        if self._rng.random() < SABOTAGE_SHARE:
+            strike = partial(self._world.faults.strike_soon, self._rng.choice(nodes))
+            self._world.scheduler.after(
+                self._rng.randint(0, round_trips * self._options.max_delay_ms), strike
+            )
+
+    def save(self, node: Node | None = None) -> None:
+        node = node or self._rng.choice(self.members)
+        config = node.server.config
+        if config.appendonly or config.save:
+            self.scripts.send(node, "BGREWRITEAOF" if config.appendonly else "BGSAVE")
+
+    # --- replicas ----------------------------------------------------------------------------------
+
+    def fail_over(self) -> None:
+        """Ask one replica or two. TAKEOVER in a partition could give each side its own majority."""
+        modes = [(), (), ("FORCE",)]
+        if not (self._options.durable_replicas or self._world.network.is_partitioned):
+            modes.append(("TAKEOVER",))
+        mode = self._rng.choice(modes)
+        links = {node: node.server.replication.primary_link for node in self._responsive()}
+        replicas = [node for node, link in links.items() if link and (link.last_seen_ms or not mode)]
+        for replica in self._rng.sample(replicas, min(len(replicas), self._rng.choice([1, 1, 1, 2]))):
+            self.scripts.send(replica, "CLUSTER", "FAILOVER", *mode)
+            self._world.clients.bursts(2)
+            self._sabotage([replica, self._world.by_host[links[replica].host]], round_trips=2)
+
+    def move_replica(self) -> None:
+        """Give a replica to another shard. It keeps its former shard's keys until its full sync ends."""
+        if replicas := self._dispensable_replicas():
+            self._attach(self._rng.choice(replicas))
+
+    def reset_replica(self) -> None:
+        """Reset a replica, add it again and make it the replica of any primary."""
+
+        def run(replica: Node) -> Script:
+            yield from self._reset(replica)
+            yield self._rng.randint(1, self._options.node_timeout_ms)
+            self._rejoin(replica)
+            yield self._rng.randint(1, self._options.node_timeout_ms)
+            if replica.view.myself.is_primary and not self._moving:
+                self._attach(replica)
+
+        if not self._options.durable_replicas and (replicas := self._dispensable_replicas()):
+            self.scripts.start(run(self._rng.choice(replicas)))
+
+    def _reset(self, node: Node) -> Script:
+        if (
+            not self._world.faults.is_unharmed(node)
+            or node in self.resetting
+            or node.server.aof.rewriting_since
+        ):
+            raise StepFailed
+        self._count_membership_change()
+        self.resetting.add(node)
+        try:
+            yield node, ("CLUSTER", "RESET")
+            yield 10
+        finally:
+            self.resetting.remove(node)
+
+    def _dispensable_replicas(self) -> list[Node]:
+        """The replicas whose primary is up, has all their data and can do without them."""
+        world = self._world
+        return [
+            node
+            for node in self._responsive()
+            if node is not world.spare
+            and (primary := world.source_of(node))
+            and is_in_sync(node, primary)
+            and len(self._replicas_of(primary)) > self._options.durable_replicas
+            and world.loss_budget.allows_loss(node)
+        ]
+
+    def _attach(self, node: Node) -> None:
+        if owners := [owner for owner in self.primaries() if owner.view.myself.slot_count]:
+            owner = self._rng.choice(owners)
+            self._count_membership_change()
+            self._world.loss_budget.record_departure(node)
+            self.scripts.send(node, "CLUSTER", "REPLICATE", owner.id)
+            self._sabotage([node, owner], round_trips=2)
+
+    def _rejoin(self, node: Node) -> None:
+        other = self._rng.choice([member for member in self.members if member is not node])
+        self.scripts.send(node, "CLUSTER", "MEET", *other.address)
+
+    def _count_membership_change(self) -> None:
+        self._world.counts["membership changes"] += 1
+        self._has_changed_members = True
+
+    # --- slots -------------------------------------------------------------------------------------
+
+    def reshard_by_key(self) -> None:
+        pace_ms = self._rng.choice([2, 20, self._options.node_timeout_ms // 2])
+        self._reshard(partial(reshard.move_by_key, pause=partial(self._rng.randint, 0, pace_ms)))
+
+    def reshard_atomically(self) -> None:
+        self._reshard(reshard.move_atomically)
+
+    def _reshard(self, move: Callable[..., Script]) -> None:
         """Move a few slots. Sometimes a second tool moves others on from the first one's target meanwhile."""
-        members = [p for p, view in self._answering() if view.myself.is_primary and len(view.nodes) > 1]
-        primaries = [p for p in members if self._spare_wanted or p is not self._world.spare]
-        if len(primaries) < 2:
-            return
-        pace_ms = self._rng.choice(PACES_MS)
-        route = self._rng.sample(primaries, min(len(primaries), 3 if self._rng.random() < 0.4 else 2))
-        for source, target in pairwise(route):
-            slots = self._slots_to_move(source)
-            self._begin(Tool(self._world, self._rng, pace_ms).reshard(source, target, slots), slots)
 
-    def _slots_to_move(self, source: Process) -> list[int]:
-        """Slots with keys. Two tools do not move the same slot: no order of commands would be right."""
-        if source.machine is None:
-            return []
-        bits = source.machine.view.myself.slot_bits
-        free = [slot for slot in self._world.busy_slots if bits >> slot & 1 and slot not in self._moving]
-        return self._rng.sample(free, min(len(free), self._rng.randint(1, MAX_SLOTS)))
-
-    def _begin(self, script: Script[None], slots: list[int]) -> None:
-        def run() -> Script[None]:
+        def run(source: Node, target: Node, slots: list[int]) -> Script:
+            self._moving.update(slots)
             try:
-                yield from script
+                yield from move(self._world, source, target, slots)
             finally:
                 self._moving.difference_update(slots)
 
-        self._moving.update(slots)
-        run_script(self._world, run())
-
-    def _fix(self) -> None:
-        """Run `shoal fix`, during or after the chaos phase."""
-        if self._fixing:
+        if not self._agree_on_owners():
             return
+        needed = self._options.durable_replicas
+        primaries = [node for node in self.primaries() if len(self._replicas_of(node)) >= needed]
+        primaries = [node for node in primaries if node not in self.resetting]
+        route = self._rng.sample(primaries, min(len(primaries), self._rng.choice([2, 2, 3])))
+        for source, target in pairwise(route):
+            free = [slot for slot in BUSY_SLOTS if owns(source, slot) and not self._is_moving(slot)]
+            if slots := self._rng.sample(free, min(len(free), self._rng.randint(1, MAX_SLOTS))):
+                self.scripts.start(run(source, target, slots))
+                self._world.clients.bursts(3)
+                self._sabotage([source, target], round_trips=10)
 
-        def run() -> Script[None]:
-            try:
-                yield from Fixer(self._world, self._rng, FIX_PACE_MS).fix(everywhere=not self._world.chaos)
-            finally:
-                self._fixing = False
+    def _agree_on_owners(self) -> bool:
+        slot_maps = [
+            {known.id: known.slot_bits for known in node.view.nodes.values() if known.slot_bits}
+            for node in self._responsive()
+            if len(node.view.nodes) > 1
+        ]
+        return all(slot_map == slot_maps[0] for slot_map in slot_maps)
 
-        self._fixing = True
-        run_script(self._world, run())
+    def _is_moving(self, slot: int) -> bool:
+        """Two tools do not move the same slot: no order of commands would be right."""
+        views = [node.view for node in self.members]
+        return slot in self._moving or any(slot in view.migrating or slot in view.importing for view in views)
 
-    # The spare node
+    def sometimes_fix(self) -> None:
+        """Run `shoal fix` during the faults, at most once because its polling is expensive."""
+        is_due = not self._has_fixed and self._rng.random() < FIX_SHARE
+        if is_due and self._can_fix() and reshard.needs_fix(self.primaries()):
+            self._has_fixed = True
+            reshard.fix(self._world)
 
-    def _change_spare(self) -> None:
-        """Add the spare node, or remove it if it has neither slots nor keys, as `shoal del-node` does.
+    def _can_fix(self) -> bool:
+        members = self.members
+        return all(
+            node.is_responsive and len(node.view.nodes) == len(members) and not node.view.handoffs
+            for node in members
+        )
 
-        One that was just forgotten cannot come back for a while.
-        """
+    # --- the spare node ----------------------------------------------------------------------------
+
+    def change_spare(self) -> None:
+        """Add the spare node, or remove it if it has neither slots nor keys, as `shoal del-node` does."""
         spare = self._world.spare
-        if self._moving or spare is None or spare.machine is None or spare.machine.view.myself.slot_count:
-            return
-        if self._spare_wanted:
-            if spare.is_primary and not spare.data.is_empty():
-                return
-            self._spare_wanted = False
+        if not self._is_spare_wanted:
+            if self._world.scheduler.now >= self._may_meet_spare_at:
+                self._is_spare_wanted = True
+                self._count_membership_change()
+                self._rejoin(spare)
+        elif self._options.durable_replicas:
+            if spare.view.myself.is_primary:
+                self._attach(spare)
+        elif spare.is_responsive and not self._moving and not self._is_spare_needed():
+            self._is_spare_wanted = False
+            self._count_membership_change()
             self._forget_spare()
-        else:
-            self._spare_wanted = True
-            self._meet_spare()
 
-    def _meet_spare(self) -> None:
+    def _is_spare_needed(self) -> bool:
         spare = self._world.spare
-        answering = [p for p, _ in self._answering() if p is not spare]
-        forgotten = self._world.scheduler.now < self._forgotten_at + FORGOTTEN_MS
-        if spare is not None and answering and not forgotten:
-            self._ask(self._rng.choice(answering), Meet(spare.ip, PORT))
+        if self._replicas_of(spare) or any(node.view.handoffs for node in self._world.nodes):
+            return True
+        return spare.view.myself.is_primary and bool(spare.view.myself.slot_count or len(database_of(spare)))
 
     def _forget_spare(self) -> None:
         spare = self._world.spare
-        if spare is None or spare.machine is None:
-            return
-        spare_id = spare.machine.view.myself.id
-        for process, view in self._answering():
-            if process is not spare and spare_id in view.nodes:
-                self._ask(process, Forget(spare_id))
-                self._forgotten_at = self._world.scheduler.now
-        if len(spare.machine.view.nodes) > 1:
-            self._ask(spare, Reset())
+        self._may_meet_spare_at = self._world.scheduler.now + 2000 * spare.server.config.cluster_blacklist_ttl
+        for node in self._responsive():
+            if spare.id in node.view.nodes:
+                self.scripts.send(node, "CLUSTER", "FORGET", spare.id)
+        if len(spare.view.nodes) > 1:
+            self.scripts.start(self._reset(spare))
 
-    # Afterwards
+    # --- afterwards --------------------------------------------------------------------------------
 
     def tidy_up(self) -> None:
         """Finish interrupted operations. Called repeatedly; gives each attempt time to take effect."""
-        if self._world.scheduler.now - self._tidied_at < RETRY_MS:
+        world = self._world
+        if self.scripts.running or world.scheduler.now < self._tidied_at + self._options.node_timeout_ms:
             return
-        self._tidied_at = self._world.scheduler.now
-        if self._world.options.admin:
-            self._fix()
-        for process, view in self._answering():
-            if process is not self._world.spare and len(view.nodes) < len(self._world.members):
-                self._rejoin(process)
+        self._tidied_at = world.scheduler.now
+        if self._has_changed_members:
+            self._complete_membership()
+        if not self._can_fix() or any(map(world.lineages.rivals_of, self.members)):
+            return
+        if self._agree_on_owners():
+            self._share_replicas()
+            reshard.prepare_fix(world, self.primaries())
+        if self._options.operations and reshard.needs_fix(self.primaries()):
+            reshard.fix(world)
+
+    def _complete_membership(self) -> None:
         spare = self._world.spare
-        if spare is None or spare.machine is None:
-            return
-        if spare.machine.view.myself.slot_count:
-            self._spare_wanted = True  # a reshard gave it slots before it could be removed
-        if not self._spare_wanted:
-            self._forget_spare()
-        elif self._half_joined(spare.machine.view):
-            self._meet_spare()
+        if spare is not None and not self._is_spare_wanted:
+            if spare.view.myself.slot_count or self._replicas_of(spare):
+                self._is_spare_wanted = True  # it took over before it could be removed
+            else:
+                self._forget_spare()
+        for node in self._responsive():
+            if strangers := [other for other in self.members if other.id not in node.view.nodes]:
+                self.scripts.send(node, "CLUSTER", "MEET", *self._rng.choice(strangers).address)
 
-    def _half_joined(self, spare: ClusterView) -> bool:
-        """Whether the spare node and some member do not both know each other."""
-        views = [view for _, view in self._answering()]
-        ids = {view.myself.id for view in views}
-        return not ids <= spare.nodes.keys() or any(spare.myself.id not in view.nodes for view in views)
-
-    def _answering(self) -> list[tuple[Process, ClusterView]]:
-        return [
-            (process, process.machine.view)
-            for process in self._world.processes
-            if process.machine is not None and not process.paused
-        ]
+    def _share_replicas(self) -> None:
+        """Two concurrent moves can leave a durable shard with too few replicas to accept writes."""
+        for primary in self.primaries():
+            lacks_replicas = len(self._replicas_of(primary)) < self._options.durable_replicas
+            if lacks_replicas and primary.view.myself.slot_count and (spares := self._dispensable_replicas()):
+                self.scripts.send(spares[0], "CLUSTER", "REPLICATE", primary.id)
+                return

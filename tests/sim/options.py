@@ -1,82 +1,130 @@
-"""The parameters of a run, drawn from its seed: cluster shape, timing and faults."""
+"""The parameters of a run, drawn from its seed: cluster shape, directives, timing and faults."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from random import Random
+from typing import Any
 
-from tests.sim.data import Persistence
+from shoal.cluster.machine import CRON_MS
+
+DEFAULT_SECONDS = 7
+DURABLE_SHARE = 0.3
+MIN_TIMEOUT_MS, MAX_TIMEOUT_MS = 500, 60_000
+SHORT_TIMEOUT_MS = 2000
+TICKS_PER_LONG_TIMEOUT = 5
+
+FAULTS = (
+    "kill",
+    "power_failure",
+    "torn_turn",
+    "torn_save",
+    "shard_outage",
+    "shutdown",
+    "pause",
+    "partition",
+    "isolation",
+    "one_way_cut",
+    "stalled_replication",
+    "connection_reset",
+    "slow_network",
+    "full_disk",
+    "slow_disk",
+    "broken_nodes_conf",
+)
+"""Methods of `Faults`."""
+OPERATIONS = ("fail_over", "reshard_by_key", "reshard_atomically", "move_replica", "reset_replica", "save")
+"""Methods of `Operator`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """Times are in virtual milliseconds.
+    """Times are in virtual milliseconds."""
 
-    `faults` lists the enabled kinds of fault (see faults.py), and `admin` enables the operator. A replica
-    applies the replication stream every `replication_ms`. A full sync takes at most `full_sync_ms`.
-
-    `strict` expects more than Redis Cluster promises: that a key moved by MIGRATE survives a target that dies
-    before its replicas have it.
-    """
-
-    primaries: int
-    replicas: int
-    spare: bool
-    small_shard: bool
+    replicas: tuple[int, ...]
+    """For each shard."""
+    durable_replicas: int
+    has_spare: bool
+    has_small_shard: bool
+    duration_ms: int
     node_timeout_ms: int
-    manual_timeout_ms: int
-    latency_ms: tuple[int, int]
+    max_delay_ms: int
     clock_skew_ms: int
-    chaos_ms: int
+    encodes_bus: bool
     fault_every_ms: int
+    operation_every_ms: int
     faults: tuple[str, ...]
-    admin: bool
-    moves_replicas: bool
-    persistence: Persistence
-    replication_ms: int
-    full_sync_ms: int
-    validity_factor: int
-    replica_migration: bool
-    full_coverage: bool
-    strict: bool = False
+    operations: tuple[str, ...]
+    directives: dict[str, Any]
 
-    def describe(self) -> str:
-        return " ".join(f"{field.name}={getattr(self, field.name)!r}" for field in fields(self))
+    @property
+    def tick_ms(self) -> int:
+        """The interval of the nodes' periodic work. At ten ticks a second, a long run would mostly idle."""
+        is_short = self.node_timeout_ms <= SHORT_TIMEOUT_MS
+        return CRON_MS if is_short else self.node_timeout_ms // TICKS_PER_LONG_TIMEOUT
 
 
-ALL_FAULTS = ("crash", "torn_step", "pause", "partition", "one_way", "heal", "reset", "slow")
-
-
-def draw_options(seed: int) -> Options:
-    """Three to nine nodes, any subset of the faults."""
+def draw_options(seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = False) -> Options:
+    """Each run has only some kinds of fault, so that rare combinations occur often in some runs."""
     rng = Random(f"options {seed}")
-    data = Random(f"data options {seed}")
-    primaries = rng.choice([3, 3, 3, 4, 5])
-    spare = rng.random() < 0.4
-    faults = [fault for fault in ALL_FAULTS if rng.random() < 0.7]
-    if not {"partition", "one_way"}.isdisjoint(faults) and "heal" not in faults:
-        faults.append("heal")
-    if data.random() < 0.3:
-        faults.append("full_disk")
-    node_timeout_ms = rng.choice([500, 800, 1000, 1500])
-    return Options(
-        primaries=primaries,
-        replicas=rng.randint(0 if rng.random() < 0.1 else 2, min(9 - primaries - spare, 2 * primaries)),
-        spare=spare,
-        small_shard=data.random() < 0.3,
-        node_timeout_ms=node_timeout_ms,
-        manual_timeout_ms=node_timeout_ms * rng.choice([1, 2, 4]),
-        latency_ms=rng.choice([(1, 3), (1, 30), (5, 120)]),
-        clock_skew_ms=rng.choice([0, 0, 300]),
-        chaos_ms=rng.randint(6_000, 14_000),
-        fault_every_ms=rng.choice([300, 600, 1200]),
-        faults=tuple(faults) or ("crash",),
-        admin=rng.random() < 0.6,
-        persistence=data.choice(list(Persistence)[1:]) if rng.random() < 0.75 else Persistence.NONE,
-        replication_ms=data.choice([10, 40, 150]),
-        full_sync_ms=data.choice([100, 1000, 5000]),
-        validity_factor=rng.choice([0, 10]),
-        replica_migration=rng.random() < 0.8,
-        full_coverage=rng.random() < 0.8,
-        moves_replicas=data.random() < 0.5,
+    copies = rng.choice([1, 1, 1, 1, 1, 2]) * (rng.random() < DURABLE_SHARE or durable)
+    timeout_ms = min(
+        max(seconds * 1000 // rng.choices([5, 8, 10, 20], [4, 3, 2, 1])[0], MIN_TIMEOUT_MS), MAX_TIMEOUT_MS
     )
+    if copies:
+        replicas = [copies + rng.choice([0, 1, 1, 2]), copies + (rng.random() < 0.2), copies]
+    else:
+        replicas = [rng.choice([0, 1, 1, 1, 2]) for _ in range(3)]
+        replicas += [rng.randint(0, 1) for _ in range(rng.choices([0, 1, 2], [8, 1, 1])[0])]
+    has_operator, has_spare = rng.random() < 0.75, rng.random() < 0.3
+    operations = [name for name in OPERATIONS if rng.random() < 0.6] + ["change_spare"] * has_spare
+    return Options(
+        replicas=tuple(replicas),
+        durable_replicas=copies,
+        has_spare=has_operator and has_spare,
+        has_small_shard=rng.random() < 0.3,
+        duration_ms=seconds * 1000,
+        node_timeout_ms=timeout_ms,
+        max_delay_ms=rng.choice([3, 3, 30, 100]),
+        clock_skew_ms=rng.choice([0, 0, 300]),
+        encodes_bus=rng.random() < 0.1,
+        fault_every_ms=min(seconds * 1000 // rng.choice([6, 10, 14]), 2 * timeout_ms),
+        operation_every_ms=min(seconds * 1000 // rng.choice([5, 10]), 4 * timeout_ms),
+        faults=tuple(rng.sample(FAULTS, rng.randint(3, 10))),
+        operations=tuple(operations) * has_operator,
+        directives=_draw_directives(rng, timeout_ms, copies) | _draw_persistence(rng, timeout_ms),
+    )
+
+
+def _draw_directives(rng: Random, timeout_ms: int, durable_replicas: int) -> dict[str, Any]:
+    timeout_s = max(timeout_ms // 1000, 1)
+    return {
+        "cluster_durable_replicas": durable_replicas,
+        "cluster_fast_failover": rng.random() < 0.7,
+        "cluster_node_timeout": timeout_ms,
+        "cluster_manual_failover_timeout": timeout_ms * rng.choice([1, 2, 4]) // 2,
+        "cluster_replica_validity_factor": rng.choice([0, 10, 10]),
+        "cluster_allow_replica_migration": rng.random() < 0.8,
+        "cluster_require_full_coverage": rng.random() < 0.4,
+        "cluster_migrate_ahead": rng.random() < 0.5,
+        "cluster_blacklist_ttl": 3 * timeout_s,
+        "repl_timeout": 4 * timeout_s,
+        "repl_ping_replica_period": timeout_s,
+        "repl_backlog_size": rng.choice([2000, 1 << 20, 1 << 20]),
+        "repl_diskless_sync": rng.random() < 0.7,
+        "repl_diskless_sync_delay": rng.choice([0, 0, min(timeout_s, 5)]),
+        "shutdown_timeout": timeout_s,
+        "shutdown_on_sigterm": rng.choice([(), ("failover",)]),
+    }
+
+
+def _draw_persistence(rng: Random, timeout_ms: int) -> dict[str, Any]:
+    kind = rng.choice(["none", "rdb", "always", "always", "everysec", "no"])
+    if kind in ("none", "rdb"):
+        return {"appendonly": False, "save": ((3 * timeout_ms // 1000, 1),) if kind == "rdb" else ()}
+    return {
+        "appendonly": True,
+        "appendfsync": kind,
+        "aof_use_rdb_preamble": rng.random() < 0.7,
+        "auto_aof_rewrite_min_size": rng.choice([8000, 1 << 20]),
+    }

@@ -2,14 +2,84 @@
 
 from __future__ import annotations
 
-from pytest import MonkeyPatch
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from shoal.cluster import admin, epochs, failure_detection, manual_failover, open_slots, ownership, voting
+from shoal.cluster import (
+    admin,
+    cluster_state,
+    election,
+    empty_restart,
+    epochs,
+    failure_detection,
+    manual_failover,
+    open_slots,
+    ownership,
+    terms,
+    voting,
+)
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.unsaved import Unsaved
 from shoal.cluster.view import ClusterView
-from tests.sim.disk import Disk
+from shoal.node.replication.history import History
+from shoal.node.runtime.disk.aof_appender import AofAppender
+from shoal.node.runtime.disk.nodes_file import NodesFile
+from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.server.cluster.migration.exporter import Exporter
+from shoal.node.server.durable.held_replies import HeldReplies
+from shoal.node.server.replication.replication_stream import ReplicationStream
+from tests.sim.nodes import substitutes
+from tests.sim.options import Options
+
+if TYPE_CHECKING:
+    from pytest import MonkeyPatch
+
+MAX_SEEDS = 300
+
+Plant = Callable[["MonkeyPatch"], None]
+
+
+@dataclass(frozen=True)
+class Bug:
+    plant: Plant
+    violation: str
+    """A regular expression."""
+    can_show: Callable[[Options], bool]
+
+
+BUGS: dict[str, Bug] = {}
+
+
+def bug(
+    violation: str, *, fault: str = "", operation: str = "", **directives: object
+) -> Callable[[Plant], Plant]:
+    """Register a bug, with the faults, operations and directives of the runs that are likely to show it."""
+
+    def can_show(options: Options) -> bool:
+        return (
+            set(fault.split()) <= set(options.faults)
+            and set(operation.split()) <= set(options.operations)
+            and {"cluster_durable_replicas": 0, **directives}.items() <= options.directives.items()
+        )
+
+    def register(plant: Plant) -> Plant:
+        BUGS[plant.__name__] = Bug(plant, violation, can_show)
+        return plant
+
+    return register
+
+
+@contextmanager
+def planted(name: str) -> Iterator[None]:
+    from pytest import MonkeyPatch  # slow to import, and most runs plant nothing
+
+    with MonkeyPatch.context() as patch:
+        BUGS[name].plant(patch)
+        yield
 
 
 def _do_nothing(*arguments: object) -> None:
@@ -19,6 +89,7 @@ def _do_nothing(*arguments: object) -> None:
 # Elections and epochs
 
 
+@bug("votes twice", operation="fail_over")
 def vote_twice(patch: MonkeyPatch) -> None:
     genuine = voting._reason_to_deny
 
@@ -34,18 +105,22 @@ def vote_twice(patch: MonkeyPatch) -> None:
     patch.setattr(voting, "_reason_to_deny", forget_last_vote)
 
 
+@bug("was won by", operation="fail_over")
 def win_with_one_vote(patch: MonkeyPatch) -> None:
     patch.setattr(ClusterView, "quorum", property(lambda view: 1))
 
 
+@bug("config epochs of owners collide", operation="reshard_by_key")
 def keep_epoch_collisions(patch: MonkeyPatch) -> None:
     patch.setattr(epochs, "resolve_collision", _do_nothing)
 
 
+@bug("suspects|cluster down")
 def never_clear_fail(patch: MonkeyPatch) -> None:
     patch.setattr(failure_detection, "_clear_failed", _do_nothing)
 
 
+@bug("a manual failover", fault="stalled_replication", operation="fail_over")
 def fail_over_before_catching_up(patch: MonkeyPatch) -> None:
     def start_at_once(context):
         context.manual.can_start = context.manual.primary_offset is not None
@@ -53,14 +128,21 @@ def fail_over_before_catching_up(patch: MonkeyPatch) -> None:
     patch.setattr(manual_failover, "_start_when_caught_up", start_at_once)
 
 
+@bug("still serves", fault="isolation")
+def serve_in_a_minority(patch: MonkeyPatch) -> None:
+    patch.setattr(cluster_state, "_is_ok", lambda context: not context.view.awaiting_failover)
+
+
 # nodes.conf
 
 
+@bug("but came back with", fault="power_failure", appendonly=False)
 def skip_fsync(patch: MonkeyPatch) -> None:
-    genuine = Disk.save
-    patch.setattr(Disk, "save", lambda disk, config, fsync: genuine(disk, config, fsync=disk.durable is None))
+    genuine = NodesFile.save
+    patch.setattr(NodesFile, "save", lambda file, saved, fsync: genuine(file, saved, fsync=False))
 
 
+@bug("but came back with", fault="broken_nodes_conf")
 def ignore_failed_saves(patch: MonkeyPatch) -> None:
     patch.setattr(Unsaved, "admit", lambda unsaved, effect: effect)
 
@@ -68,6 +150,7 @@ def ignore_failed_saves(patch: MonkeyPatch) -> None:
 # Replicas without their shard's data
 
 
+@bug("competes without the data", operation="move_replica")
 def trust_data_after_changing_shards(patch: MonkeyPatch) -> None:
     genuine = ownership.become_replica
 
@@ -78,6 +161,7 @@ def trust_data_after_changing_shards(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "become_replica", become_replica)
 
 
+@bug("competes without the data", operation="move_replica", repl_diskless_sync_delay=1)
 def trust_any_data_after_a_restart(patch: MonkeyPatch) -> None:
     genuine = ClusterMachine._start
 
@@ -88,6 +172,7 @@ def trust_any_data_after_a_restart(patch: MonkeyPatch) -> None:
     patch.setattr(ClusterMachine, "_start", start)
 
 
+@bug("competes without the data", operation="reset_replica")
 def keep_shard_id_after_a_reset(patch: MonkeyPatch) -> None:
     genuine = admin._reset
 
@@ -99,17 +184,37 @@ def keep_shard_id_after_a_reset(patch: MonkeyPatch) -> None:
     patch.setattr(admin, "_reset", reset)
 
 
+@bug("wipes its replica", fault="kill", appendonly=False, cluster_fast_failover=False)
+def serve_after_an_empty_restart(patch: MonkeyPatch) -> None:
+    patch.setattr(empty_restart, "start_silence_if_empty", _do_nothing)
+
+
 # Open slots
 
 
+@bug("forgot that it imports", operation="reshard_by_key fail_over")
+def forget_importing_slots_in_a_failover(patch: MonkeyPatch) -> None:
+    genuine = election.replace_primary
+
+    def replace_primary(context, primary):
+        for slot in list(context.view.importing):
+            context.view.mark_importing(slot, None)
+        genuine(context, primary)
+
+    patch.setattr(election, "replace_primary", replace_primary)
+
+
+@bug("took over and forgot", operation="reshard_by_key")
 def keep_open_slots_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "receive_from_primary", _do_nothing)
 
 
+@bug("demoted primary", operation="reshard_by_key")
 def ignore_failover_of_the_target(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "follow_failover", _do_nothing)
 
 
+@bug("lacks its keys", operation="reshard_by_key reset_replica")
 def take_a_reset_for_a_failover(patch: MonkeyPatch) -> None:
     def record_promotion(context, node, *claim):
         predecessor = node.primary
@@ -119,27 +224,98 @@ def take_a_reset_for_a_failover(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "_record_promotion", record_promotion)
 
 
+@bug("without a saved write", operation="reshard_by_key", appendonly=True)
 def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     def delete_keys(context, slots):
         for slot in slots:
             if context.myself.is_primary and context.view.slot_owner[slot] is not context.myself:
-                _delete_slot(context.dataset, slot)
+                _delete_slot(slot)
 
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
+@bug("lost:", operation="reshard_by_key")
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     """The greater epoch always wins a slot, and the loser deletes its keys."""
 
     def delete_keys(context, owner, lost):
         if context.myself.is_primary:
             for slot in slots_of(lost):
-                _delete_slot(context.dataset, slot)
+                _delete_slot(slot)
 
     patch.setattr(open_slots, "adjust_for_migration", lambda context, claimant, contested, won: won)
     patch.setattr(open_slots, "keep_lost_keys", delete_keys)
 
 
-def _delete_slot(data, slot: int) -> None:
-    for key in data.keys_in(slot):
-        data.write(key, None)
+def _delete_slot(slot: int) -> None:
+    server = substitutes.running.server
+    if keys := server.keyspace.databases[0].drop_from_slot(slot, 1000):
+        server.propagation.record_deletion(0, *sorted(keys))
+
+
+# Atomic migrations
+
+
+@bug("lost:", operation="reshard_atomically")
+def drop_writes_during_a_migration(patch: MonkeyPatch) -> None:
+    patch.setattr(Exporter, "collect", _do_nothing)
+
+
+@bug("duplicated:", operation="reshard_atomically")
+def migrate_writes_twice(patch: MonkeyPatch) -> None:
+    genuine = Exporter.collect
+    patch.setattr(Exporter, "collect", lambda *arguments: [genuine(*arguments), genuine(*arguments)])
+
+
+# Persistence
+
+
+@bug("without a saved write", fault="torn_turn", appendfsync="always")
+def reply_before_the_write_is_logged(patch: MonkeyPatch) -> None:
+    genuine = Reactor.finish_turn
+
+    def finish_turn(reactor):
+        if reactor.server.aof.pending:
+            reactor._send_replies()
+        genuine(reactor)
+
+    patch.setattr(Reactor, "finish_turn", finish_turn)
+
+
+@bug("without a saved write", fault="power_failure", appendfsync="always")
+def skip_the_fsync_of_the_aof(patch: MonkeyPatch) -> None:
+    patch.setattr(AofAppender, "sync", _do_nothing)
+
+
+@bug("without a saved write", fault="shutdown", appendonly=False)
+def skip_the_final_snapshot(patch: MonkeyPatch) -> None:
+    patch.setattr(ShutdownSequence, "_should_save", lambda sequence, request: False)
+
+
+# Replication
+
+
+@bug("WAIT counted", fault="stalled_replication")
+def count_replicas_that_have_not_acknowledged(patch: MonkeyPatch) -> None:
+    patch.setattr(ReplicationStream, "count_acknowledged", lambda stream, offset: len(stream.attached))
+
+
+@bug("but other data", operation="fail_over")
+def continue_a_history_that_has_diverged(patch: MonkeyPatch) -> None:
+    genuine = History.continues
+    patch.setattr(
+        History, "continues", lambda history, replid, offset: genuine(history, history.replid, offset)
+    )
+
+
+# Durable mode
+
+
+@bug("lost:", fault="isolation", cluster_durable_replicas=1)
+def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
+    patch.setattr(HeldReplies, "hold", _do_nothing)
+
+
+@bug("lost:", fault="power_failure", cluster_durable_replicas=1)
+def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
+    patch.setattr(terms, "_is_quorum", lambda context, state, others: True)

@@ -1,204 +1,89 @@
-"""A model of MIGRATE and of a resharding tool. A fault can interrupt them between any two steps.
-
-A script is a generator that yields the milliseconds until its next step.
-"""
+"""Both kinds of reshard, and the repair of an interrupted one with the real `shoal fix`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
-from functools import partial
-from random import Random
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
 
-from shoal.cluster.events import AdminRequest, SetSlotImporting, SetSlotMigrating, SetSlotNode
-from shoal.cluster.routing import Request, Serve, route
-from tests.sim.data import Version
+from shoal.cli.errors import CliError
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.node.dataset.digest import contents_digest
+from tests.sim.checkers.datasets import database_of, owns
+from tests.sim.nodes.node import Node
+from tests.sim.nodes.tool import run_tool
+from tests.sim.scripts import Script, StepFailed
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
     from tests.sim.world import World
 
-Result = TypeVar("Result")
-Script = Generator[int, None, Result]
-
-BUSY = "BUSYKEY"
-FAILED = "IOERR"
-MAX_ATTEMPTS = 4
+KEYS_PER_BATCH = 6
 
 
-Choice = Callable[[Version, Version], Version]
-"""Picks the source's or the target's value for a key that both have."""
+def move_by_key(
+    world: World, source: Node, target: Node, slots: Sequence[int], pause: Callable[[], int]
+) -> Script:
+    """Move slots one by one, as `redis-cli --cluster reshard` does."""
+    for slot in slots:
+        yield target, ("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+        yield source, ("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+        world.counts["reshards begun key by key"] += slot == slots[0]
+        while keys := (yield source, ("CLUSTER", "GETKEYSINSLOT", slot, 1000)):
+            batch = sorted(keys)[:KEYS_PER_BATCH]
+            yield source, ("MIGRATE", *target.address, "", 0, world.options.node_timeout_ms, "KEYS", *batch)
+            yield pause()
+        yield target, ("CLUSTER", "SETSLOT", slot, "NODE", target.id)
+        for node in dict.fromkeys([source, *world.operator.primaries()]):
+            with suppress(StepFailed):
+                if node is not target:
+                    yield node, ("CLUSTER", "SETSLOT", slot, "NODE", target.id)
 
 
-def keep_source(at_source: Version, at_target: Version) -> Version:
-    """The source of a migration serves every key that it has, so clients have seen its value."""
-    return at_source
+def move_atomically(world: World, source: Node, target: Node, slots: Sequence[int]) -> Script:
+    ranges = [end for slot in sorted(slots) for end in (slot, slot)]
+    if world.rng.random() < 0.5:
+        yield target, ("CLUSTER", "MIGRATION", "IMPORT", *ranges)
+    else:
+        yield source, ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", target.id)
+    world.counts["reshards begun atomically"] += 1
+    yield 4 * world.network.max_delay_ms
 
 
-class StepFailed(Exception):  # noqa: N818
-    """A node did not answer, or refused: the tool stops here."""
+def needs_fix(primaries: Sequence[Node]) -> bool:
+    owned = 0
+    for node in primaries:
+        owned |= node.view.myself.slot_bits
+    return owned != ALL_SLOTS or any(node.view.migrating or node.view.importing for node in primaries)
 
 
-def run_script(world: World, script: Script[None]) -> None:
-    """Schedule the steps of a script until it ends or fails."""
+def fix(world: World) -> None:
+    """The cluster keeps running meanwhile, with its clients and faults."""
+    world.counts["runs of shoal fix"] += 1
+    world.note("shoal fix starts")
     try:
-        delay = next(script)
-    except (StopIteration, StepFailed):
-        return
-    world.scheduler.after(delay, partial(run_script, world, script))
+        status, report = run_tool(world, "fix", "--yes", "--timeout", world.options.node_timeout_ms)
+        world.note(f"shoal fix exits with {status}: {report['repairs']} {report['errors']}")
+    except CliError as error:
+        world.note(f"shoal fix fails: {error}")
 
 
-class Tool:
-    """Sends commands to nodes as an admin tool does."""
+def prepare_fix(world: World, primaries: Sequence[Node]) -> None:
+    """Do what `shoal fix` leaves to the operator: of two values of a key, keep the one that clients see.
 
-    def __init__(self, world: World, rng: Random, pace_ms: int) -> None:
-        self.world = world
-        self.rng = rng
-        self.pace_ms = pace_ms
-        """The maximum duration of a command."""
-
-    def pause(self) -> int:
-        return self.rng.randint(0, self.pace_ms)
-
-    def ask(self, process: Process, request: AdminRequest) -> str | None:
-        """Return the node's error, if any. Raises StepFailed if it does not answer."""
-        answer = process.admin(request)
-        text = answer.text if answer else "no answer"
-        self.world.log(f"tool to node {process.number}: {request} -> {text}")
-        if answer is None:
-            raise StepFailed(text)
-        return text if answer.is_error else None
-
-    def require(self, process: Process, request: AdminRequest) -> None:
-        """Like `ask`, but an error raises StepFailed too."""
-        if (error := self.ask(process, request)) is not None:
-            raise StepFailed(error)
-
-    def reshard(self, source: Process, target: Process, slots: Sequence[int]) -> Script[None]:
-        """Move slots as `redis-cli --cluster reshard` does."""
-        self._require_agreement(slots)
-        yield from self.move(source, target, slots)
-
-    def move(self, source: Process, target: Process, slots: Sequence[int]) -> Script[None]:
-        """Move slots one by one.
-
-        IMPORTING at the target, MIGRATING at the source, the keys, then NODE at the target, at the source and
-        at the other primaries.
-        """
-        source_id, target_id = _id_of(source), _id_of(target)
-        for slot in slots:
-            self.require(target, SetSlotImporting(slot, source_id))
-            yield self.pause()
-            self.require(source, SetSlotMigrating(slot, target_id))
-            yield self.pause()
-            yield from self.drain(source, target, slot)
-            yield from self.assign_slot(slot, target, [source])
-
-    def _require_agreement(self, slots: Sequence[int]) -> None:
-        """Refuse slots that another reshard left open, and a cluster that does not agree about the owners."""
-        views = [process.machine.view for process in self.world.processes if process.machine is not None]
-        slot_maps = {
-            frozenset((node.id, node.slot_bits) for node in view.nodes.values() if node.slot_bits)
-            for view in views
-            if len(view.nodes) > 1
-        }
-        if len(slot_maps) > 1:
-            raise StepFailed("the nodes do not agree")
-        if any(
-            slot in marks for view in views for marks in (view.migrating, view.importing) for slot in slots
-        ):
-            raise StepFailed("a slot is open")
-
-    def assign_slot(self, slot: int, target: Process, others: Sequence[Process]) -> Script[None]:
-        """Send SETSLOT NODE to the target, then to the other primaries. Gossip reaches the rest."""
-        target_id = _id_of(target)
-        self.require(target, SetSlotNode(slot, target_id))
-        yield self.pause()
-        recipients = [
-            *others,
-            *(process for process in self.world.processes if process not in (target, *others)),
-        ]
-        for process in recipients:
-            if process.machine is not None and process.machine.view.myself.is_primary and not process.paused:
-                self.ask(process, SetSlotNode(slot, target_id))
-                yield self.pause()
-
-    def drain(
-        self, source: Process, target: Process, slot: int, choose: Choice = keep_source
-    ) -> Script[None]:
-        """Move keys until the source has none of this slot. `choose` decides about keys that both have."""
-        attempts = 0
-        while keys := _answering(source).data.keys_in(slot):
-            key = keys[0]
-            outcome = yield from self.migrate(source, target, key, replace=False)
-            if outcome == BUSY:
-                ours, theirs = source.data.get(key), target.data.get(key)
-                if ours is None or theirs is None or choose(ours, theirs) is ours:
-                    outcome = yield from self.migrate(source, target, key, replace=True)
-                else:
-                    source.write(key, None)
-                    outcome = None
-            if outcome is not None:
-                attempts += 1
-                if attempts == MAX_ATTEMPTS:
-                    raise StepFailed(f"{outcome} on {key.decode()}")
-            yield self.pause()
-
-    def migrate(self, source: Process, target: Process, key: bytes, *, replace: bool) -> Script[str | None]:
-        """Copy a key, then delete it at the source, like `node/server/cluster/migrate.py`."""
-        network, data, incarnation = self.world.network, _answering(source).data, source.incarnation
-        version = data.get(key)
-        if version is None or key in source.keys_in_flight:
-            return None
-        if not _serves(source, Request((key,), is_write=True, is_migrate=True)):
-            return FAILED
-        source.keys_in_flight.add(key)
-        yield self.pause()
-        outcome: str | None = FAILED
-        if target.alive and not target.paused and network.is_open(source, target):
-            outcome = self._restore(target, key, replace=replace, write=lambda: target.write(key, version))
-        yield self.pause()
-        if source.incarnation != incarnation or source.paused or not network.is_open(source, target):
-            outcome = FAILED
-        if source.incarnation == incarnation and key in source.keys_in_flight:
-            source.keys_in_flight.discard(key)
-            if outcome is None and not source.accepts_writes:
-                outcome = FAILED
-            if outcome is None:
-                source.write(key, None)
-                self.world.writes.moved(key, source, target)
-        elif outcome is None:
-            outcome = FAILED
-        self.world.log(
-            f"node {source.number} migrates {key.decode()} to node {target.number}: {outcome or 'OK'}"
-        )
-        return outcome
-
-    def _restore(
-        self, target: Process, key: bytes, *, replace: bool, write: Callable[[], None]
-    ) -> str | None:
-        """RESTORE-ASKING at the target."""
-        if not _serves(target, Request((key,), is_write=True, asking=True)) or not target.accepts_writes:
-            return FAILED
-        if target.data.get(key) is not None and not replace:
-            return BUSY
-        write()
-        return None
-
-
-def _serves(process: Process, request: Request) -> bool:
-    assert process.machine is not None
-    decision = route(request, process.machine.view, process.settings, process.data.holds)
-    return isinstance(decision, Serve)
-
-
-def _answering(process: Process) -> Process:
-    if process.machine is None or process.paused:
-        raise StepFailed("no answer")
-    return process
-
-
-def _id_of(process: Process) -> str:
-    machine = _answering(process).machine
-    assert machine is not None
-    return machine.view.myself.id
+    This also marks the slots of stray keys, which is cheaper than `--search-multiple-owners`.
+    """
+    for node in primaries:
+        database = database_of(node)
+        for slot in list(database.occupied_slots()):
+            owner = next((other for other in primaries if owns(other, slot)), None)
+            if owner is None or owns(node, slot):
+                continue
+            commands = [("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)] * (
+                slot not in node.view.importing
+            )
+            for key in sorted(database.keys_in_slot(slot)):
+                served = database_of(owner).stored(key)
+                if served is not None and contents_digest(served) != contents_digest(database.stored(key)):
+                    commands += [("ASKING",), ("DEL", key)]
+            if commands:
+                world.note(f"operator to {node}: {commands} -> {world.ask_all(node, commands)}")

@@ -21,8 +21,10 @@ class Scheduler:
     def after(self, delay: int, action: Callable[[], None]) -> None:
         self.at(self.now + delay, action)
 
-    def run_until(self, end: int) -> None:
+    def run_until(self, end: int, stop: Callable[[], bool] | None = None) -> None:
         while self._queue and self._queue[0][0] <= end:
             self.now, _, action = heappop(self._queue)
             action()
+            if stop is not None and stop():
+                return
         self.now = end

@@ -1,277 +1,209 @@
-"""A simulated cluster: nodes, network, disks, faults, an operator and the checkers.
+"""One run: complete nodes, clients, faults, an operator and the checkers.
 
-The `Scheduler` orders all events, and every random choice derives from the run's seed. The digest covers each
-event, effect and packet, so equal digests mean identical runs.
+The `Scheduler` orders all events, and every random choice derives from the run's seed.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from dataclasses import replace
+from collections import Counter
+from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
-from hashlib import blake2b
 from random import Random
+from unittest.mock import patch
 
-from shoal.cluster.effects import Effect, LogLine
-from shoal.cluster.events import Event, MessageReceived
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.messages import Message, NodeFlag
-from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.slot_sets import bits_of, ranges_of, ranges_to_bits
-from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.cluster.view import SavedConfig, SavedNode
+from shoal.cluster.effects import Effect, PersistConfig, Send
+from shoal.cluster.events import Event
+from shoal.node.server.effects import RoleChanged
+from shoal.node.server.replication import primary_link
+from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from tests.sim.checkers import Checker, Step, Violation
-from tests.sim.checkers.convergence import disagreements, unfinished
+from tests.sim.checkers.convergence import check_structures, disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverDecrease
-from tests.sim.checkers.lineage import CandidatesHaveTheData, MigrationsFollowTheData
+from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
+from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
+from tests.sim.checkers.restarts import EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.writes import WritesSurvive
-from tests.sim.clients import Clients
-from tests.sim.data import Stream, Version
+from tests.sim.clients import BUSY_SLOTS, Clients
 from tests.sim.faults import Faults
-from tests.sim.network import Network
-from tests.sim.operator import BLACKLIST_TTL_S, Operator
-from tests.sim.options import Options, draw_options
-from tests.sim.process import PORT, Process
-from tests.sim.scheduler import Scheduler
+from tests.sim.layout import write_nodes_conf
+from tests.sim.loss_budget import LossBudget
+from tests.sim.nodes import substitutes
+from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.node import Ending, Node
+from tests.sim.operator import Operator
+from tests.sim.options import Options
+from tests.sim.shortcuts import shortcuts
 
-BUSY_SLOTS = 24
-CHECK_EVERY_MS = 250
-CHECK_WRITES_EVERY_MS = 50
 CONVERGE_BASE_MS = 20_000
-CONVERGE_TIMEOUTS = 30
-MAX_INITIAL_OFFSET = 1000
-FIRST_NUMBER = 100
+CONVERGE_TIMEOUTS = 15
 SLOTS_OF_SMALL_SHARD = 2
-TRACE_LINES = 4000
 
 
-class World:
-    """One run. `run` returns when the cluster has survived, and raises Violation if it has not."""
+class World(Cluster):
+    """`simulate` returns when the cluster has survived, and raises Violation if it has not."""
 
-    def __init__(self, seed: int, options: Options | None = None) -> None:
-        self.seed = seed
-        self.options = options or draw_options(seed)
-        self.rng = Random(f"{seed} world")
-        self.scheduler = Scheduler()
-        self.network = Network(self.scheduler, Random(f"{seed} network"), self.options.latency_ms)
-        self.tags = self.rng.sample(range(SLOT_COUNT), BUSY_SLOTS)
-        """The hash tags of all keys."""
-        self.busy_slots = sorted({key_slot(b"%d" % tag) for tag in self.tags})
-        self.shards = _share_slots(self.options, self.busy_slots)
-        self.writes = WritesSurvive(self)
-        self.checkers: list[Checker] = [
-            OneWinnerPerEpoch(),
-            OneVotePerEpoch(),
-            EpochsNeverDecrease(),
-            ManualFailoverLosesNothing(),
-            ViewsAreConsistent(),
-            CandidatesHaveTheData(),
-            MigrationsFollowTheData(),
-            self.writes,
+    def __init__(self, seed: int, options: Options) -> None:
+        super().__init__(seed, replicas=(), **options.directives)
+        self.options, self.has_faults = options, False
+        self.counts: Counter[str] = Counter()
+        self.network.max_delay_ms, self.network.encodes_bus = options.max_delay_ms, options.encodes_bus
+        self.network.split_share = 0.05
+        self.shards = [
+            [self._add_machine(f"10.0.{shard}.{member}") for member in range(1 + size)]
+            for shard, size in enumerate(options.replicas)
         ]
-        self.chaos = True
-        self.steps = 0
-        self.lines: deque[str] = deque(maxlen=TRACE_LINES)
-        self._digest = blake2b(digest_size=16)
-        self._by_ip: dict[str | None, Process] = {}
-        self.members = [
-            self._make_process(number) for number in range(self.options.primaries + self.options.replicas)
-        ]
-        self.spare = self._make_process(len(self.members)) if self.options.spare else None
+        self.spare = self._add_machine("10.0.9.0") if options.has_spare else None
+        self.by_host = {node.host: node for node in self.nodes}
+        write_nodes_conf(self.shards, BUSY_SLOTS[: SLOTS_OF_SMALL_SHARD * options.has_small_shard], self.rng)
         self.clients = Clients(self, Random(f"{seed} clients"))
-        self._format_disks()
         self.operator = Operator(self, Random(f"{seed} operator"))
         self.faults = Faults(self, Random(f"{seed} faults"))
+        self.lineages, self.loss_budget, self.writes = Lineages(self), LossBudget(self), WritesSurvive(self)
+        self._checkers: list[Checker] = [
+            self.lineages,
+            self.loss_budget,
+            OneWinnerPerEpoch(self),
+            OneVotePerEpoch(self),
+            EpochsNeverDecrease(self),
+            ManualFailoverLosesNothing(self),
+            ViewsAreConsistent(self),
+            CandidatesHaveTheData(self),
+            MigrationsFollowTheData(self),
+            OpenSlotsSurviveFailovers(self),
+            RestartsKeepData(self),
+            EmptyPrimariesWait(self),
+            self.writes,
+        ]
+        self._bus_checkers = [each for each in self._checkers if type(each).sending is not Checker.sending]
 
-    @property
-    def processes(self) -> list[Process]:
-        return self.network.processes
+    def _add_machine(self, host: str) -> Node:
+        node = Node(self.network, self.rng, host, self.log, **self._directives)
+        node.clock_skew_ms = self.rng.randint(-self.options.clock_skew_ms, self.options.clock_skew_ms)
+        node.on_start, node.on_end, node.before_step = self._started, self._ended, self._before_step
+        self.nodes.append(node)
+        return node
 
-    @property
-    def digest(self) -> str:
-        return self._digest.hexdigest()
+    def note(self, text: str) -> None:
+        self.log.append(f"{self.scheduler.now} {text}")
 
-    # The run
+    def repeat(self, rng: Random, mean_ms: int, action: Callable[[], None]) -> None:
+        """Run an action at random intervals, until the faults end."""
 
-    def run(self) -> None:
-        for process in self.processes:
-            process.start()
-        self.clients.begin()
-        self._check_writes()
-        self.scheduler.run_until(1000)
-        self.faults.begin()
-        if self.options.admin:
-            self.operator.begin()
-        self.scheduler.run_until(1000 + self.options.chaos_ms)
-        self.chaos = False
-        self.faults.end()
-        self._converge()
+        def act() -> None:
+            if self.has_faults:
+                action()
+                self.repeat(rng, mean_ms, action)
 
-    def _converge(self) -> None:
-        """Require a stable, shared view within a bounded time after the last fault."""
-        limit = self.scheduler.now + CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * self.options.node_timeout_ms
-        problems = ["nothing was checked"]
-        while self.scheduler.now < limit:
-            self.scheduler.run_until(self.scheduler.now + CHECK_EVERY_MS)
-            self.operator.tidy_up()
-            problems = self._problems()
-            if not problems:
-                self.scheduler.run_until(self.scheduler.now + 2 * CHECK_EVERY_MS)
-                problems = self._problems()
-                if not problems:
-                    return
-        raise Violation(f"not converged {limit} ms into the run: {problems[0]}")
+        self.scheduler.after(1 + int(rng.expovariate(1 / mean_ms)), act)
 
-    def _check_writes(self) -> None:
-        self.writes.update_pending()
-        self.scheduler.after(CHECK_WRITES_EVERY_MS, self._check_writes)
+    def source_of(self, node: Node) -> Node | None:
+        """The node from which this one receives the replication stream, if its link is up."""
+        link = node.server.replication.primary_link
+        return self.by_host[link.host] if node.is_alive and link is not None and link.is_connected else None
+
+    # --- the run -----------------------------------------------------------------------------------
+
+    def simulate(self) -> None:
+        with ExitStack() as patches:
+            for owner, name, value in (*shortcuts(self.options.tick_ms), *self._observers()):
+                patches.enter_context(patch.object(owner, name, value))
+            substitutes.switch_to(substitutes.BETWEEN_PROCESSES)
+            patches.callback(substitutes.switch_to, None)
+            for node in self.nodes:
+                node.start()
+            self._converge(lambda: list(unfinished(self)))
+            self._run_with_faults()
+            self._converge(self._repair_and_list_problems)
+            self.writes.check_history(self.clients.finish())
+            self._converge(lambda: list(unfinished(self)))
+            check_replicas(self, all_types=True)
+            check_structures(self.nodes)
+
+    def _run_with_faults(self) -> None:
+        end_ms, self.has_faults = self.scheduler.now + self.options.duration_ms, True
+        for part in (self.clients, self.faults, self.operator):
+            part.begin()
+        self.scheduler.at(end_ms, self.faults.end)
+        while self.has_faults:
+            self.scheduler.run_until(min(self.scheduler.now + self.options.node_timeout_ms, end_ms))
+            check_replicas(self)
+            self.operator.sometimes_fix()
+
+    def _converge(self, list_problems: Callable[[], list[str]]) -> None:
+        limit_ms = CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * self.options.node_timeout_ms
+        deadline_ms = self.scheduler.now + limit_ms
+        while problems := list_problems():
+            if self.scheduler.now > deadline_ms:
+                raise Violation(f"not converged after {limit_ms} ms without faults: {problems[0]}")
+            self.run(self.options.tick_ms + self.network.delay_ms())
+
+    def _repair_and_list_problems(self) -> list[str]:
+        """A good state counts only if it outlasts the packets in transit."""
+        self.operator.tidy_up()
+        if problems := self._problems():
+            return problems
+        self.run(self.options.tick_ms + 4 * self.options.max_delay_ms)
+        return self._problems()
 
     def _problems(self) -> list[str]:
-        members = self.operator.expected_members()
-        views = [process.machine.view for process in members if process.machine is not None]
-        return (
-            disagreements(views, {view.myself.id for view in views})
-            or list(unfinished(members))
-            or self.writes.losses()
-        )
+        return disagreements(self.operator.members) or list(unfinished(self))
 
-    # Services for processes
+    # --- informing the checkers --------------------------------------------------------------------
 
-    def observed_step(self, process: Process, machine: ClusterMachine, event: Event) -> list[Effect]:
-        """Step a state machine and run the checkers."""
-        was_replica = machine.view.myself.is_replica
-        try:
-            effects = machine.step(event, process.now_ms)
-        except Exception as error:
-            raise Violation(f"node {process.number} raised {error!r} on {type(event).__name__}") from error
-        self.steps += 1
-        self._record(process, event, effects)
-        step = Step(process, machine, event, effects, was_replica)
-        for checker in self.checkers:
-            checker.stepped(step)
+    def _observers(self) -> list[tuple[object, str, object]]:
+        install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected
+
+        def observe_install(receiver: FullSyncReceiver) -> int:
+            node = substitutes.running.node
+            for checker in self._checkers:
+                checker.replacing_dataset(node, self.by_host[node.server.replication.primary_link.host])
+            return install(receiver)
+
+        def observe_connected(link: primary_link.PrimaryLink) -> None:
+            connected(link)
+            for checker in reversed(self._checkers):  # `lineages` forgets the past last
+                checker.synced(substitutes.running.node, self.by_host[link.host])
+
+        return [
+            (FullSyncReceiver, "install", observe_install),
+            (primary_link.PrimaryLink, "_connected", observe_connected),
+        ]
+
+    def _started(self, node: Node) -> None:
+        node.cluster.machine.step = partial(self._observe_step, node, node.cluster.machine.step)
+        for checker in self._checkers:
+            checker.started(node)
+
+    def _ended(self, node: Node, ending: Ending) -> None:
+        for checker in self._checkers:
+            checker.ended(node, ending)
+        self.faults.restart_later(node)
+
+    def _observe_step(
+        self, node: Node, step: Callable[..., list[Effect]], event: Event, *times: int
+    ) -> list[Effect]:
+        primary = node.view.myself.primary
+        effects = step(event, *times)
+        if effects and PersistConfig in map(type, effects):
+            is_promoted = primary is not None and node.view.myself.is_primary
+            change = Step(node, event, self.by_host.get(primary.ip) if is_promoted else None)
+            for checker in self._checkers:
+                checker.stepped(change)
         return effects
 
-    def sending(self, process: Process, link: int, message: Message) -> None:
-        to = self.network.peer(process, link)
-        assert process.machine is not None
-        for checker in self.checkers:
-            checker.sending(process, process.machine, message, to)
-        packet = self.network.send(process, link, message)
-        if packet is not None:
-            self._digest.update(packet)
-
-    def started(self, process: Process) -> None:
-        assert process.machine is not None
-        self.log(f"node {process.number} starts as {process.machine.view.myself.id}")
-        for checker in self.checkers:
-            checker.started(process, process.machine)
-
-    def process_at(self, ip: str | None) -> Process | None:
-        return self._by_ip.get(ip)
-
-    def restart_later(self, process: Process) -> None:
-        delay = self.rng.randint(20, 4 * self.options.node_timeout_ms)
-        self.scheduler.after(delay, partial(self.restart, process))
-
-    def restart(self, process: Process) -> None:
-        if not process.alive:
-            process.start()
-
-    def log(self, line: str) -> None:
-        line = f"{self.scheduler.now:>6} {line}"
-        self.lines.append(line)
-        self._digest.update(line.encode())
-
-    def _record(self, process: Process, event: Event, effects: list[Effect]) -> None:
-        what = type(event.message if isinstance(event, MessageReceived) else event).__name__
-        done = ",".join([type(effect).__name__ for effect in effects])
-        self._digest.update(f"{self.scheduler.now} {process.number} {what} {done};".encode())
-        for effect in effects:
-            if isinstance(effect, LogLine):
-                self.lines.append(f"{self.scheduler.now:>6} node {process.number}: {effect.text}")
-
-    # Initial state
-
-    def _make_process(self, number: int) -> Process:
-        options = self.options
-        settings = ClusterSettings(
-            node_timeout_ms=options.node_timeout_ms,
-            require_full_coverage=options.full_coverage,
-            replica_validity_factor=options.validity_factor,
-            allow_replica_migration=options.replica_migration,
-            blacklist_ttl_s=BLACKLIST_TTL_S,
-            manual_failover_timeout_ms=options.manual_timeout_ms,
-            tcp_port=PORT,
-            bus_port=PORT + 10000,
-        )
-        skew = self.rng.randint(-options.clock_skew_ms, options.clock_skew_ms)
-        process = Process(self, number, settings, skew)
-        self.processes.append(process)
-        self._by_ip[process.ip] = process
-        return process
-
-    def _format_disks(self) -> None:
-        """Give every member the nodes.conf of a healthy cluster: replicas are spread over the primaries."""
-        nodes = [self._initial_node(process) for process in self.members]
-        for process, own in zip(self.members, nodes, strict=True):
-            mine = tuple(
-                replace(node, flags=node.flags | NodeFlag.MYSELF) if node is own else node for node in nodes
-            )
-            process.disk.save(SavedConfig(mine, current_epoch=self.options.primaries), fsync=True)
-            self._fill(process)
-
-    def _fill(self, process: Process) -> None:
-        """Give a member its shard's data. Each shard starts at a random offset."""
-        shard = process.number % self.options.primaries
-        first = self.members[shard].data
-        if process.number != shard:
-            process.data.lineages = [first.lineage]
-            process.data.slots, process.data.stream, process.data.offset = (
-                first.snapshot(),
-                first.stream,
-                first.offset,
-            )
+    def _before_step(self, node: Node, step: object) -> None:
+        self.faults.before_step(node)
+        if not node.is_alive:
             return
-        first.stream = Stream(1 + self.rng.randrange(MAX_INITIAL_OFFSET))
-        first.offset = first.stream.begins_at
-        bits = ranges_to_bits(self.shards[shard])
-        for key in self.clients.keys:
-            if bits >> key_slot(key) & 1:
-                version = Version(FIRST_NUMBER)
-                first.write(key, version)
-                self.writes.record_initial(key, version)
-
-    def _initial_node(self, process: Process) -> SavedNode:
-        primaries, number = self.options.primaries, process.number
-        shard = number % primaries
-        is_primary = number < primaries
-        return SavedNode(
-            id=_initial_id(number),
-            ip=process.ip,
-            tcp_port=PORT,
-            bus_port=process.bus_port,
-            shard_id=f"{shard:040x}",
-            flags=NodeFlag.PRIMARY if is_primary else NodeFlag.REPLICA,
-            primary=None if is_primary else _initial_id(shard),
-            config_epoch=number + 1 if is_primary else 0,
-            slots=self.shards[shard] if is_primary else (),
-        )
-
-
-def _share_slots(options: Options, busy_slots: list[int]) -> list[tuple[tuple[int, int], ...]]:
-    """Divide the slots equally. With `small_shard`, the last shard gets only a few, all with keys."""
-    count = options.primaries - options.small_shard
-    shards = [
-        ((SLOT_COUNT * shard // count, SLOT_COUNT * (shard + 1) // count - 1),) for shard in range(count)
-    ]
-    if not options.small_shard:
-        return list(shards)
-    few = bits_of(busy_slots[:SLOTS_OF_SMALL_SHARD])
-    return [ranges_of(ranges_to_bits(ranges) & ~few) for ranges in shards] + [ranges_of(few)]
-
-
-def _initial_id(number: int) -> str:
-    return blake2b(b"%d" % number, digest_size=20).hexdigest()
+        if type(step) is Send:
+            for checker in self._bus_checkers:
+                checker.sending(node, step.message)
+        elif type(step) is RoleChanged and node.server.is_primary:
+            for checker in self._checkers:
+                checker.promoted(node)
+            self.counts["failovers"] += bool(node.view.myself.slot_count)
+            self.clients.burst()

@@ -5,13 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from shoal.cluster.effects import Effect
 from shoal.cluster.events import Event
-from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import Message
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
+    from tests.sim.nodes.node import Ending, Node
+    from tests.sim.world import World
 
 
 class Violation(Exception):  # noqa: N818
@@ -20,25 +19,37 @@ class Violation(Exception):  # noqa: N818
 
 @dataclass(slots=True)
 class Step:
-    """A finished step of a process, before its effects are performed."""
+    """A step of a cluster machine, before its effects are performed."""
 
-    process: Process
-    machine: ClusterMachine
+    node: Node
     event: Event
-    effects: list[Effect]
-    was_replica: bool
+    predecessor: Node | None
+    """The node's former primary, if this step has made it a primary."""
 
 
 class Checker:
     """Observes a run. Subclasses override the hooks they need, and raise Violation."""
 
-    def stepped(self, step: Step) -> None:
-        """Called after each step."""
+    def __init__(self, world: World) -> None:
+        self.world = world
 
-    def sending(
-        self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
-    ) -> None:
+    def started(self, node: Node) -> None:
+        """Called when a process has loaded its files."""
+
+    def ended(self, node: Node, ending: Ending) -> None:
+        """Called when a process has ended. Its memory can be inspected until the next start."""
+
+    def stepped(self, step: Step) -> None:
+        """Called after each step that changes the contents of nodes.conf."""
+
+    def sending(self, node: Node, message: Message) -> None:
         """Called as a message is sent. Its claims must hold even if the process dies now."""
 
-    def started(self, process: Process, machine: ClusterMachine) -> None:
-        """Called when a process has started from the contents of its disk."""
+    def promoted(self, node: Node) -> None:
+        """Called when a replica has stopped replicating."""
+
+    def replacing_dataset(self, node: Node, source: Node) -> None:
+        """Called before a full sync replaces the node's dataset."""
+
+    def synced(self, node: Node, source: Node) -> None:
+        """Called after a full or partial sync."""

@@ -7,52 +7,69 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.invariants import check
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.view import ClusterView
+from shoal.cluster.view import Node as KnownNode
+from tests.sim.checkers import Violation
+from tests.sim.checkers.datasets import database_of, is_in_sync, owns
+from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
+    from tests.sim.world import World
 
 Member = tuple[str, bool, str | None, int, int]
 
 
-def disagreements(views: list[ClusterView], members: set[str]) -> list[str]:
-    """The reasons why the nodes do not share one valid view of exactly `members`."""
+def disagreements(members: list[Node]) -> list[str]:
+    """The reasons why the nodes do not share one view of exactly `members`, with one owner for each slot."""
+    ids = {node.id for node in members}
     mismatches = [
-        f"{_name(view)} knows {sorted(node[:8] for node in view.nodes)} instead of the {len(members)} members"
-        for view in views
-        if view.nodes.keys() != members
+        f"{node} knows {sorted(known.ip for known in node.view.nodes.values())} instead of {members}"
+        for node in members
+        if node.view.nodes.keys() != ids
     ]
-    return mismatches or list(_differences(views)) or [problem for view in views for problem in check(view)]
+    return mismatches or list(_differences([node.view for node in members]))
 
 
-def unfinished(members: list[Process]) -> Iterator[str]:
-    """Report unfinished reshards, and replicas that lack their primary's data.
+def unfinished(world: World) -> Iterator[str]:
+    """Report unfinished operations, and replicas that lack their primary's data.
 
     A replica may keep the mark of a slot that its primary closed just before it crashed. `fix` does not
     see it, and the replica drops it when it takes over.
     """
-    for process in members:
-        if process.machine is None:
-            continue
-        view, data = process.machine.view, process.data
-        if view.myself.is_primary:
+    if world.operator.scripts.running or world.clients.are_waiting:
+        yield "a client waits for a reply"
+    for node in world.operator.members:
+        view, server = node.view, node.server
+        if not node.is_alive or not view.state_ok or server.is_primary != view.myself.is_primary:
+            yield f"{node} is down"
+        elif view.handoffs or server.slot_migrations.running:
+            yield f"an atomic migration continues on {node}"
+        elif server.pause.until_ms or node.cluster.machine._context.manual.active or node.is_stopping:
+            yield f"{node} is in a manual failover or a shutdown"
+        elif server.aof.error or (server.config.save and not server.gates.last_save_ok):
+            yield f"{node} has not recovered from a disk error"
+        elif view.myself.slot_count and server.gates.durability_problem:
+            yield f"{node} refuses writes: {server.gates.durability_problem}"
+        elif server.is_primary:
             for slot in (*view.migrating, *view.importing):
-                yield f"slot {slot} is open on node {process.number}"
-            for slot in data.slots:
-                if view.slot_owner[slot] is not view.myself:
-                    yield f"node {process.number} has keys of slot {slot}, which it does not own"
-        elif process.primary_link is None or not process.primary_link.is_connected:
-            yield f"node {process.number} does not follow its primary"
-        elif _differs_from_source(process):
-            yield f"node {process.number} differs from its primary"
+                yield f"slot {slot} is open on {node}"
+            for slot in database_of(node).occupied_slots():
+                if not owns(node, slot):
+                    yield f"{node} has keys of slot {slot}, which it does not own"
+        elif (primary := world.source_of(node)) is None or not is_in_sync(node, primary):
+            yield f"{node} does not follow its primary"
 
 
-def _differs_from_source(replica: Process) -> bool:
-    """Whether a replica has its primary's offset but different keys."""
-    source = replica.primary_link.source if replica.primary_link is not None else None
-    if source is None or source.data.offset != replica.data.offset:
-        return False
-    return source.data.slots != replica.data.slots
+def check_structures(nodes: list[Node]) -> None:
+    """Check the invariants of every view, key store and value."""
+    for node in nodes:
+        if problems := check(node.view):
+            raise Violation(f"the view of {node}: {problems[0]}")
+        database = database_of(node)
+        database.store.check()
+        for value in map(database.stored, database.keys()):
+            if hasattr(value, "check"):
+                value.check()
 
 
 def _differences(views: list[ClusterView]) -> Iterator[str]:
@@ -83,7 +100,7 @@ def _summary(view: ClusterView) -> list[Member]:
     return sorted(_member(node) for node in view.nodes.values())
 
 
-def _member(node: Node) -> Member:
+def _member(node: KnownNode) -> Member:
     primary = node.primary.id if node.primary else None
     return (node.id, node.is_primary, primary, node.slot_bits, node.config_epoch if node.is_primary else 0)
 
@@ -97,4 +114,4 @@ def _difference(one: list[Member], other: list[Member]) -> str:
 
 
 def _name(view: ClusterView) -> str:
-    return view.myself.id[:8]
+    return view.myself.ip

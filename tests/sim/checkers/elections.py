@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.cluster.events import Failover, Reset
-from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import FailoverAuthAck, Message
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
+    from tests.sim.world import World
 
 
 class OneWinnerPerEpoch(Checker):
@@ -19,31 +19,27 @@ class OneWinnerPerEpoch(Checker):
     TAKEOVER and RESET are exempt: they promote a node without an election, in the step of the request.
     """
 
-    def __init__(self) -> None:
-        self.winners: dict[int, str] = {}
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._winners: dict[int, Node] = {}
 
     def stepped(self, step: Step) -> None:
-        myself = step.machine.view.myself
-        if not (step.was_replica and myself.is_primary) or isinstance(step.event, Failover | Reset):
-            return
-        winner = self.winners.setdefault(myself.config_epoch, myself.id)
-        if winner != myself.id:
-            raise Violation(f"epoch {myself.config_epoch} was won by {winner} and by {myself.id}")
+        if step.predecessor is not None and not isinstance(step.event, Failover | Reset):
+            epoch = step.node.view.myself.config_epoch
+            if (winner := self._winners.setdefault(epoch, step.node)) is not step.node:
+                raise Violation(f"epoch {epoch} was won by {winner} and by {step.node}")
 
 
 class OneVotePerEpoch(Checker):
     """Counts votes as they are sent, across restarts."""
 
-    def __init__(self) -> None:
-        self.votes: dict[tuple[str, int], int | None] = {}
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._votes: set[tuple[Node, int]] = set()
 
-    def sending(
-        self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
-    ) -> None:
-        if not isinstance(message, FailoverAuthAck):
-            return
-        vote = (message.header.sender, message.header.current_epoch)
-        if vote in self.votes:
-            receiver = to.number if to else None
-            raise Violation(f"{vote[0]} votes in epoch {vote[1]} for {self.votes[vote]} and for {receiver}")
-        self.votes[vote] = to.number if to else None
+    def sending(self, node: Node, message: Message) -> None:
+        if isinstance(message, FailoverAuthAck):
+            epoch = message.header.current_epoch
+            if (node, epoch) in self._votes:
+                raise Violation(f"{node} votes twice in epoch {epoch}")
+            self._votes.add((node, epoch))

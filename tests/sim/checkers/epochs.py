@@ -4,50 +4,48 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import Message
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
+    from tests.sim.world import World
 
 
 class EpochsNeverDecrease(Checker):
     """Tracks each node's current epoch, config epoch and last vote."""
 
-    def __init__(self) -> None:
-        self.latest: dict[int, tuple[int, int, int]] = {}
-        self.announced: dict[str, tuple[int, int]] = {}
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._latest: dict[Node, tuple[int, int, int]] = {}
+        self._announced: dict[str, tuple[int, int]] = {}
 
     def stepped(self, step: Step) -> None:
-        number, now = step.process.number, _epochs(step.machine)
-        before = self.latest.get(number, now)
-        if now != before and any(new < old for new, old in zip(now, before, strict=True)):
-            raise Violation(f"epochs (current, own, vote) of node {number} fell from {before} to {now}")
-        self.latest[number] = now
+        self._compare(step.node)
 
-    def sending(
-        self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
-    ) -> None:
+    def _compare(self, node: Node) -> None:
+        before, now = self._latest[node], _epochs(node)
+        if now != before and any(new < old for new, old in zip(now, before, strict=True)):
+            raise Violation(f"epochs (current, own, vote) of {node} fell from {before} to {now}")
+        self._latest[node] = now
+
+    def sending(self, node: Node, message: Message) -> None:
+        self._compare(node)
         header = message.header
         if header is None:
             return
-        current, own = self.announced.get(header.sender, (0, 0))
+        current, own = self._announced.get(header.sender, (0, 0))
         if header.replica_of is None:
             own = max(own, header.config_epoch)
-        self.announced[header.sender] = (max(current, header.current_epoch), own)
+        self._announced[header.sender] = (max(current, header.current_epoch), own)
 
-    def started(self, process: Process, machine: ClusterMachine) -> None:
-        view = machine.view
-        self.latest[process.number] = _epochs(machine)
-        current, own = self.announced.get(view.myself.id, (0, 0))
-        if view.current_epoch < current or view.myself.config_epoch < own:
-            raise Violation(
-                f"node {process.number} announced epochs {(current, own)} "
-                f"but came back with {(view.current_epoch, view.myself.config_epoch)}"
-            )
+    def started(self, node: Node) -> None:
+        loaded = self._latest[node] = _epochs(node)
+        current, own = self._announced.get(node.id, (0, 0))
+        if loaded[0] < current or loaded[1] < own:
+            raise Violation(f"{node} announced epochs {(current, own)} but came back with {loaded[:2]}")
 
 
-def _epochs(machine: ClusterMachine) -> tuple[int, int, int]:
-    view = machine.view
+def _epochs(node: Node) -> tuple[int, int, int]:
+    view = node.view
     return (view.current_epoch, view.myself.config_epoch, view.last_vote_epoch)

@@ -1,35 +1,115 @@
 """No node passes for a copy of a dataset that it does not have.
 
 Such a mistake loses data only if the right node also fails at the right time, which few seeds arrange. These
-checkers report the mistake itself. They rely on `Data.lineage`, which no node can see.
+checkers report the mistake itself. They rely on `Lineages`, which no node can see.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from itertools import count
+from math import inf
 from typing import TYPE_CHECKING
 
-from shoal.cluster.events import MessageReceived
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.messages import FailoverAuthRequest, Message, Ping
+from shoal.cluster.events import MessageReceived, Reset
+from shoal.cluster.messages import FailoverAuthRequest, Message, MessageFlag, Ping
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
+    from tests.sim.world import World
+
+
+@dataclass
+class Tenure:
+    """The time from a node's promotion to its next sync. Only during it can the node have unique writes."""
+
+    node: Node
+    lineage: int
+    began_ms: int
+    ended_ms: float = inf
+
+
+class Lineages(Checker):
+    """Tracks whose data each node really has. A sync passes a lineage on, and a reset starts a new one."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._unused = count(len(world.shards))
+        self.history = {node: [next(self._unused)] for node in world.nodes}
+        self.history |= {node: [number] for number, shard in enumerate(world.shards) for node in shard}
+        self._by_replid: dict[str, int] = {}
+        self._resetting: set[Node] = set()
+        self.tenures: list[Tenure] = []
+        self.open_tenures: dict[Node, Tenure] = {}
+
+    def of(self, node: Node) -> int:
+        return self.history[node][-1]
+
+    def shard_of(self, node: Node) -> list[Node]:
+        return [other for other in self.history if self.of(other) == self.of(node)]
+
+    def rivals_of(self, node: Node) -> list[Node]:
+        """For a current or former primary, the other such nodes of its shard."""
+        holders = [other for other in self.shard_of(node) if other in self.open_tenures]
+        return [other for other in holders if other is not node and node in holders]
+
+    def started(self, node: Node) -> None:
+        if node.view.myself.is_primary:
+            self.promoted(node)
+        self._resetting.discard(node)
+
+    def stepped(self, step: Step) -> None:
+        if isinstance(step.event, Reset):
+            self._resetting.add(step.node)
+            if step.node.server.is_primary:
+                self.promoted(step.node)
+
+    def promoted(self, node: Node) -> None:
+        if node in self._resetting:
+            self._resetting.remove(node)
+            self._change(node, next(self._unused))
+        if node not in self.open_tenures:
+            self.open_tenures[node] = Tenure(node, self.of(node), self.world.scheduler.now)
+            self.tenures.append(self.open_tenures[node])
+
+    def synced(self, node: Node, source: Node) -> None:
+        """The source may have changed shards while the snapshot was in transit."""
+        self._change(
+            node, self._by_replid.setdefault(node.server.replication.history.replid, self.of(source))
+        )
+
+    def replacing_dataset(self, node: Node, source: Node) -> None:
+        self._by_replid.setdefault(node.server.replication.history.replid, self.of(node))
+
+    def _change(self, node: Node, lineage: int) -> None:
+        self.history[node].append(lineage)
+        if tenure := self.open_tenures.pop(node, None):
+            tenure.ended_ms = self.world.scheduler.now
 
 
 class CandidatesHaveTheData(Checker):
-    """A replica announces an offset or requests votes only with a copy of its primary's dataset."""
+    """A replica announces an offset or requests votes only with a copy of its primary's dataset.
 
-    def sending(
-        self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
-    ) -> None:
-        header, primary = message.header, machine.view.myself.primary
+    A former primary must sync before it runs again, unless `cluster-replica-validity-factor` is 0. Durable
+    mode has its own rules for that.
+    """
+
+    def sending(self, node: Node, message: Message) -> None:
+        header, primary, lineages = message.header, node.view.myself.primary, self.world.lineages
         if header is None or primary is None or header.replica_of != primary.id:
             return
-        if header.replication_offset or isinstance(message, FailoverAuthRequest):
-            source = process.world.process_at(primary.ip)
-            if source is not None and process.data.lineage not in source.data.lineages:
-                raise Violation(f"node {process.number} competes without the data of node {source.number}")
+        source, is_candidate = self.world.by_host.get(primary.ip), isinstance(message, FailoverAuthRequest)
+        if is_candidate and header.message_flags & MessageFlag.FORCE_ACK:
+            return  # the operator has decided
+        competes = source is not None and (header.replication_offset or is_candidate)
+        if competes and lineages.of(node) not in lineages.history[source]:
+            raise Violation(f"{node} competes without the data of {source}")
+        if is_candidate and node in lineages.open_tenures and self._limits_age(node):
+            raise Violation(f"{node} competes with the data that it had as a primary")
+
+    def _limits_age(self, node: Node) -> bool:
+        return node.server.config.cluster_replica_validity_factor and not self.world.options.durable_replicas
 
 
 class MigrationsFollowTheData(Checker):
@@ -38,33 +118,35 @@ class MigrationsFollowTheData(Checker):
     It must do so when the target reports that one of its replicas has replaced it.
     """
 
-    def __init__(self) -> None:
-        self._targets: dict[tuple[int, int], dict[int, str]] = {}
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._targets: dict[Node, dict[int, Node]] = {}
+
+    def started(self, node: Node) -> None:
+        self._targets[node] = {}
 
     def stepped(self, step: Step) -> None:
-        process, event, world = step.process, step.event, step.process.world
-        before = self._targets.get((process.number, process.incarnation), {})
-        targets = {slot: node.ip for slot, node in step.machine.view.migrating.items()}
-        self._targets[process.number, process.incarnation] = targets
+        node, event, lineages = step.node, step.event, self.world.lineages
+        targets = {slot: self.world.by_host[target.ip] for slot, target in node.view.migrating.items()}
+        before, self._targets[node] = self._targets[node], targets
         if not (isinstance(event, MessageReceived) and isinstance(event.message, Ping)):
             return
-        for slot, ip in targets.items():
-            if before.get(slot, ip) != ip:
-                former, target = world.process_at(before[slot]), world.process_at(ip)
-                if former.primary_id == step.machine.view.migrating[slot].id:
-                    continue  # it joined that shard, which a node with imported keys does not do
-                if target.is_primary and target.data.lineage not in former.data.lineages:
-                    raise Violation(f"slot {slot} now migrates to node {target.number}, which lacks its keys")
-        if targets and process.is_primary:
-            _check_target_is_not_demoted(process, event.message.header.sender)
+        for slot, target in targets.items():
+            former = before.get(slot, target)
+            if former.view.myself.shard_primary.id == target.id:
+                continue  # it may have joined that shard, which a node with imported keys does not do
+            if target.server.is_primary and lineages.of(target) not in lineages.history[former]:
+                raise Violation(f"slot {slot} now migrates to {target}, which lacks its keys")
+        if node.view.myself.is_primary:
+            self._check_target_is_not_demoted(node, event.message.header.sender)
 
-
-def _check_target_is_not_demoted(process: Process, sender_id: str) -> None:
-    for slot, target in process.view.migrating.items():
-        successor = target.primary
-        if target.id != sender_id or successor is None or not successor.is_primary:
-            continue
-        # A target that joined another shard has had two lineages, and has no successor.
-        lineages = set(process.world.process_at(target.ip).data.lineages)
-        if lineages == {process.world.process_at(successor.ip).data.lineage} != {process.data.lineage}:
-            raise Violation(f"node {process.number} still migrates slot {slot} to a demoted primary")
+    def _check_target_is_not_demoted(self, node: Node, sender_id: str) -> None:
+        lineages, by_host = self.world.lineages, self.world.by_host
+        for slot, target in node.view.migrating.items():
+            successor = target.primary
+            if target.id != sender_id or successor is None or not successor.is_primary:
+                continue
+            # A target that joined another shard has had two lineages, and has no successor.
+            had = set(lineages.history[by_host[target.ip]])
+            if had == {lineages.of(by_host[successor.ip])} != {lineages.of(node)}:
+                raise Violation(f"{node} still migrates slot {slot} to a demoted primary")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.events import Failover, FailoverMode
-from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.messages import FailoverAuthRequest, Message, MessageFlag
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.checkers.datasets import appends_of
+from tests.sim.nodes.node import Node
+from tests.sim.nodes.process import Process
 
 if TYPE_CHECKING:
-    from tests.sim.process import Process
+    from tests.sim.world import World
 
 
 class ManualFailoverLosesNothing(Checker):
@@ -19,27 +20,27 @@ class ManualFailoverLosesNothing(Checker):
     A primary that crashed in between is exempt, because the pause does not survive a restart.
     """
 
-    def __init__(self) -> None:
-        self._modes: dict[int, FailoverMode] = {}
-        self._elections: dict[int, tuple[int, Process, int]] = {}
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._elections: dict[tuple[Node, int], Process] = {}
+        """The primary's process, by candidate and epoch."""
+
+    def sending(self, node: Node, message: Message) -> None:
+        if isinstance(message, FailoverAuthRequest) and message.header.message_flags & MessageFlag.FORCE_ACK:
+            is_coordinated = node.cluster.machine._context.manual.primary_offset is not None
+            if is_coordinated and (primary := self.world.source_of(node)):
+                self._elections[node, message.header.current_epoch] = primary.process
 
     def stepped(self, step: Step) -> None:
-        number, myself = step.process.number, step.machine.view.myself
-        if isinstance(step.event, Failover):
-            self._modes[number] = step.event.mode
-        elif step.was_replica and myself.is_primary and number in self._elections:
-            epoch, primary, incarnation = self._elections.pop(number)
-            behind = primary.data.offset - step.process.data.offset
-            if epoch == myself.config_epoch and primary.incarnation == incarnation and behind > 0:
-                raise Violation(f"a manual failover to node {number} lost {behind} bytes of writes")
-
-    def sending(
-        self, process: Process, machine: ClusterMachine, message: Message, to: Process | None
-    ) -> None:
-        if not isinstance(message, FailoverAuthRequest):
+        node, primary = step.node, step.predecessor
+        if (
+            primary is None
+            or self._elections.get((node, node.view.myself.config_epoch)) is not primary.process
+        ):
             return
-        self._elections.pop(process.number, None)
-        is_coordinated = self._modes.get(process.number) is FailoverMode.NORMAL
-        primary = process.primary_link.source if process.primary_link else None
-        if is_coordinated and message.header.message_flags & MessageFlag.FORCE_ACK and primary is not None:
-            self._elections[process.number] = (message.header.current_epoch, primary, primary.incarnation)
+        if (
+            primary.is_alive
+            and primary.server.is_primary
+            and (lost := appends_of(primary) - appends_of(node))
+        ):
+            raise Violation(f"a manual failover to {node} lost {len(lost)} writes")

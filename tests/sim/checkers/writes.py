@@ -1,212 +1,197 @@
-"""No acknowledged and replicated write is lost, and no client reads an older value.
+"""The clients' history has no anomaly, apart from those that docs/guarantees.md allows.
 
-A write is replicated, or safe, when its primary has it and so does every node that could replace that
-primary. This equals WAIT for all replicas. WAIT 1 with several replicas promises less, because a replica
-without the write may win. In an open slot, the key must also be gone from the source's replicas: after a
-failover, they would serve their old copy.
+The checkers of `shoal torture` find the anomalies. In durable mode, nothing excuses a lost write. In the
+default mode, this module must have seen that very write disappear, in one of three ways:
 
-With `cluster-replica-validity-factor 0`, a replica may take over however old its data is. That includes a
-former primary that rejoins the shard later, so there a write is replicated only when that node has it too.
+- A primary restarted from files that lack it. `restarts.py` checks what the files must hold.
+- A primary was replaced by a replica that lacks it, and then copied its successor.
+- The source of a key-by-key migration failed over or restarted, and its open slot reverted to an earlier
+  state. Keys then exist on both sides, and the repair keeps one value.
+
+In both modes, a primary that has been replaced may serve old data until it finds out.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Sequence
+from math import inf
 from typing import TYPE_CHECKING
 
-from shoal.cluster.events import Failover, FailoverMode
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.slot_sets import bits_of, slots_of
-from shoal.cluster.slots import key_slot
-from shoal.cluster.view import Node
+from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
+from shoal.cli.torture.history import Operation, Outcome
+from shoal.cluster.handoffs import hidden_slots
 from tests.sim.checkers import Checker, Step, Violation
-from tests.sim.data import Persistence, Version
+from tests.sim.checkers.datasets import Append, appends_of, database_of, owns
+from tests.sim.nodes.node import Ending, Node
 
 if TYPE_CHECKING:
-    from tests.sim.clients import Answer
-    from tests.sim.process import Process
     from tests.sim.world import World
 
-
-@dataclass(frozen=True, slots=True)
-class Pending:
-    """A write that is not safe yet."""
-
-    version: Version
-    process: Process
-    incarnation: int
-    redirected_by: Process | None
+OpenSlots = dict[int, set[bytes]]
+"""The keys that are left in each migrating slot."""
 
 
 class WritesSurvive(Checker):
-    """Remembers for each key the last write that must not be lost."""
-
     def __init__(self, world: World) -> None:
-        self._world = world
-        self._busy_bits = bits_of(world.busy_slots)
-        options = world.options
-        self._is_safe_alone = bool(options.validity_factor) and options.persistence is not Persistence.NONE
-        """Whether a write needs no replica: it is persisted, and no stale node can take over."""
-        self._pending: dict[bytes, Pending] = {}
-        self._safe: dict[bytes, Version] = {}
-        self._owned_bits: dict[int, int] = {}
-        self._owners: dict[int, Process] = {}
-        """The last node to gain each slot. Any other node that claims the slot is stale."""
-        self._followed: dict[int, str | None] = {}
-        self._replaced: set[str] = set()
-        """Primaries that one of their replicas has taken over from."""
-        self._awaiting_failover: set[int] = set()
-        """Nodes that restarted empty. Their data is lost unless a replica takes over."""
+        super().__init__(world)
+        self._former: dict[Node, set[Append]] = {}
+        """A node's data before the restart or full sync that is in progress."""
+        self._former_open_slots: dict[Node, OpenSlots] = {}
+        self._dropped: defaultdict[Node, set[Append]] = defaultdict(set)
+        self._excused: defaultdict[int, dict[Append, str]] = defaultdict(dict)
+        """By lineage: the writes that no primary of the shard has any longer, with the cause."""
+        self._moved_bits = 0
+        self._opened_ms: defaultdict[int, dict[int, int]] = defaultdict(dict)
+        """By lineage: when the shard began to migrate each slot key by key."""
+        self._reverted_ms: dict[int, int] = {}
+        """That time, for the slots whose migration has reverted."""
 
-    # Slot ownership
+    # --- restarts and failovers --------------------------------------------------------------------
 
-    def started(self, process: Process, machine: ClusterMachine) -> None:
-        """A restart gains no slots, but it voids the guarantee in two cases.
+    def ended(self, node: Node, ending: Ending) -> None:
+        self._former[node], self._former_open_slots[node] = appends_of(node), _open_slots(node)
 
-        A node that restarts empty and knows no replica serves its slots without their data. And without
-        persistence, the power may fail before a newly gained slot is on disk, which leaves it unowned.
-        """
-        primary = machine.view.myself.primary
-        self._followed[process.number] = primary.id if primary is not None else None
-        self._awaiting_failover.discard(process.number)
-        before = self._owned_bits.get(process.number, 0)
-        bits = self._owned_bits[process.number] = machine.view.myself.slot_bits & self._busy_bits
-        if self._world.options.persistence is Persistence.NONE:
-            self._forget(before & ~bits)
-        if not self._world.scheduler.now:
-            self._record_owner(process, bits)
-        elif process.data.is_empty() and not machine.view.awaiting_failover:
-            self._forget(bits | machine.view.importing_bits)
+    def started(self, node: Node) -> None:
+        if node.view.myself.is_primary:
+            self.promoted(node)
+            self._find_reverted_slots(node, self._former_open_slots.get(node, {}))
+        self._record_drop(node, "restart" if node in self.world.lineages.open_tenures else "")
+
+    def promoted(self, node: Node) -> None:
+        """The writes that a new primary has are not lost after all."""
+        excused = self._excused[self.world.lineages.of(node)]
+        for append in appends_of(node) & excused.keys():
+            del excused[append]
+        for rival in self.world.lineages.rivals_of(node):
+            may_continue = rival.is_alive and not rival.server.pause.failover_until_ms
+            self._find_reverted_slots(node, {} if may_continue else _open_slots(rival))
+
+    def replacing_dataset(self, node: Node, source: Node) -> None:
+        self._former[node] = appends_of(node)
+
+    def synced(self, node: Node, source: Node) -> None:
+        lineages = self.world.lineages
+        own = lineages.open_tenures.get(node)
+        was_replaced = own is not None and any(
+            other is not own and other.lineage == own.lineage and other.ended_ms > own.began_ms
+            for other in lineages.tenures
+            if other.began_ms >= own.began_ms or other.ended_ms == inf
+        )
+        self._record_drop(node, "failover" if was_replaced else "")
+
+    def _record_drop(self, node: Node, cause: str) -> None:
+        if node in self._former:
+            lineages, dropped = self.world.lineages, self._former.pop(node) - appends_of(node)
+            self._dropped[node] |= dropped
+            if cause and dropped:
+                dropped = dropped.difference(*map(appends_of, lineages.rivals_of(node)))
+                self._excused[lineages.of(node)] |= dict.fromkeys(dropped, cause)
+
+    # --- migrations --------------------------------------------------------------------------------
 
     def stepped(self, step: Step) -> None:
-        number, view = step.process.number, step.machine.view
-        self._record_role(step.process, view.myself)
-        bits = view.myself.slot_bits & self._busy_bits
-        if bits != self._owned_bits[number]:
-            gained, lost = bits & ~self._owned_bits[number], self._owned_bits[number] & ~bits
-            self._world.log(f"node {number} lets go of slots {list(slots_of(lost))}") if lost else None
-            self._owned_bits[number] = bits
-            self._record_owner(step.process, gained)
-            if isinstance(step.event, Failover) and step.event.mode is FailoverMode.TAKEOVER:
-                self._forget(gained)
-        if view.awaiting_failover != (number in self._awaiting_failover):
-            self._awaiting_failover ^= {number}
-            if not view.awaiting_failover and view.myself.is_primary:
-                self._forget(bits | view.importing_bits)
+        node, lineages = step.node, self.world.lineages
+        self._moved_bits |= node.view.migrating_bits | node.view.importing_bits | hidden_slots(node.view)
+        for slot in node.view.migrating if node.view.myself.is_primary else ():
+            opened_ms = self._opened_ms[lineages.of(node)].setdefault(slot, self.world.scheduler.now)
+            if any(
+                owns(rival, slot) and slot not in rival.view.migrating for rival in lineages.rivals_of(node)
+            ):
+                self._reverted_ms.setdefault(slot, opened_ms)
 
-    def _record_role(self, process: Process, myself: Node) -> None:
-        """A promoted replica replaces its primary, which may not know that yet."""
-        primary_id = myself.primary.id if myself.primary is not None else None
-        former_id = self._followed.get(process.number)
-        if primary_id != former_id:
-            self._followed[process.number] = primary_id
-            self._replaced.discard(myself.id)
-            if primary_id is None and former_id is not None and len(process.view.nodes) > 1:
-                self._replaced.add(former_id)
+    def has_moved(self, slot: int) -> bool:
+        return bool(self._moved_bits >> slot & 1)
 
-    def _record_owner(self, process: Process, bits: int) -> None:
-        for slot in self._world.busy_slots:
-            if bits >> slot & 1:
-                self._owners[slot] = process
-                self._world.log(f"node {process.number} takes slot {slot}")
+    def _find_reverted_slots(self, node: Node, before: OpenSlots) -> None:
+        now = _open_slots(node)
+        for slot, opened_ms in self._opened_ms[self.world.lineages.of(node)].items():
+            if owns(node, slot) and (slot not in now or now[slot] != before.get(slot)):
+                self._reverted_ms[slot] = min(opened_ms, self._reverted_ms.get(slot, inf))
 
-    def _forget(self, bits: int) -> None:
-        """Promise nothing about slots taken over without a vote, or served again without their data."""
-        for key in [key for key in self._safe if bits >> key_slot(key) & 1]:
-            del self._safe[key]
-        for key in [key for key in self._pending if bits >> key_slot(key) & 1]:
-            del self._pending[key]
+    # --- what the clients saw ----------------------------------------------------------------------
 
-    def record_initial(self, key: bytes, version: Version) -> None:
-        """Record a key that every node of its shard has at the start."""
-        self._safe[key] = version
-
-    def moved(self, key: bytes, source: Process, target: Process) -> None:
-        """MIGRATE does not wait for the target's replicas, so the last write is pending again."""
-        safe = self._safe.get(key)
-        if safe is None or self._world.options.strict:
+    def check_wait(self, primary: Node, operations: Sequence[Operation], replicas: int) -> None:
+        """The replicas that WAIT counts have the writes. So a failover to one of them excuses nothing."""
+        writes = [each for each in operations if _is_acknowledged_write(each)]
+        if not replicas or not writes or self.has_moved(writes[-1].request.slot):
             return
-        del self._safe[key]
-        if target.alive and key not in self._pending:
-            self._pending[key] = Pending(safe, target, target.incarnation, source)
+        key, value, lineages = writes[-1].request.keys[0], writes[-1].value, self.world.lineages
+        copies = sum(
+            (key, value) in self._dropped[node]
+            or value in (database_of(node).stored(key) or ())
+            or lineages.of(node) != lineages.of(primary) in lineages.history[node]
+            for node in self.world.nodes
+            if node is not primary
+        )
+        if copies < replicas:
+            raise Violation(f"WAIT counted {replicas} replicas, but {copies} had the {writes[-1]}")
 
-    # What clients see
+    def check_history(self, final: FinalLists) -> None:
+        history, counts = self.world.clients.history, self.world.counts
+        counts["acknowledged writes"] += sum(map(_is_acknowledged_write, history.operations))
+        causes = [(finding, self._cause(finding)) for finding in check(history, final)]
+        for finding, cause in causes:
+            if finding.anomaly is Anomaly.LOST:
+                counts.update(["lost writes", f"lost writes: {cause or 'unexplained'}"])
+        if unexplained := [finding for finding, cause in causes if not cause]:
+            raise Violation(str(min(unexplained, key=lambda finding: finding.anomaly is not Anomaly.LOST)))
 
-    def written(self, key: bytes, version: Version, found: Answer) -> None:
-        """Check and record an INCR."""
-        safe = self._safe.get(key)
-        if safe is not None and not version.continues(safe) and self._is_up_to_date(key, found):
-            raise Violation(f"INCR of {key.decode()} gave {version.number}: {self._loss(key, safe, found)}")
-        self._pending[key] = Pending(version, found.process, found.process.incarnation, found.redirected_by)
+    def _cause(self, finding: Finding) -> str:
+        """The documented cause of an anomaly, or an empty string."""
+        key, operations = finding.key, finding.operations
+        if finding.anomaly is Anomaly.STALE_READ and self._had_rival(operations[0]):
+            return "failover"
+        if self.world.options.durable_replicas:
+            return ""
+        match finding.anomaly:
+            case Anomaly.LOST:
+                return self._cause_of_loss(key, operations[0])
+            case Anomaly.UNDONE_READ:
+                return min(self._cause_of_loss(key, write) for write in operations[1:])
+            case Anomaly.TORN if self.has_moved(operations[0].request.slot):
+                return self._cause_of_loss(key, operations[0]) or self._cause_of_gap(key, operations[-1])
+            case Anomaly.STALE_READ:
+                return self._cause_of_gap(key, operations[0])
+        return ""
 
-    def _is_up_to_date(self, key: bytes, found: Answer) -> bool:
-        return self._owners[key_slot(key)] in (found.process, found.redirected_by)
+    def _cause_of_loss(self, key: bytes, write: Operation) -> str:
+        for excused in self._excused.values():
+            if cause := excused.get((key, write.value)):
+                return cause
+        return self._cause_in_slot(write)
 
-    def _loss(self, key: bytes, safe: Version, found: Answer) -> str:
-        by = f" (sent by node {found.redirected_by.number})" if found.redirected_by else ""
-        where = [process.number for process in self._world.processes if _has(process, key, safe)]
-        return f"node {found.process.number}{by} lacks {safe.number}, which nodes {where} have"
+    def _cause_of_gap(self, key: bytes, read: Operation) -> str:
+        """A node that has lost writes can serve without them, until a failover or a repair restores them."""
+        shard = self.world.lineages.shard_of(self.world.by_host[read.node])
+        if any(key == dropped for node in shard for dropped, _ in self._dropped[node]):
+            return "restart"
+        return self._cause_in_slot(read)
 
-    def update_pending(self) -> None:
-        """Record the pending writes that have become safe."""
-        for key, pending in list(self._pending.items()):
-            process, owner = pending.process, self._owners[key_slot(key)]
-            is_current = (
-                process.incarnation == pending.incarnation and process.is_primary and owner.is_primary
-            )
-            if not is_current or owner not in (process, pending.redirected_by):
-                del self._pending[key]
-            elif self._is_safe(key, pending, owner):
-                del self._pending[key]
-                self._safe[key] = pending.version
+    def _cause_in_slot(self, operation: Operation) -> str:
+        since_ms = self._reverted_ms.get(operation.request.slot, inf)
+        return "reverted migration" if 1000 * (operation.completed or inf) > since_ms else ""
 
-    def _is_safe(self, key: bytes, pending: Pending, owner: Process) -> bool:
-        if (
-            not _has(pending.process, key, pending.version)
-            or pending.process.view.myself.id in self._replaced
-        ):
-            return False
-        replicas = self._replicas_of(pending.process)
-        if not replicas and not self._is_safe_alone:
-            return False
-        if owner is not pending.process and any(
-            replica.data.get(key) is not None for replica in (owner, *self._replicas_of(owner))
-        ):
-            return False
-        return all(_has(replica, key, pending.version) for replica in replicas)
+    def _had_rival(self, read: Operation) -> bool:
+        """Whether the shard had another primary during the read, or has had one since this one took over."""
+        tenures = [each for each in self.world.lineages.tenures if each.began_ms <= 1000 * read.completed]
+        return any(
+            other is not own
+            and other.lineage == own.lineage
+            and (other.began_ms >= own.began_ms or self._may_be_behind(other.ended_ms, read))
+            for own in tenures
+            if own.node.host == read.node and own.ended_ms >= 1000 * read.invoked
+            for other in tenures
+        )
 
-    def _replicas_of(self, primary: Process) -> list[Process]:
-        """Every node that could replace `primary` without a resync."""
-        myself, any_age = primary.view.myself, not self._world.options.validity_factor
-        return [
-            process
-            for process in self._world.processes
-            if process.primary_id == myself.id
-            or (any_age and process is not primary and process.shard_id == myself.shard_id)
-        ]
-
-    # Losses
-
-    def forget_unrecoverable(self) -> None:
-        """After a crash without persistence, excuse the writes that no other node has."""
-        if self._world.options.persistence is not Persistence.NONE:
-            return
-        for key, safe in list(self._safe.items()):
-            if not any(_has(other, key, safe) for other in self._world.processes):
-                del self._safe[key]
-
-    def losses(self) -> list[str]:
-        """Describe each safe write that a client cannot read. Call this after the cluster has recovered."""
-        problems: list[str] = []
-        for key, safe in self._safe.items():
-            found = self._world.clients.find(key)
-            if found is None:
-                problems.append(f"nobody serves {key.decode()}")
-            elif found.version is None or not found.version.continues(safe):
-                problems.append(f"{key.decode()} is lost: {self._loss(key, safe, found)}")
-        return problems
+    def _may_be_behind(self, predecessor_ended_ms: float, read: Operation) -> bool:
+        """In the default mode, a successor may lack writes, and its predecessor may win the slots back."""
+        return not self.world.options.durable_replicas and predecessor_ended_ms >= 1000 * read.invoked
 
 
-def _has(process: Process, key: bytes, version: Version) -> bool:
-    held = process.data.get(key)
-    return held is not None and held.continues(version)
+def _is_acknowledged_write(operation: Operation) -> bool:
+    return operation.request.is_write and operation.outcome is Outcome.ACKNOWLEDGED
+
+
+def _open_slots(node: Node) -> OpenSlots:
+    return {slot: set(database_of(node).keys_in_slot(slot)) for slot in node.view.migrating}

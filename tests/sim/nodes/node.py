@@ -71,6 +71,11 @@ class Node:
     def is_responsive(self) -> bool:
         return self.is_alive and not self.process.is_paused
 
+    @property
+    def is_stopping(self) -> bool:
+        shutdown = self.process.runtime.shutdown
+        return bool(shutdown._signalled or shutdown._handing_over or shutdown._pending or shutdown._saving)
+
     def log(self, text: str) -> None:
         self._log.append(f"{self.network.scheduler.now} {self} {text}")
 

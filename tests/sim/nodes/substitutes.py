@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 
 UNIX_START_MS = 1_700_000_000_000
 
+BETWEEN_PROCESSES: Any = object()
+"""Switching to this keeps the substitutes in place, which makes the following switches cheaper."""
+
 running: Process | None = None
 
 

@@ -22,48 +22,72 @@ _parser = cache(build_parser)
 
 
 class _Clock(trio.abc.Clock):
-    """Whenever all of the tool's tasks sleep, the cluster runs until the first one is due."""
+    """Whenever all of the tool's tasks wait, the cluster runs until one is due or has input."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+        self._scheduler = cluster.scheduler
+        self.scope = trio.CancelScope()
+        self.has_input = False
+        self.failure: Exception | None = None
+        """An exception from the cluster. trio would take it for an error of its own."""
 
     def start_clock(self) -> None:
         pass
 
     def current_time(self) -> float:
-        return self._cluster.scheduler.now / 1000
+        return self._scheduler.now / 1000
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        self._cluster.run(1 + int(1000 * min(max(deadline - self.current_time(), 0), 1)))
+        end_ms = self._scheduler.now + 1 + int(1000 * min(max(deadline - self.current_time(), 0), 1))
+        self.has_input = False
+        try:
+            self._scheduler.run_until(end_ms, stop=lambda: self.has_input)
+        except Exception as error:
+            self.failure = self.failure or error
+            self.scope.cancel()
         return 0
 
 
 class _Stream:
     """Stands in for a `trio.SocketStream`."""
 
-    def __init__(self, cluster: Cluster, host: str, port: int) -> None:
+    def __init__(self, cluster: Cluster, clock: _Clock, host: str, port: int) -> None:
         self._socket, self._input = cluster.network.connect("127.0.0.1", (host, port)), []
-        self._socket.on_data = self._input.append
+        self._socket.on_data = self._socket.on_close = self._received
+        self._clock, self._readers = clock, trio.lowlevel.ParkingLot()
         self.socket = SimpleNamespace(getpeername=lambda: (host, port))
+
+    def _received(self, data: bytes = b"") -> None:
+        self._input.append(data)
+        if self._readers:
+            self._clock.has_input = True
+            self._readers.unpark_all()
 
     async def send_all(self, data: bytes) -> None:
         self._socket.send(data)
 
     async def receive_some(self, size: int) -> bytes:
-        while self._socket.is_open and not self._input:  # noqa: ASYNC110 - sleeping runs the cluster
-            await trio.sleep(0.008)
+        if self._socket.is_open and not self._input:
+            await self._readers.park()
         return self._input.pop(0) if self._input else b""
 
     async def aclose(self) -> None:
         self._socket.close()
+        self._received()
 
 
 def run_tool(cluster: Cluster, command: str, *arguments: object) -> tuple[int, dict[str, Any]]:
     """Run `shoal COMMAND SEED ARGUMENTS --json`. Returns the exit status and the document."""
 
     async def connect(host: str, port: int) -> _Stream:
-        return _Stream(cluster, host, port)
+        return _Stream(cluster, clock, host, port)
 
+    async def main() -> int | None:
+        with clock.scope:
+            return await bind_command(options, Credentials(), Printer(as_json=True, out=out))()
+        return None
+
+    clock = _Clock(cluster)
     host, port = cluster.alive[0].address
     options, out = _parser().parse([command, f"{host}:{port}", *map(str, arguments)]), io.StringIO()
     (options.seed,) = options.seeds
@@ -72,7 +96,7 @@ def run_tool(cluster: Cluster, command: str, *arguments: object) -> tuple[int, d
         patch.object(trio, "open_tcp_stream", connect),
         patch.object(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
     ):
-        status = trio.run(
-            bind_command(options, Credentials(), Printer(as_json=True, out=out)), clock=_Clock(cluster)
-        )
+        status = trio.run(main, clock=clock)
+    if clock.failure is not None:
+        raise clock.failure
     return status, json.loads(out.getvalue())

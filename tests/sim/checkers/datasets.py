@@ -1,0 +1,33 @@
+"""Looks into a node's memory without changing it."""
+
+from __future__ import annotations
+
+from itertools import repeat
+
+from shoal.node.dataset.database import Database
+from shoal.node.dataset.types.lists import ListValue
+from tests.sim.nodes.node import Node
+
+Append = tuple[bytes, bytes]
+"""A key, and the unique value that one operation appended to it."""
+
+
+def database_of(node: Node) -> Database:
+    return node.server.keyspace.databases[0]
+
+
+def appends_of(node: Node) -> set[Append]:
+    appends: set[Append] = set()
+    for key, value in database_of(node).items():
+        if isinstance(value, ListValue):
+            appends.update(zip(repeat(key), value))
+    return appends
+
+
+def owns(node: Node, slot: int) -> bool:
+    return node.view.slot_owner[slot] is node.view.myself
+
+
+def is_in_sync(replica: Node, primary: Node) -> bool:
+    ours, theirs = replica.server.replication.history, primary.server.replication.history
+    return primary.is_alive and (ours.replid, ours.offset) == (theirs.replid, theirs.offset)

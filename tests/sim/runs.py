@@ -1,0 +1,95 @@
+"""Runs one seed, and describes the result."""
+
+from __future__ import annotations
+
+import re
+import signal
+import time
+import traceback
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass
+
+from tests.sim.checkers import Violation
+from tests.sim.options import DEFAULT_SECONDS, draw_options
+from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
+from tests.sim.world import World
+
+CPU_LIMIT_SECONDS = 15
+"""A run takes about a second. The limit turns an endless loop into a failure with a replay line."""
+
+
+@contextmanager
+def cpu_limit(seconds: int) -> Iterator[None]:
+    def expire(*details: object) -> None:
+        raise RuntimeError(f"the run has not ended after {seconds} s of CPU time")
+
+    previous = signal.signal(signal.SIGVTALRM, expire)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds, 1)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, previous)
+
+
+@dataclass(frozen=True)
+class Result:
+    is_durable: bool
+    counts: Counter[str]
+    problem: str
+    """Empty if the run passed. Otherwise, a command that replays it, with the violation as a comment."""
+    trace: list[str]
+
+
+@dataclass(frozen=True)
+class Settings:
+    """Together with a seed, these determine a run."""
+
+    seconds: int = DEFAULT_SECONDS
+    durable: bool = False
+    bug: str = ""
+
+    def command(self, seed: int) -> str:
+        flags = " --durable" * self.durable + f" --plant {self.bug}" * bool(self.bug)
+        return f"python -m tests.sim --seed {seed} --seconds {self.seconds}{flags}"
+
+    def run(self, seed: int, *, keeps_trace: bool = False) -> Result:
+        started, problem = time.process_time(), ""
+        options = draw_options(seed, self.seconds, durable=self.durable)
+        world = World(seed, options)
+        try:
+            with (
+                planted(self.bug) if self.bug else nullcontext(),
+                cpu_limit(CPU_LIMIT_SECONDS + self.seconds // 10),
+            ):
+                world.simulate()
+        except Violation as violation:
+            problem = str(violation)
+        except Exception as error:  # a node that crashes or cannot start is a finding too
+            problem = repr(error)
+            world.log.append(traceback.format_exc())
+        counts = world.counts
+        counts.update({"seeds": 1, "violations": int(bool(problem)), "simulated seconds": self.seconds})
+        counts["CPU milliseconds"] = round(1000 * (time.process_time() - started))
+        return Result(
+            bool(options.durable_replicas),
+            counts,
+            problem and f"{self.command(seed)}  # {problem}",
+            [*world.log, str(options)] if keeps_trace else [],
+        )
+
+
+def find_bug(settings: Settings, first_seed: int = 0) -> str:
+    """Return the replay line of a seed that exposes the planted bug, or an empty string.
+
+    The search skips the seeds whose options rule the bug out.
+    """
+    bug = BUGS[settings.bug]
+    for seed in dict.fromkeys([first_seed, *range(MAX_SEEDS)]):
+        if bug.can_show(draw_options(seed, settings.seconds, durable=settings.durable)):
+            problem = settings.run(seed).problem
+            if re.search(bug.violation, problem.partition("#")[2]):
+                return problem
+    return ""

@@ -1,0 +1,32 @@
+"""What a seeded run changes in the product to save CPU time. Timeouts and election delays stay exact."""
+
+from __future__ import annotations
+
+from shoal.cluster import gossip, machine
+from shoal.node import builtin_commands
+from shoal.node.commands.registry import COMMANDS
+from shoal.node.runtime import node as runtime
+from shoal.node.server.acl import access
+from shoal.node.server.cluster.migration import completion
+from shoal.node.server.dispatch import Dispatcher
+from shoal.node.server.monitoring.traffic import Traffic
+from shoal.node.server.replication import primary_link
+
+
+def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
+    """Return the attributes to replace, each with its owner and its new value."""
+    builtin_commands.load()
+    catalogue = access.Catalogue(COMMANDS)
+    return [
+        # Periodic work and polling follow the run's tick.
+        (machine, "CRON_MS", tick_ms),
+        (runtime, "CRON_SECONDS", tick_ms / 1000),
+        (gossip, "RANDOM_PING_EVERY_MS", 10 * tick_ms),
+        (primary_link, "MAX_RETRY_MS", max(tick_ms, primary_link.MAX_RETRY_MS)),
+        (completion, "ASK_EVERY_MS", max(tick_ms, completion.ASK_EVERY_MS)),
+        # These statistics are half the cost of a tick.
+        (Dispatcher, "commands_processed", 0),
+        (Traffic, "tick", lambda traffic: None),
+        # All nodes have the same commands.
+        (access, "Catalogue", lambda commands: catalogue),
+    ]

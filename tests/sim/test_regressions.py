@@ -1,0 +1,36 @@
+"""The bugs that seeded runs have found, each reduced to its cause. A seed's run changes with the product."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.runs import cpu_limit
+
+KEY = f"{tag_of(0)}key"
+
+
+def test_a_paused_write_does_not_hang_a_shutdown_that_times_out():
+    cluster = Cluster(0, (1,), shutdown_timeout=1)
+    primary, replica = cluster.nodes
+    replica.pause()
+    cluster.ask(primary, "SET", KEY, "the replica lacks this")
+    primary.terminate()
+    cluster.run_until(lambda: primary.server.pause.shutdown_until_ms, "the shutdown waits")
+    with cpu_limit(10):
+        assert cluster.ask_all(primary, [("SET", KEY, "paused")]) == []
+    assert not primary.is_alive
+
+
+@pytest.mark.parametrize("policy", ["always", "no"])
+def test_a_reset_replica_does_not_restart_with_its_old_keys(policy):
+    cluster = Cluster(0, (1,), appendonly=True, appendfsync=policy)
+    primary, replica = cluster.nodes
+    cluster.run(100)
+    cluster.ask_all(primary, [("SET", KEY, "value"), ("WAIT", 1, 0)])
+    replica.fsync_aof()
+    cluster.ask(replica, "CLUSTER", "RESET")
+    cluster.run(10)
+    replica.kill(loses_power=True)
+    replica.start()
+    assert (cluster.ask(replica, "DBSIZE"), replica.view.myself.slot_count) == (0, 0)
