@@ -38,11 +38,11 @@ def receive_start(context: Context, sender: Node) -> None:
     """On the primary: pause writes for well beyond the replica's deadline.
 
     The offset is announced only after `WritesPaused`. Until then commands may still advance it, and a replica
-    that took over at the earlier offset would lose them.
+    that took over at the earlier offset would lose them. For the same reason, a second request extends the
+    pause without a break.
     """
     if sender.primary is not context.myself:
         return
-    end(context)
     timeout = context.settings.manual_failover_timeout_ms
     context.manual = ManualFailover(until_ms=context.now_ms + timeout, replica=sender)
     context.log(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")

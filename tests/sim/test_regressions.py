@@ -34,3 +34,18 @@ def test_a_reset_replica_does_not_restart_with_its_old_keys(policy):
     replica.kill(loses_power=True)
     replica.start()
     assert (cluster.ask(replica, "DBSIZE"), replica.view.myself.slot_count) == (0, 0)
+
+
+def test_a_second_manual_failover_does_not_release_the_paused_writes():
+    cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=5000, cluster_allow_replica_migration=False)
+    primary, first, second = cluster.shards[0]
+    cluster.network.cut([first.host, second.host], [shard[0].host for shard in cluster.shards[1:]])
+    cluster.ask(first, "CLUSTER", "FAILOVER")
+    cluster.run(20)
+    writer = cluster.connect(primary)
+    writer.send(("SET", KEY, "the first replica would win without this"))
+    cluster.run(20)
+    cluster.ask(second, "CLUSTER", "FAILOVER")
+    cluster.run(20)
+    assert sum("Manual failover requested" in line for line in cluster.log) == 2
+    assert writer.replies == []
