@@ -35,13 +35,13 @@ function redis.pcall(...)
 end
 
 function redis.call(...)
-    local count = select("#", ...)
-    if count == 0 then
+    local name, _, _, _, _, _, _, eighth = ... -- cheaper than counting the arguments of a short command
+    if not name and select("#", ...) == 0 then
         error(error_table(NO_ARGUMENTS), 0)
     end
     local reply, has_parts, values
-    if count > ARGUMENTS_MAX then
-        reply, has_parts, values = host.call_many(count, { ... })
+    if eighth and select("#", ...) > ARGUMENTS_MAX then
+        reply, has_parts, values = host.call_many(select("#", ...), { ... })
     else
         reply, has_parts, values = call(...)
     end

@@ -1,6 +1,6 @@
 -- Runs a script or function and passes its result or error to the host.
 
-local shared, errors, replies, begin, is_killed = ...
+local shared, errors, replies, begin, run = ...
 
 local concat, rawget, select, tostring = table.concat, rawget, select, tostring
 local type, unpack, xpcall = type, unpack, xpcall
@@ -11,8 +11,8 @@ local RESULTS_MAX = 1000
 -- A scalar is returned directly. A table becomes marks and values, and the values go in a table if there are
 -- many. An error becomes "!" and its details.
 local function finished(ok, value)
-    if ok and is_killed() then -- the script caught the kill error
-        ok, value = false, errors.error_table(is_killed())
+    if ok and run.killed then -- the script caught the kill error
+        ok, value = false, errors.error_table(run.killed)
     end
     if ok then
         if type(value) ~= "table" then

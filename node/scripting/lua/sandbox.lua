@@ -91,7 +91,7 @@ if host.deprecated_api then
     end
 end
 
-local running = files.running(shared, errors, replies, watch.begin, watch.is_killed)
+local running = files.running(shared, errors, replies, watch.begin, watch.run)
 local load_library = files.functions(host, errors, tables, compiling, shared, redis, watch.begin, nonexistent)
 
 -- Returns a runnable script, or nil and an error text.

@@ -7,21 +7,23 @@ local error_table, is_ours = errors.error_table, errors.is_ours
 
 local INSTRUCTIONS_PER_POLL = 20000
 
-local killed, hook
-local run = { coroutines = 0 } -- how deeply they are nested
+local hook
+
+-- The state of the current run. `coroutines` is how deeply they are nested.
+local run = { coroutines = 0, killed = nil }
 
 local function poll()
-    killed = killed or host.poll()
-    if killed then
+    run.killed = run.killed or host.poll()
+    if run.killed then
         sethook(hook, "l")
-        error(error_table(killed), 0)
+        error(error_table(run.killed), 0)
     end
 end
 
 -- A count hook. Once the script is killed, `killed` holds the error text and the hook runs at each line, so
 -- that pcall cannot keep the script alive.
 function hook()
-    if is_ours(getinfo(2, "S")) and killed then
+    if is_ours(getinfo(2, "S")) and run.killed then
         return
     end
     poll()
@@ -38,14 +40,14 @@ end
 -- Resets the state at the start of a run.
 local function begin()
     run.coroutines = 0
-    if killed then
+    if run.killed then
         watch() -- first, so that the line hook does not fire for the new run
-        killed = nil
+        run.killed = nil
     end
 end
 
 local function is_killed()
-    return killed
+    return run.killed
 end
 
 return { watch = watch, unwatch = sethook, poll = poll, begin = begin, is_killed = is_killed, run = run }

@@ -173,6 +173,7 @@ ESCAPES = (
     "redis.log(redis.LOG_WARNING, redis) redis.log({}, 'x')",
     "return redis.call(setmetatable({}, {__tostring = function() return 'get' end}), 'x')",
     "return redis.call(unpack({}, 1, 5000))",
+    "return redis.call(1, 2, 3, 4, 5, 6, 7, unpack({}, 1, 7995))",
     "return redis.call(('x'):rep(1e6))",
     "return redis.call('set', 'x')",
     "return redis.call('config', 'set', 'dir', '/')",
