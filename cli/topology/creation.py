@@ -21,6 +21,7 @@ from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 
 JOIN_TIMEOUT = 30.0
 _FULL_MESH_UP_TO = 32
+_REPEAT_MEET_SECONDS = 1.0
 
 
 async def require_empty(links: Sequence[Client]) -> None:
@@ -43,12 +44,10 @@ async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
     order = [address for shard in shards for address in (shard.primary, *shard.replicas)]
     await _assign_slots_and_epochs(links, shards, order)
     nodes = {address: await read_node(links[address]) for address in order}
-    await _introduce(links, nodes)
+    primaries = {replica: nodes[shard.primary].id for shard in shards for replica in shard.replicas}
     with trio.move_on_after(JOIN_TIMEOUT) as deadline:
-        await for_each(
-            [(replica, shard.primary) for shard in shards for replica in shard.replicas],
-            lambda pair: _replicate(links[pair[0]], nodes[pair[1]].id),
-        )
+        await for_each(order, lambda address: _introduce(links, nodes, address))
+        await for_each(order, lambda address: _join(links, nodes, address, primaries.get(address)))
         await _wait_for_agreement(links, nodes)
     if deadline.cancelled_caught:
         raise CliError(
@@ -83,30 +82,46 @@ async def _add_slots(link: Client, first: int, last: int) -> None:
     expect_ok(reply, f"assigning slots to {link.address}")
 
 
-async def _introduce(links: Links, nodes: Mapping[Address, LiveNode]) -> None:
-    """Send CLUSTER MEET. In a small cluster all pairs meet, which avoids waiting for gossip."""
+def _partners(order: Sequence[Address], address: Address) -> Sequence[Address]:
+    """In a small cluster all pairs meet, to avoid waiting for gossip. Otherwise all meet the first node."""
+    return order if len(order) <= _FULL_MESH_UP_TO or address == order[0] else order[:1]
+
+
+async def _introduce(links: Links, nodes: Mapping[Address, LiveNode], address: Address) -> None:
+    """One MEET per pair is usually enough."""
     order = list(nodes)
-    mesh = len(order) <= _FULL_MESH_UP_TO
-
-    async def introduce(address: Address) -> None:
-        index = order.index(address)
-        others = order[:index] if mesh else order[: min(index, 1)]
-        commands = [meet_command(links[other], nodes[other].line) for other in others]
-        for reply in await links[address].call_many(commands):
-            expect_ok(reply, f"letting {address} meet the other nodes")
-
-    await for_each(order, introduce)
+    earlier = _partners(order, address)[: order.index(address)]
+    await _meet(links, address, [nodes[other] for other in earlier])
 
 
-async def _replicate(link: Client, primary_id: str) -> None:
-    """Make a node a replica, as soon as it knows the primary."""
+async def _meet(links: Links, address: Address, others: Sequence[LiveNode]) -> None:
+    commands = [meet_command(links[other.address], other.line) for other in others]
+    for reply in await links[address].call_many(commands):
+        expect_ok(reply, f"letting {address} meet the other nodes")
+
+
+async def _join(
+    links: Links, nodes: Mapping[Address, LiveNode], address: Address, primary_id: str | None
+) -> None:
+    """Wait until a node knows its partners, and make it a replica as soon as it knows its primary.
+
+    Either side drops a handshake after the node timeout, so MEET is repeated.
+    """
+    link, met_at = links[address], trio.current_time()
+    unknown = [nodes[other] for other in _partners(list(nodes), address)]
     while True:
-        try:
+        known = {
+            line.id for line in parse_cluster_nodes(await _nodes_text(link)) if "handshake" not in line.flags
+        }
+        if primary_id is not None and primary_id in known:
             await link.call("CLUSTER", "REPLICATE", primary_id)
+            primary_id = None
+        unknown = [node for node in unknown if node.id not in known]
+        if not unknown and primary_id is None:
             return
-        except ReplyError as error:
-            if "Unknown node" not in str(error):
-                raise
+        if trio.current_time() >= met_at + _REPEAT_MEET_SECONDS:
+            met_at = trio.current_time()
+            await _meet(links, address, unknown)
         await trio.sleep(POLL_SECONDS)
 
 

@@ -17,9 +17,9 @@ from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import initial_settings, write_settings
 from shoal.cli.local.state import CONFIG_FILE, LOG_FILE, SETTINGS_FILE, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
-from shoal.cli.network.client import Credentials, Links, connected, open_links
+from shoal.cli.network.client import Credentials, connected, open_links
 from shoal.cli.tasks import POLL_SECONDS, for_each, until
-from shoal.cli.topology.creation import JOIN_TIMEOUT, form_cluster
+from shoal.cli.topology.creation import form_cluster
 from shoal.cli.topology.slot_plans import plan_cluster
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.proxies import Network
@@ -87,10 +87,7 @@ class Testbed:
         await self.start(self.nodes)
         addresses = [node.address for node in self.nodes]
         async with open_links(addresses, NO_LOGIN) as links:
-            # A handshake is dropped after the node timeout, which may be too short on a busy machine.
-            await _set_node_timeout(links, int(JOIN_TIMEOUT * 1000))
             await form_cluster(links, plan_cluster(addresses, self.settings.replicas))
-            await _set_node_timeout(links, self.settings.node_timeout_ms)
 
     async def start(self, nodes: Sequence[Node]) -> None:
         """Start the processes, and wait until they accept connections. Raises CliError."""
@@ -156,11 +153,6 @@ def _prepare(node: Node, settings: Settings) -> None:
         directives["cluster-durable-replicas"] = "1"
     node.home.mkdir()
     write_settings(node.home / SETTINGS_FILE, directives)
-
-
-async def _set_node_timeout(links: Links, milliseconds: int) -> None:
-    for link in links.values():
-        await link.call("CONFIG", "SET", "cluster-node-timeout", milliseconds)
 
 
 async def _replies(node: Node) -> bool:
