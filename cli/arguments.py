@@ -113,10 +113,14 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
         "  shoal up --detach && shoal status && shoal down\n"
         "  shoal up -a PASSWORD                   a new cluster with this password\n"
         "  shoal up --tls                         a new cluster with TLS and its own certificates\n"
+        "  shoal up --durable                     a new cluster in which failovers lose no writes\n"
         "  shoal up -- --maxmemory 100mb          extra directives for every node",
     )
     _option(up, "primaries", type=positive, help="how many primaries (default 3)")
     _option(up, "replicas", type=natural, help="replicas of each primary (default 1)")
+    up.add_argument(
+        "--durable", action="store_true", help="create the cluster in durable mode (default: 2 replicas)"
+    )
     up.add_argument("--host", help="address to listen on (default 127.0.0.1)")
     up.add_argument(
         "--detach", action="store_true", help="return when the cluster is ready, leave it running"

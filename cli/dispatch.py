@@ -29,7 +29,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.errors import CliError
 from shoal.cli.local.nodes import ServerCommand
-from shoal.cli.local.settings import initial_settings, refuse_lone_password
+from shoal.cli.local.settings import durable_settings, initial_settings, refuse_lone_password
 from shoal.cli.local.state import FIRST_PORT, default_directory, directory_of_node, implied_directory
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
@@ -79,7 +79,9 @@ def bind_command(options: Namespace, credentials: Credentials, printer: Printer)
 def choose_directory(options: Namespace) -> Path:
     """Return the directory of the local cluster that a command is for. This also resolves `--port 0`."""
     if options.command == "up" and options.port == 0:
-        options.port = up.choose_port(options.dir, options.host, options.primaries, options.replicas)
+        options.port = up.choose_port(
+            options.dir, options.host, options.primaries, options.replicas, durable=options.durable
+        )
     if options.dir:
         return Path(options.dir).absolute()
     if "node" in options:
@@ -96,12 +98,20 @@ def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) 
     if options.command == "status":
         return partial(status.run_status, directory, credentials, printer)
     cluster = up.choose_cluster(
-        directory, options.host, options.port, options.primaries, options.replicas, tls=options.tls
+        directory,
+        options.host,
+        options.port,
+        options.primaries,
+        options.replicas,
+        tls=options.tls,
+        durable=options.durable,
     )
     refuse_lone_password(options.directives, credentials)
     settings = initial_settings(
         credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
     )
+    if options.durable:
+        settings |= durable_settings(cluster, directory)
     directives = [*options.directives]
     if options.node_timeout is not None:
         directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]

@@ -13,7 +13,7 @@ from shoal.cli.topology.agreement import GossipNudger, meet_command
 from shoal.cli.topology.creation import require_empty
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.health import check
-from shoal.cli.topology.readiness import SERVING_TIMEOUT, sees_whole_cluster, wait_until
+from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, wait_until
 from shoal.cli.topology.reports import describe, report
 from shoal.cli.topology.views import LiveNode
 
@@ -59,7 +59,7 @@ async def run_add_node(
             await _wait_until_joined(cluster, node, role=primary.id)
         # A node refuses commands for a while after it starts, including keys migrated to it.
         with trio.move_on_after(SERVING_TIMEOUT):
-            await wait_until({new: link}, sees_whole_cluster)
+            await wait_until({new: link}, accepts_commands)
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe(cluster.view)})
     return 0

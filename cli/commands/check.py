@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from shoal.cli.console.output import Printer
+from contextlib import suppress
+
+from shoal.cli.console.output import Json, Printer
+from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.tasks import for_each
 from shoal.cli.topology.advice import advise, advise_on_migration
-from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.durability import DurableProblem, find_durable_problems
 from shoal.cli.topology.health import check
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import running_migrations
+from shoal.cli.topology.readiness import read_state
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
 from shoal.cluster.slots import SLOT_COUNT
 
@@ -29,14 +35,39 @@ async def run_check(
         advice = advise(view, health) + migrations
         for each in advice:
             printer.line(str(each))
-        if not sound:
+        durable = await _check_durable_mode(cluster, printer)
+        is_waiting = any(each.is_outage for each in durable)
+        if not sound and not is_waiting:
             search = " --search-multiple-owners" if search_multiple_owners else ""
             printer.line(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
             )
-        sound = sound and not any(each.command for each in migrations)
+        sound = sound and not is_waiting and not any(each.command for each in migrations)
         problems = [each.describe() for each in advice]
+        findings: list[Json] = [
+            {"cause": each.cause, "summary": each.summary, "advice": each.advice} for each in durable
+        ]
         printer.document(
-            {"sound": sound, "problems": problems, **describe_health(health), "nodes": describe(view)}
+            {
+                "sound": sound,
+                "problems": problems,
+                "durable": findings,
+                **describe_health(health),
+                "nodes": describe(view),
+            }
         )
     return 0 if sound else 1
+
+
+async def _check_durable_mode(cluster: Cluster, printer: Printer) -> list[DurableProblem]:
+    states: dict[str, dict[str, str]] = {}
+
+    async def read(node_id: str) -> None:
+        with suppress(CliError):  # the user may not be allowed to run INFO
+            states[node_id] = await read_state(cluster.connection(node_id))
+
+    await for_each([node.id for node in cluster.view.nodes], read)
+    problems = list(find_durable_problems(cluster.view, states))
+    for each in problems:
+        (printer.error if each.is_outage else printer.warning)(f"{each.summary} {each.advice}")
+    return problems

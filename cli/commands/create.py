@@ -13,7 +13,7 @@ from shoal.cli.network.client import Credentials, open_links
 from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.readiness import SERVING_TIMEOUT, sees_whole_cluster, wait_until
+from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, wait_until
 from shoal.cli.topology.rejoin import are_one_cluster, reconnect
 from shoal.cli.topology.reports import describe, describe_health, report
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
@@ -48,7 +48,7 @@ async def run_create(
             printer.step(f"Assigning slots and joining {len(addresses)} nodes...")
             await form_cluster(links, shards)
         with trio.move_on_after(SERVING_TIMEOUT):
-            await wait_until(links, sees_whole_cluster)
+            await wait_until(links, accepts_commands)
         seconds = time.monotonic() - started
     async with open_cluster(addresses[0], credentials) as cluster:
         health = check(cluster.view)

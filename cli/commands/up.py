@@ -33,13 +33,23 @@ _EXIT_WAIT_SECONDS = 1.0
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 DEFAULT_PRIMARIES = 3
 DEFAULT_REPLICAS = 1
+DURABLE_REPLICAS = 2
+"""The default with --durable. A shard then keeps working when one node is down."""
 
 
-def choose_port(directory: str | None, host: str | None, primaries: int | None, replicas: int | None) -> int:
+def _default_replicas(durable: bool) -> int:
+    return DURABLE_REPLICAS if durable else DEFAULT_REPLICAS
+
+
+def choose_port(
+    directory: str | None, host: str | None, primaries: int | None, replicas: int | None, *, durable: bool
+) -> int:
     """The first port for `--port 0`. A cluster that already exists keeps its ports."""
     if directory and (recorded := load_state(Path(directory))):
         return recorded.ports[0]
-    count = (primaries or DEFAULT_PRIMARIES) * ((DEFAULT_REPLICAS if replicas is None else replicas) + 1)
+    count = (primaries or DEFAULT_PRIMARIES) * (
+        (_default_replicas(durable) if replicas is None else replicas) + 1
+    )
     while True:
         port = find_free_ports(host or LOCAL_HOST, min(count, BUS_PORT_OFFSET))
         if directory or not default_directory(port).exists():
@@ -47,7 +57,14 @@ def choose_port(directory: str | None, host: str | None, primaries: int | None, 
 
 
 def choose_cluster(
-    directory: Path, host: str | None, port: int, primaries: int | None, replicas: int | None, *, tls: bool
+    directory: Path,
+    host: str | None,
+    port: int,
+    primaries: int | None,
+    replicas: int | None,
+    *,
+    tls: bool,
+    durable: bool,
 ) -> LocalCluster:
     """Return the cluster recorded in `directory`, or a new one. Omitted options default to the record."""
     recorded = load_state(directory)
@@ -56,7 +73,7 @@ def choose_cluster(
     if primaries is None:
         primaries = recorded.primaries if recorded else DEFAULT_PRIMARIES
     if replicas is None:
-        replicas = recorded.replicas if recorded else DEFAULT_REPLICAS
+        replicas = recorded.replicas if recorded else _default_replicas(durable)
     count = primaries * (replicas + 1)
     if count > BUS_PORT_OFFSET:  # client ports would run into the bus ports
         raise CliError(f"there are no ports for {count} nodes; ask for fewer --primaries or --replicas")
@@ -176,14 +193,9 @@ async def _why_not_serving(link: Client) -> str:
         state = await read_state(link)
     except CliError as failure:
         return str(failure)
-    replication = (
-        f", master_link_status {state.get('master_link_status')}" if state.get("role") == "slave" else ""
-    )
-    return (
-        ""
-        if is_serving(state)
-        else f"{link.address}: cluster_state {state.get('cluster_state')}{replication}"
-    )
+    names = [name for name in ("cluster_state", "master_link_status", "durable_status") if name in state]
+    details = ", ".join(f"{name} {state[name]}" for name in names)
+    return "" if is_serving(state) else f"{link.address}: {details}"
 
 
 async def _connect_with_retry(address: Address, credentials: Credentials) -> Client:

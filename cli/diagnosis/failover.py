@@ -9,6 +9,7 @@ from shoal.cli.diagnosis.reachability import is_down
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
+from shoal.cli.topology.durability import find_durable_problems
 from shoal.cluster.history import Kind
 
 _ELECTION_TIMEOUTS = 5
@@ -50,6 +51,15 @@ def _best_replica(survey: Survey, primary: Member) -> Member | None:
     return max(running, key=lambda replica: survey.live[replica].number("slave_repl_offset"), default=None)
 
 
+def durable_shards(survey: Survey) -> Iterator[Finding]:
+    states = {member.id: reading.fields for member, reading in survey.live.items()}
+    for each in find_durable_problems(survey.topology, states):
+        if each.cause != "durable-no-spare":  # that may be the operator's choice
+            yield Finding(
+                each.cause, each.summary, [], each.advice, each.nodes, can_stop_cluster=each.is_outage
+            )
+
+
 def stalled_failovers(survey: Survey) -> Iterator[Finding]:
     for primary in survey.owners:
         peers = survey.peers_of(primary).values()
@@ -69,7 +79,7 @@ def stalled_failovers(survey: Survey) -> Iterator[Finding]:
                 can_stop_cluster=True,
             )
         for replica in replicas:
-            if replica.reading is not None:
+            if replica.reading is not None and not replica.reading.fields.get("durable_obstacle"):
                 yield _obstacle(survey, primary, replica, replica.reading)
 
 

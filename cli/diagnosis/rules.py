@@ -15,6 +15,7 @@ _RULES = (
     reachability.wrong_addresses,
     reachability.broken_bus_links,
     failover.lost_majority,
+    failover.durable_shards,
     failover.stalled_failovers,
     reachability.unreadable_nodes,
     reachability.broken_primary_links,

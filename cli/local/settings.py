@@ -7,10 +7,12 @@ directives come from this file, so CONFIG REWRITE and `shoal set-timeout` surviv
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from shoal.cli.errors import CliError
+from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory
 from shoal.cli.network.client import Credentials
 
 _DEFAULT_NODE_TIMEOUT_MS = 5000
@@ -31,6 +33,19 @@ def initial_settings(
         if with_password:
             settings["requirepass"] = _quote(credentials.password)
     return settings
+
+
+def durable_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
+    """The directives of --durable. Raises CliError if they would not make this cluster durable."""
+    if not cluster.replicas:
+        raise CliError("durable mode needs replicas; leave out --replicas 0")
+    for port in cluster.ports if cluster.formed else ():
+        path = node_directory(directory, port) / SETTINGS_FILE
+        if path.exists() and not re.search(rb"(?mi)^cluster-durable-replicas\s+[1-9]", path.read_bytes()):
+            raise CliError(
+                f"{directory} holds a cluster without durable mode; choose another --dir or --port"
+            )
+    return {"cluster-durable-replicas": "1"}
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:

@@ -32,10 +32,15 @@ def sees_whole_cluster(state: Mapping[str, str]) -> bool:
     return state.get("cluster_state") == "ok" and state.get("cluster_slots_assigned") == str(SLOT_COUNT)
 
 
+def accepts_commands(state: Mapping[str, str]) -> bool:
+    """Whether the node sees the whole cluster and, in durable mode, does not wait for its shard."""
+    return sees_whole_cluster(state) and state.get("durable_status", "ok") == "ok"
+
+
 def is_serving(state: Mapping[str, str]) -> bool:
-    """Whether the node sees the whole cluster and, if it is a replica, has its primary link up."""
+    """Whether the node accepts commands and, if it is a replica, has its primary link up."""
     follows = state.get("role") != "slave" or state.get("master_link_status") == "up"
-    return sees_whole_cluster(state) and follows
+    return accepts_commands(state) and follows
 
 
 async def wait_until(links: Links, good: Callable[[Mapping[str, str]], bool]) -> None:

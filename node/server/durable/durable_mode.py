@@ -163,6 +163,7 @@ class DurableMode:
         return [
             ("durable_replicas", self._context.config.cluster_durable_replicas),
             ("durable_status", status),
+            ("durable_obstacle", self.state.obstacle),
             ("durable_term", self._cluster.view.promised_term.number),
             ("durable_members", 0 if marker is None else len(marker.members[0].ids)),
             ("durable_marker", 0 if marker is None else marker.sequence),

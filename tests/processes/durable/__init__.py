@@ -1,0 +1,1 @@
+"""Durable mode on real processes."""
