@@ -131,6 +131,8 @@ def _last_pong(node: Node) -> int:
 
 def ping_quiet_nodes(context: Context) -> None:
     """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time."""
+    if context.probing:  # each answer has only a few random addresses, so ask often
+        ping_random_node(context)
     interval = context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
     for node in context.view.others():
         if not node.ping_sent_ms and node.connected and context.now_ms - node.pong_received_ms > interval:
@@ -189,6 +191,7 @@ def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
     if receiver is None or not receiver.extensions_supported:
         return Extensions()
     me = context.myself
+    receiver.has_our_extensions = True
     return Extensions(
         hostname=context.settings.announce_hostname or None,
         human_name=context.settings.announce_human_name or None,
@@ -226,6 +229,9 @@ def receive(context: Context, sender: Node, message: Ping) -> None:
             _update_node(context, node, entry)
     _receive_names(context, sender, message)
     _receive_extensions(context, sender, message.extensions)
+    if sender.extensions_supported and not sender.has_our_extensions:
+        # Until then it makes up our shard id. If it replaced us with that id, we would not follow it.
+        send_ping(context, sender, MessageType.PONG)
 
 
 def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:

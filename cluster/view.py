@@ -88,6 +88,7 @@ class Node:
     migrate_to: bool = False
     nofailover: bool = False
     extensions_supported: bool = False
+    has_our_extensions: bool = False
     knows_us: bool = False
     light_header_publish: bool = False
     was_connected: bool = False

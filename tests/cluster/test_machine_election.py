@@ -365,3 +365,12 @@ def test_a_replica_that_was_reset_does_not_count_as_a_member_of_its_old_shard() 
     stage = Stage(D)
     assert stage.ask(ev.Reset(hard=False)) == "OK"
     assert stage.view.myself.shard_id != A
+
+
+def test_a_peer_gets_our_shard_id_as_soon_as_it_shows_that_it_reads_extensions() -> None:
+    stage = Stage(A, connected=False)
+    stage.step(ev.LinkConnected(stage.view.nodes[D].link.id))
+    stage.pongs(D)
+    assert [ping.extensions.shard_id for ping in stage.sent(Ping, to=D)] == [A]
+    stage.pongs(D)
+    assert not stage.sent(Ping)

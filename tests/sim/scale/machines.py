@@ -72,7 +72,7 @@ class Machines:
         for number, node in enumerate(host.view.nodes.values(), 1):
             if not node.is_myself:
                 node.link = host.view.links[number] = Link(number, node, created_ms, connected=True)
-                node.was_connected = node.extensions_supported = True
+                node.was_connected = node.extensions_supported = node.has_our_extensions = True
                 age_ms = self.rng.randrange(settings.node_timeout_ms // 3)
                 node.pong_received_ms = node.data_received_ms = START_MS - age_ms
         host.machine._context.last_link = len(members)
