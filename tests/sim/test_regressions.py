@@ -1,4 +1,4 @@
-"""The bugs that seeded runs have found, each reduced to its cause. A seed's run changes with the product."""
+"""Bugs of the kind that seeded runs find, as short scenarios. A seed's run changes with the product."""
 
 from __future__ import annotations
 
@@ -49,3 +49,30 @@ def test_a_second_manual_failover_does_not_release_the_paused_writes():
     cluster.run(20)
     assert sum("Manual failover requested" in line for line in cluster.log) == 2
     assert writer.replies == []
+
+
+def test_a_node_starts_after_a_power_failure_at_the_beginning_of_a_rewrite():
+    cluster = Cluster(0, (0,), appendonly=True)
+    (node,) = cluster.nodes
+    node.storage.latency_ms = 5000
+    cluster.ask_all(node, [("SET", KEY, "whole"), ("SET", KEY, "torn"), ("BGREWRITEAOF",)])
+    old, new = (node.storage.files[f"appendonlydir/appendonly.aof.{at}.incr.aof"] for at in (1, 2))
+    node.storage.latency_ms = 1
+    cluster.ask(node, "SET", KEY, "later")
+    cluster.run(2000)
+    node.kill()
+    assert old.durable_size == new.durable_size == 0
+    del old.data[-3:], new.data[:]
+    node.start()
+    cluster.run_until(cluster.is_settled, "the node serves")
+    assert cluster.ask(node, "GET", KEY) == "whole"
+
+
+def test_a_restart_makes_the_loaded_aof_durable():
+    cluster = Cluster(0, (0,), appendonly=True, appendfsync="no")
+    (node,) = cluster.nodes
+    cluster.ask(node, "SET", KEY, "value")
+    node.kill()
+    node.start()
+    increment = node.storage.files["appendonlydir/appendonly.aof.1.incr.aof"]
+    assert increment.durable_size == len(increment.data) > 0

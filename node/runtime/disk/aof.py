@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
 from shoal.node.resp.replies import CommandError, Reply
@@ -60,6 +61,7 @@ class AppendOnlyFile:
                 f"Creating AOF incr file {directory.manifest.increments[-1].name} on server start"
             )
             return
+        self._sync_loaded_increments()
         manifest, verb = directory.manifest, "Opening"
         if not manifest.increments:
             manifest, verb = manifest.with_increment(directory.filename), "Creating"
@@ -70,6 +72,15 @@ class AppendOnlyFile:
         self.appender.switch(IncrementalFile(directory.disk, fd, directory.disk.size(directory.path(name))))
         self.log.notice(f"{verb} AOF incr file {name} on server start")
         self.delete_history()
+
+    def _sync_loaded_increments(self) -> None:
+        """A killed process leaves writes in the page cache. From now on, they count as durable."""
+        disk = self.directory.disk
+        for file in self.directory.manifest.increments:
+            with suppress(OSError), ExitStack() as cleanup:  # a disk error shows at the next write
+                fd = disk.open_to_append(self.directory.path(file.name))
+                cleanup.callback(disk.close, fd)
+                disk.sync(fd)
 
     def run_with(self, start_soon: StartSoon) -> None:
         """Provide the way to start background tasks, for fsyncs and rewrites."""

@@ -235,7 +235,8 @@ class AofAppender:
         if increment is None or increment.is_syncing or now - self._synced_at < SYNC_EVERY_SECONDS:
             return
         is_due = self._policy == "everysec" and increment.synced_size != increment.size
-        if failed or (is_due and not self._skips_fsync()):
+        # Earlier increments go first, or a power failure could leave a gap between the files.
+        if failed or (is_due and not self._retiring and not self._skips_fsync()):
             self._synced_at = now
             self.start_soon(lambda: self.sync_in_background(increment))
 

@@ -73,12 +73,20 @@ class AofLoader:
         recording, server.aof.is_recording = server.aof.is_recording, False
         try:
             for file in manifest.files:
-                yield from self._load(file, is_last=file is manifest.files[-1])
+                yield from self._load(file, is_last=self._is_last_written(file))
         finally:
             server.aof.is_recording = recording
             server.end_loading()
         keyspace.changes = 0
         server.rdb.keys_loaded = len(keyspace)
+
+    def _is_last_written(self, file: ManifestEntry) -> bool:
+        """A rewrite lists a new increment before the old one is fsynced, so empty ones do not count."""
+        directory, files = self._directory, self._directory.manifest.files
+        later = files[files.index(file) + 1 :]
+        if file is directory.manifest.base:
+            return not later
+        return not any(directory.disk.size(directory.path(each.name)) for each in later)
 
     def _load(self, file: ManifestEntry, *, is_last: bool) -> Slices[None]:
         started = time.monotonic()
@@ -160,7 +168,7 @@ class AofLoader:
         """Remove an incomplete command or transaction from the end of the file, if a crash explains it.
 
         A crash can interrupt a write. That write was never acknowledged, or `appendfsync` allowed losing it.
-        Only the last file can end this way. In any other, it is corruption.
+        Only the last file with data can end this way. In any other, it is corruption.
         """
         path = self._directory.path(name)
         if not is_last:

@@ -134,6 +134,7 @@ def test_only_the_last_file_may_be_cut(tmp_path: Path) -> None:
     second.write_bytes(encode_command([b"INCR", b"a"])[:-1])
     assert loaded(tmp_path).run("GET", "a") == "1"
     first.write_bytes(first.read_bytes()[:-1])
+    second.write_bytes(encode_command([b"INCR", b"a"]))
     with pytest.raises(LoadingFailed, match="the truncated file is not the last file"):
         loaded(tmp_path)
     second.unlink()
