@@ -32,7 +32,10 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--trace", type=int, default=60, help="how many last lines of it; 0 prints all")
     parser.add_argument("--plant", choices=BUGS, default="", metavar="BUG", help="run with a planted bug")
     parser.add_argument("--find-bugs", action="store_true", help="find each planted bug, or that of --plant")
+    parser.add_argument("--focus", action="store_true", help="inject only what provokes the planted bug")
     arguments = parser.parse_args()
+    if arguments.focus and not (arguments.plant or arguments.find_bugs):
+        parser.error("--focus needs --plant or --find-bugs")
     if min(arguments.seeds, arguments.seconds, arguments.jobs) < 1:
         parser.error("--seeds, --seconds and --jobs must be positive")
     return arguments
@@ -79,7 +82,7 @@ def find_bugs(pool: Executor, settings: Settings) -> int:
 
 def main() -> int:
     arguments = parse_arguments()
-    settings = Settings(arguments.seconds, arguments.durable, arguments.plant)
+    settings = Settings(arguments.seconds, arguments.durable, arguments.plant, arguments.focus)
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)
         print(*result.trace[-arguments.trace :], result.problem or "all invariants held", sep="\n")

@@ -168,7 +168,7 @@ class Faults:
         self._cut("partition", [node, *self._rng.sample(nodes, self._rng.randint(1, len(nodes) // 2))], nodes)
 
     def isolation(self, node: Node) -> None:
-        """The node's next ping leaves within half a node timeout. It must stop serving a timeout later."""
+        """The node must stop serving one node timeout after its next pings."""
 
         def check() -> None:
             is_undisturbed = node.process is process and pauses == self._world.counts["fault: pause"]
@@ -177,9 +177,11 @@ class Faults:
 
         heal = self._cut("isolation", [node], self._world.nodes)
         process, pauses = node.process, self._world.counts["fault: pause"]
-        limit_ms = self._timeout_ms * 3 // 2 + 2 * (
-            self._world.options.tick_ms + self._world.options.clock_skew_ms
+        options, ping_ms = (
+            self._world.options,
+            node.server.config.cluster_ping_interval or self._timeout_ms // 2,
         )
+        limit_ms = ping_ms + self._timeout_ms + 2 * (options.tick_ms + options.clock_skew_ms)
         if node.is_responsive:
             self._world.scheduler.after(limit_ms, check)
 

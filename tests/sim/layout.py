@@ -18,6 +18,7 @@ def write_nodes_conf(shards: Sequence[Sequence[Node]], small_shard: Sequence[int
     count, few = len(shards) - bool(small_shard), bits_of(small_shard)
     ranges = [(SLOT_COUNT * at // count, SLOT_COUNT * (at + 1) // count - 1) for at in range(count)]
     slot_sets = [*(ranges_to_bits([each]) & ~few for each in ranges), few]
+    epochs = [rng.choice([1, 1, 2]), *range(2, len(shards) + 1)]  # sometimes with a collision
     saved: dict[Node, SavedNode] = {}
     for number, shard in enumerate(shards):
         for node in shard:
@@ -30,7 +31,7 @@ def write_nodes_conf(shards: Sequence[Sequence[Node]], small_shard: Sequence[int
                 shard_id=f"{number + 1:040x}",
                 flags=NodeFlag.PRIMARY if is_primary else NodeFlag.REPLICA,
                 primary=None if is_primary else saved[shard[0]].id,
-                config_epoch=number + 1 if is_primary else 0,
+                config_epoch=epochs[number] if is_primary else 0,
                 slots=ranges_of(slot_sets[number]) if is_primary else (),
             )
     for node, own in saved.items():

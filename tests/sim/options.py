@@ -8,11 +8,10 @@ from typing import Any
 
 from shoal.cluster.machine import CRON_MS
 
-DEFAULT_SECONDS = 7
+DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
 MIN_TIMEOUT_MS, MAX_TIMEOUT_MS = 500, 60_000
-SHORT_TIMEOUT_MS = 2000
-TICKS_PER_LONG_TIMEOUT = 5
+TICKS_PER_TIMEOUT = 4
 
 FAULTS = (
     "kill",
@@ -60,8 +59,7 @@ class Options:
     @property
     def tick_ms(self) -> int:
         """The interval of the nodes' periodic work. At ten ticks a second, a long run would mostly idle."""
-        is_short = self.node_timeout_ms <= SHORT_TIMEOUT_MS
-        return CRON_MS if is_short else self.node_timeout_ms // TICKS_PER_LONG_TIMEOUT
+        return max(CRON_MS, self.node_timeout_ms // TICKS_PER_TIMEOUT)
 
 
 def draw_options(seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = False) -> Options:
@@ -88,8 +86,8 @@ def draw_options(seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = F
         max_delay_ms=rng.choice([3, 3, 30, 100]),
         clock_skew_ms=rng.choice([0, 0, 300]),
         encodes_bus=rng.random() < 0.1,
-        fault_every_ms=min(seconds * 1000 // rng.choice([6, 10, 14]), 2 * timeout_ms),
-        operation_every_ms=min(seconds * 1000 // rng.choice([5, 10]), 4 * timeout_ms),
+        fault_every_ms=min(seconds * 1000 // rng.choice([6, 9, 12]), 2 * timeout_ms),
+        operation_every_ms=min(seconds * 1000 // rng.choice([4, 8]), 4 * timeout_ms),
         faults=tuple(rng.sample(FAULTS, rng.randint(3, 10))),
         operations=tuple(operations) * has_operator,
         directives=_draw_directives(rng, timeout_ms, copies) | _draw_persistence(rng, timeout_ms),
@@ -102,6 +100,9 @@ def _draw_directives(rng: Random, timeout_ms: int, durable_replicas: int) -> dic
         "cluster_durable_replicas": durable_replicas,
         "cluster_fast_failover": rng.random() < 0.7,
         "cluster_node_timeout": timeout_ms,
+        "cluster_ping_interval": rng.choice(
+            [0, timeout_ms, timeout_ms, timeout_ms]
+        ),  # pings dominate the cost
         "cluster_manual_failover_timeout": timeout_ms * rng.choice([1, 2, 4]) // 2,
         "cluster_replica_validity_factor": rng.choice([0, 10, 10]),
         "cluster_allow_replica_migration": rng.random() < 0.8,

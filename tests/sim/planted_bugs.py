@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from shoal.cluster import (
@@ -48,7 +48,26 @@ class Bug:
     plant: Plant
     violation: str
     """A regular expression."""
-    can_show: Callable[[Options], bool]
+    faults: tuple[str, ...]
+    operations: tuple[str, ...]
+    directives: dict[str, object]
+
+    def is_likely_with(self, options: Options) -> bool:
+        return (
+            set(self.faults[:1]) <= set(options.faults)
+            and set(self.operations) <= set(options.operations)
+            and self.directives.items() <= options.directives.items()
+        )
+
+    def focus(self, options: Options) -> Options:
+        """Repeat only what provokes the bug, so that almost any seed finds it."""
+        return replace(
+            options,
+            faults=self.faults or ("connection_reset",),
+            operations=self.operations,
+            duration_ms=options.duration_ms // 2,
+            operation_every_ms=options.duration_ms // 25,
+        )
 
 
 BUGS: dict[str, Bug] = {}
@@ -57,17 +76,13 @@ BUGS: dict[str, Bug] = {}
 def bug(
     violation: str, *, fault: str = "", operation: str = "", **directives: object
 ) -> Callable[[Plant], Plant]:
-    """Register a bug, with the faults, operations and directives of the runs that are likely to show it."""
-
-    def can_show(options: Options) -> bool:
-        return (
-            set(fault.split()) <= set(options.faults)
-            and set(operation.split()) <= set(options.operations)
-            and {"cluster_durable_replicas": 0, **directives}.items() <= options.directives.items()
-        )
+    """Register a bug, with the faults, operations and directives that provoke it."""
+    directives.setdefault("cluster_durable_replicas", 0)
 
     def register(plant: Plant) -> Plant:
-        BUGS[plant.__name__] = Bug(plant, violation, can_show)
+        BUGS[plant.__name__] = Bug(
+            plant, violation, tuple(fault.split()), tuple(operation.split()), directives
+        )
         return plant
 
     return register
@@ -110,12 +125,12 @@ def win_with_one_vote(patch: MonkeyPatch) -> None:
     patch.setattr(ClusterView, "quorum", property(lambda view: 1))
 
 
-@bug("config epochs of owners collide", operation="reshard_by_key")
+@bug("config epochs of owners collide")
 def keep_epoch_collisions(patch: MonkeyPatch) -> None:
     patch.setattr(epochs, "resolve_collision", _do_nothing)
 
 
-@bug("suspects|cluster down")
+@bug("suspects|cluster down", fault="pause")
 def never_clear_fail(patch: MonkeyPatch) -> None:
     patch.setattr(failure_detection, "_clear_failed", _do_nothing)
 
@@ -136,13 +151,13 @@ def serve_in_a_minority(patch: MonkeyPatch) -> None:
 # nodes.conf
 
 
-@bug("but came back with", fault="power_failure", appendonly=False)
+@bug("but came back with", fault="power_failure", operation="fail_over", appendonly=False)
 def skip_fsync(patch: MonkeyPatch) -> None:
     genuine = NodesFile.save
     patch.setattr(NodesFile, "save", lambda file, saved, fsync: genuine(file, saved, fsync=False))
 
 
-@bug("but came back with", fault="broken_nodes_conf")
+@bug("but came back with", fault="broken_nodes_conf kill", operation="fail_over")
 def ignore_failed_saves(patch: MonkeyPatch) -> None:
     patch.setattr(Unsaved, "admit", lambda unsaved, effect: effect)
 
@@ -161,7 +176,13 @@ def trust_data_after_changing_shards(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "become_replica", become_replica)
 
 
-@bug("competes without the data", operation="move_replica", repl_diskless_sync_delay=1)
+@bug(
+    "competes without the data",
+    fault="kill",
+    operation="move_replica",
+    appendonly=True,
+    repl_diskless_sync_delay=1,
+)
 def trust_any_data_after_a_restart(patch: MonkeyPatch) -> None:
     genuine = ClusterMachine._start
 
@@ -204,12 +225,12 @@ def forget_importing_slots_in_a_failover(patch: MonkeyPatch) -> None:
     patch.setattr(election, "replace_primary", replace_primary)
 
 
-@bug("took over and forgot", operation="reshard_by_key")
+@bug("took over and forgot", operation="reshard_by_key fail_over")
 def keep_open_slots_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "receive_from_primary", _do_nothing)
 
 
-@bug("demoted primary", operation="reshard_by_key")
+@bug("demoted primary", operation="reshard_by_key fail_over")
 def ignore_failover_of_the_target(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "follow_failover", _do_nothing)
 
@@ -224,7 +245,7 @@ def take_a_reset_for_a_failover(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "_record_promotion", record_promotion)
 
 
-@bug("without a saved write", operation="reshard_by_key", appendonly=True)
+@bug("without a saved write|lost:", fault="kill", operation="reshard_by_key", appendonly=True)
 def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     def delete_keys(context, slots):
         for slot in slots:
@@ -234,7 +255,7 @@ def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
-@bug("lost:", operation="reshard_by_key")
+@bug("lost:", fault="pause", operation="reshard_by_key")
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     """The greater epoch always wins a slot, and the loser deletes its keys."""
 
@@ -300,7 +321,7 @@ def count_replicas_that_have_not_acknowledged(patch: MonkeyPatch) -> None:
     patch.setattr(ReplicationStream, "count_acknowledged", lambda stream, offset: len(stream.attached))
 
 
-@bug("but other data", operation="fail_over")
+@bug("but other data|lost:|WAIT counted", operation="fail_over")
 def continue_a_history_that_has_diverged(patch: MonkeyPatch) -> None:
     genuine = History.continues
     patch.setattr(

@@ -50,14 +50,21 @@ class Settings:
     seconds: int = DEFAULT_SECONDS
     durable: bool = False
     bug: str = ""
+    is_focused: bool = False
 
     def command(self, seed: int) -> str:
-        flags = " --durable" * self.durable + f" --plant {self.bug}" * bool(self.bug)
+        flags = (
+            " --durable" * self.durable
+            + f" --plant {self.bug}" * bool(self.bug)
+            + " --focus" * self.is_focused
+        )
         return f"python -m tests.sim --seed {seed} --seconds {self.seconds}{flags}"
 
     def run(self, seed: int, *, keeps_trace: bool = False) -> Result:
         started, problem = time.process_time(), ""
         options = draw_options(seed, self.seconds, durable=self.durable)
+        if self.is_focused:
+            options = BUGS[self.bug].focus(options)
         world = World(seed, options)
         try:
             with (
@@ -81,14 +88,15 @@ class Settings:
         )
 
 
-def find_bug(settings: Settings, first_seed: int = 0) -> str:
+def find_bug(settings: Settings) -> str:
     """Return the replay line of a seed that exposes the planted bug, or an empty string.
 
-    The search skips the seeds whose options rule the bug out.
+    The search skips the seeds whose options are unlikely to provoke it.
     """
     bug = BUGS[settings.bug]
-    for seed in dict.fromkeys([first_seed, *range(MAX_SEEDS)]):
-        if bug.can_show(draw_options(seed, settings.seconds, durable=settings.durable)):
+    for seed in range(MAX_SEEDS):
+        options = draw_options(seed, settings.seconds, durable=settings.durable)
+        if bug.is_likely_with(bug.focus(options) if settings.is_focused else options):
             problem = settings.run(seed).problem
             if re.search(bug.violation, problem.partition("#")[2]):
                 return problem

@@ -28,8 +28,12 @@ class Scripts:
         self.running = 0
 
     def start(self, script: Script) -> None:
+        """The first command arrives at once, so the state that the operator has checked still holds."""
+        network = self._world.network
         self.running += 1
+        usual_ms, network.max_delay_ms = network.max_delay_ms, 1
         self._advance(script, None)
+        network.max_delay_ms = usual_ms
 
     def send(self, node: Node, *command: str | int | bytes) -> None:
         self.start(step for step in [(node, command)])

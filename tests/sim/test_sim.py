@@ -9,6 +9,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.sim.__main__ import summarize
+from tests.sim.planted_bugs import BUGS
 from tests.sim.runs import Result, Settings, find_bug
 
 REPOSITORY = Path(__file__).parents[2]
@@ -38,3 +39,9 @@ def test_the_totals_survive_an_interrupt(capsys) -> None:
 
     assert summarize(results()) == 130
     assert "acknowledged writes 0 1,234 1,234" in " ".join(capsys.readouterr().out.split())
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(bug: str) -> None:
+    """`python -m tests.sim --find-bugs` does the same with ordinary runs, which takes longer."""
+    assert find_bug(Settings(bug=bug, is_focused=True))

@@ -12,6 +12,7 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
+from shoal.cluster import cluster_state
 from shoal.cluster.effects import Effect, PersistConfig, Send
 from shoal.cluster.events import Event
 from shoal.node.server.effects import RoleChanged
@@ -113,9 +114,10 @@ class World(Cluster):
                 patches.enter_context(patch.object(owner, name, value))
             substitutes.switch_to(substitutes.BETWEEN_PROCESSES)
             patches.callback(substitutes.switch_to, None)
-            for node in self.nodes:
-                node.start()
-            self._converge(lambda: list(unfinished(self)))
+            with patch.object(cluster_state, "START_DELAY_MS", 0):  # no node has been replaced yet
+                for node in self.nodes:
+                    node.start()
+            self._converge(self._problems)
             self._run_with_faults()
             self._converge(self._repair_and_list_problems)
             self.writes.check_history(self.clients.finish())
@@ -135,11 +137,12 @@ class World(Cluster):
 
     def _converge(self, list_problems: Callable[[], list[str]]) -> None:
         limit_ms = CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * self.options.node_timeout_ms
-        deadline_ms = self.scheduler.now + limit_ms
+        deadline_ms, pause_ms = self.scheduler.now + limit_ms, 20
         while problems := list_problems():
             if self.scheduler.now > deadline_ms:
                 raise Violation(f"not converged after {limit_ms} ms without faults: {problems[0]}")
-            self.run(self.options.tick_ms + self.network.delay_ms())
+            self.run(pause_ms + self.network.delay_ms())
+            pause_ms = min(2 * pause_ms, self.options.tick_ms)
 
     def _repair_and_list_problems(self) -> list[str]:
         """A good state counts only if it outlasts the packets in transit."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.events import MessageReceived, Reset
 from shoal.cluster.messages import FailoverAuthRequest, Message, MessageFlag, Ping
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.checkers.datasets import database_of
 from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
@@ -94,6 +95,17 @@ class CandidatesHaveTheData(Checker):
     A former primary must sync before it runs again, unless `cluster-replica-validity-factor` is 0. Durable
     mode has its own rules for that.
     """
+
+    def started(self, node: Node) -> None:
+        """The product recognizes its shard's data by the slots, so keys of migrated slots can mislead it."""
+        primary, lineages = node.view.myself.primary, self.world.lineages
+        if primary is None or any(map(self.world.writes.has_moved, database_of(node).occupied_slots())):
+            return
+        source = self.world.by_host[primary.ip]
+        if node.cluster.machine._context.has_shard_data and not {*lineages.history[node]} & {
+            *lineages.history[source]
+        }:
+            raise Violation(f"{node} restarts and competes without the data of {source}")
 
     def sending(self, node: Node, message: Message) -> None:
         header, primary, lineages = message.header, node.view.myself.primary, self.world.lineages

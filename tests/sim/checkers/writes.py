@@ -108,6 +108,15 @@ class WritesSurvive(Checker):
         for slot, opened_ms in self._opened_ms[self.world.lineages.of(node)].items():
             if owns(node, slot) and (slot not in now or now[slot] != before.get(slot)):
                 self._reverted_ms[slot] = min(opened_ms, self._reverted_ms.get(slot, inf))
+                self._record_outdated_keys(node, slot)
+
+    def _record_outdated_keys(self, node: Node, slot: int) -> None:
+        """The source may even be back at a state before the migration. It then hides the newer keys."""
+        held, keys = appends_of(node), set(database_of(node).keys_in_slot(slot))
+        for write in self.world.clients.history.operations:
+            for key in write.request.keys if write.request.slot == slot else ():
+                if (key, write.value) not in held and (key in keys or slot not in node.view.migrating):
+                    self._excused[self.world.lineages.of(node)][key, write.value] = "reverted migration"
 
     # --- what the clients saw ----------------------------------------------------------------------
 

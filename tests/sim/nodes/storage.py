@@ -1,8 +1,8 @@
 """A disk in memory, behind the runtime's `Disk` interface. It can be full or slow, and can lose power.
 
-A power failure cuts each file anywhere after its last fsync, and undoes any number of the latest changes of
+A power failure cuts files anywhere after their last fsync, and undoes any number of the latest changes of
 names that no fsync of a directory has covered. As on ext4, those changes reach the disk in order, and a
-rename that replaces a file reaches it after the new contents.
+rename that replaces a file reaches it after the new contents. Older files are written back first.
 """
 
 from __future__ import annotations
@@ -50,13 +50,15 @@ class Storage:
         self._unsynced_names.clear()
 
     def lose_power(self, rng: Random) -> None:
-        """Half of the failures lose all that they may."""
-        is_worst, states = rng.random() < 0.5, [*self._unsynced_names, self.files]
-        self.files = states[0] if is_worst else rng.choice(states)
+        states = [*self._unsynced_names, self.files]
+        self.files = rng.choice([states[0], rng.choice(states)])
         self.sync_names()
-        for file in self.files.values():
-            if not is_worst:
-                file.durable_size = rng.randint(file.durable_size, len(file.data))
+        unsynced = [file for file in self.files.values() if file.durable_size < len(file.data)]
+        written_back = rng.randint(-1, len(unsynced))
+        for age, file in enumerate(unsynced):
+            if age <= written_back:
+                size = len(file.data)
+                file.durable_size = size if age < written_back else rng.randint(file.durable_size, size)
             del file.data[file.durable_size :]
 
 
