@@ -152,6 +152,41 @@ def test_a_shard_without_replicas_refuses_an_import():
     assert cluster.ask(source, "GET", KEY) == "confirmed"
 
 
+# --- planned changes -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("needed", "rdb_only"), [(0, 1), (1, 0)])
+def test_a_slot_that_opens_during_a_backup_stays_open_after_a_failover(needed, rdb_only):
+    cluster, source, replica = durable_cluster(1, needed, others=(1, 0))
+    target = cluster.shards[1][0]
+    cluster.ask(source, "SET", KEY, "confirmed")
+    cluster.ask(source, "CONFIG", "SET", "repl-diskless-sync-delay", 5)
+    backup = send(cluster, source, ("REPLCONF", "capa", "eof", "rdb-only", rdb_only))
+    backup.socket.on_data = lambda data: None
+    backup.send(("SYNC",))
+    cluster.ask(target, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.id)
+    assert cluster.ask(source, "MIGRATE", *target.address, KEY, 0, 1000) == "OK"
+    source.kill()
+    source.start()
+    cluster.run_until(lambda: replica.server.is_primary and cluster.is_settled(), "a failover")
+    with pytest.raises(ReplyError, match="ASK"):
+        cluster.ask(replica, "GET", KEY)
+
+
+@pytest.mark.parametrize("options", [(), ("FAILOVER",)])
+def test_a_shutdown_answers_every_write_that_it_keeps(options):
+    cluster, primary, *_ = durable_cluster()
+    writer = cluster.connect(primary)
+    for sent in range(100):
+        writer.send(("INCR", KEY))
+        if sent == 20:
+            cluster.connect(primary).send(("SHUTDOWN", *options))
+        cluster.run(1)
+    cluster.run_until(lambda: not primary.is_alive, "it stops")
+    assert int(first_read(cluster)) == max(reply for reply in writer.replies if isinstance(reply, int))
+
+
 # --- waiting -------------------------------------------------------------------------------------------
 
 

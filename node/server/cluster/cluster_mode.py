@@ -260,17 +260,16 @@ class ClusterMode:
         return view.slot_owner[slot] is view.myself.shard_primary or slot in view.importing
 
     def _replicate(self, requests: Sequence[SetSlot]) -> None:
-        """Propagate changes to open slots, unless a replica could not read them.
+        """Propagate changes to open slots, unless a replica could not read them and durable mode is off.
 
         Nothing is sent during a manual failover, when the offset must not advance. No change is missed:
         SETSLOT is paused like a write, and replicas see changes from the bus themselves.
         """
         stream = self._replication.stream
-        if (
-            not stream.is_recording
-            or stream.is_frozen
-            or not all(replica.knows_open_slots for replica in stream.attached)
-        ):
+        is_readable = self.machine.terms is not None or all(
+            replica.knows_open_slots or replica.wants_snapshot_only for replica in stream.attached
+        )
+        if not stream.is_recording or stream.is_frozen or not is_readable:
             return
         self._propagation.send_to_replicas([open_slot_encoding.command(request) for request in requests])
 
