@@ -25,7 +25,7 @@ class Failure(NamedTuple):
     replaced_ms: int
     """Until every node has given its slots to the replica."""
     traffic: Traffic
-    """In the second with the most traffic."""
+    """In the second with the most traffic. It includes the routine pings, which come in waves."""
 
 
 class Figures(NamedTuple):
