@@ -227,6 +227,18 @@ def test_a_manual_failover_breaks_no_connection(replicas):
     assert counts == list(range(1, int(cluster.ask(replica, "GET", KEY)) + 1))
 
 
+@pytest.mark.parametrize("needed", [0, 1])
+def test_a_read_behind_a_paused_write_is_redirected_too(needed):
+    cluster, primary, replica = durable_cluster(1, needed)
+    cluster.connect(replica).send(("CLUSTER", "FAILOVER"))
+    cluster.run_until(lambda: primary.server.pause.until_ms, "writes are paused", every_ms=1)
+    replica.pause()
+    client = send(cluster, primary, ("SET", KEY, "x"), ("GET", KEY))
+    replica.resume()
+    cluster.run_until(lambda: len(client.replies) == 2, "the pause ends")
+    assert [str(reply).split()[0] for reply in client.replies] == ["MOVED", "MOVED"]
+
+
 def test_takeover_overrides_the_rule():
     cluster, primary, survivor, other = durable_cluster()
     cluster.ask(primary, "SET", KEY, "confirmed")

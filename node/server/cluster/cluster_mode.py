@@ -208,6 +208,7 @@ class ClusterMode:
                 self._replication.become_primary()
             case FollowPrimary(node, host, port):
                 self._followed = node
+                self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
             case ResetDataset():
                 self._reset_dataset()
