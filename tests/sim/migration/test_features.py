@@ -401,3 +401,17 @@ def test_a_source_that_is_killed_right_after_migrate_still_redirects():
     move.run_until(move.is_settled, "the source serves again")
     with pytest.raises(ReplyError, match="ASK"):
         move.ask(move.source, "GET", KEY)
+
+
+def test_the_target_gives_up_on_a_source_that_lost_power_after_the_handshake():
+    move = Move(appendonly=True)
+
+    def cut_power(node, step):
+        if isinstance(step, SendToPeer) and step.data == protocol.message(protocol.ACK):
+            node.kill(loses_power=True)
+            move.scheduler.after(20, node.start)
+
+    move.source.before_step = cut_power
+    move.start()
+    move.run_until(move.is_settled, "the migration ends")
+    assert "nothing followed the handshake" in move.status(move.target)["message"]

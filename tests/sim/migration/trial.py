@@ -48,7 +48,12 @@ class Trial:
     def __init__(self, seed: int, fault: str = "", at_step: int = -1) -> None:
         layout = LAYOUTS[seed % len(LAYOUTS)]
         self.cluster = Cluster(
-            seed, layout.replicas, layout.slot_counts, appendonly=True, cluster_migration_barrier=9
+            seed,
+            layout.replicas,
+            layout.slot_counts,
+            appendonly=True,
+            cluster_migration_barrier=9,
+            repl_timeout=20,  # ends a sync whose primary lost power before `run_until` gives up
         )
         self.source, self.target = self.cluster.shards[:2]
         self._fault, self._at_step = fault, at_step

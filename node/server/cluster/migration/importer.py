@@ -154,3 +154,7 @@ class Importer(Transfer):
             raise MigrationError("Slots are no longer owned by source node")
         if self._session is not None and self._session.closing:
             raise MigrationError(f"Connection lost to {self._peer.id}")
+        # We send no ACK before the first input, so nothing else would reveal a source that lost power.
+        is_silent = self._session is not None and not self._has_input
+        if is_silent and self._state_ms > 2 * reply_timeout_ms(self._context):
+            raise MigrationError(f"Connection lost to {self._peer.id}: nothing followed the handshake")
