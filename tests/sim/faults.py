@@ -48,10 +48,10 @@ class Faults:
         node = self._rng.choice(self._world.nodes)
         self.strike_soon((self._rng.random() < 0.4 and self._world.source_of(node)) or node)
 
-    def strike_soon(self, node: Node) -> None:
+    def strike_soon(self, node: Node, kind: str = "") -> None:
         def strike() -> None:
             if self._world.has_faults and node.is_alive and self._may_harm(node):
-                getattr(self, self._rng.choice(self._world.options.faults))(node)
+                getattr(self, kind or self._rng.choice(self._world.options.faults))(node)
 
         self._world.clients.burst()
         self._world.scheduler.after(self._rng.randint(0, 2 * self._network.max_delay_ms), strike)
@@ -231,7 +231,13 @@ class Faults:
         self._record("broken_nodes_conf", nodes)
         for each in filter(self._may_harm, nodes):
             each.nodes_conf.error = OSError(errno.EIO, "Input/output error")
-            self._repair_later(partial(setattr, each.nodes_conf, "error", None))
+            self._repair_later(partial(self._repair_nodes_conf, each))
+
+    def _repair_nodes_conf(self, node: Node) -> None:
+        """Sometimes the node is restarted before it has tried again."""
+        node.nodes_conf.error = None
+        if node.cluster.save_error and self._rng.random() < 0.4:
+            self.kill(node)
 
 
 def _serves_with_others(node: Node) -> bool:

@@ -61,7 +61,8 @@ class Operator:
 
     def _sabotage(self, nodes: list[Node], *, round_trips: int) -> None:
         if self._rng.random() < SABOTAGE_SHARE:
-            strike = partial(self._world.faults.strike_soon, self._rng.choice(nodes))
+            kind = self._rng.choice(["", "kill"])
+            strike = partial(self._world.faults.strike_soon, self._rng.choice(nodes), kind)
             self._world.scheduler.after(
                 self._rng.randint(0, round_trips * self._options.max_delay_ms), strike
             )
@@ -140,7 +141,7 @@ class Operator:
             self._count_membership_change()
             self._world.loss_budget.record_departure(node)
             self.scripts.send(node, "CLUSTER", "REPLICATE", owner.id)
-            self._sabotage([node, owner], round_trips=2)
+            self._sabotage([node, node, owner], round_trips=1)
 
     def _rejoin(self, node: Node) -> None:
         other = self._rng.choice([member for member in self.members if member is not node])
@@ -153,8 +154,19 @@ class Operator:
     # --- slots -------------------------------------------------------------------------------------
 
     def reshard_by_key(self) -> None:
+        def between_batches(source: Node, target: Node) -> int:
+            """Often, one side fails over or is killed while the keys of a slot are on both."""
+            if self._world.has_faults and self._rng.random() < SABOTAGE_SHARE / 2:
+                node = self._rng.choice([source, target, target])
+                if self._rng.random() < 0.5 and (replicas := self._replicas_of(node)):
+                    self.scripts.send(replicas[0], "CLUSTER", "FAILOVER")
+                else:
+                    self._world.faults.strike_soon(node, "kill")
+                return 4 * self._options.max_delay_ms
+            return self._rng.randint(0, pace_ms)
+
         pace_ms = self._rng.choice([2, 20, self._options.node_timeout_ms // 2])
-        self._reshard(partial(reshard.move_by_key, pause=partial(self._rng.randint, 0, pace_ms)))
+        self._reshard(partial(reshard.move_by_key, pause=between_batches))
 
     def reshard_atomically(self) -> None:
         self._reshard(reshard.move_atomically)

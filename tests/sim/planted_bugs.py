@@ -176,13 +176,7 @@ def trust_data_after_changing_shards(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "become_replica", become_replica)
 
 
-@bug(
-    "competes without the data",
-    fault="kill",
-    operation="move_replica",
-    appendonly=True,
-    repl_diskless_sync_delay=1,
-)
+@bug("competes without the data", operation="move_replica", appendonly=True)
 def trust_any_data_after_a_restart(patch: MonkeyPatch) -> None:
     genuine = ClusterMachine._start
 
@@ -213,7 +207,7 @@ def serve_after_an_empty_restart(patch: MonkeyPatch) -> None:
 # Open slots
 
 
-@bug("forgot that it imports", operation="reshard_by_key fail_over")
+@bug("forgot that it imports", operation="reshard_by_key")
 def forget_importing_slots_in_a_failover(patch: MonkeyPatch) -> None:
     genuine = election.replace_primary
 
@@ -225,7 +219,7 @@ def forget_importing_slots_in_a_failover(patch: MonkeyPatch) -> None:
     patch.setattr(election, "replace_primary", replace_primary)
 
 
-@bug("took over and forgot", operation="reshard_by_key fail_over")
+@bug("took over and forgot", operation="reshard_by_key")
 def keep_open_slots_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "receive_from_primary", _do_nothing)
 
@@ -245,7 +239,7 @@ def take_a_reset_for_a_failover(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "_record_promotion", record_promotion)
 
 
-@bug("without a saved write|lost:", fault="kill", operation="reshard_by_key", appendonly=True)
+@bug("without a saved write", operation="reshard_by_key", appendonly=True)
 def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     def delete_keys(context, slots):
         for slot in slots:
@@ -337,6 +331,6 @@ def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
     patch.setattr(HeldReplies, "hold", _do_nothing)
 
 
-@bug("lost:", fault="power_failure", cluster_durable_replicas=1)
+@bug("lost:|wipes its replica", fault="power_failure", cluster_durable_replicas=1)
 def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
     patch.setattr(terms, "_is_quorum", lambda context, state, others: True)

@@ -21,7 +21,7 @@ KEYS_PER_BATCH = 6
 
 
 def move_by_key(
-    world: World, source: Node, target: Node, slots: Sequence[int], pause: Callable[[], int]
+    world: World, source: Node, target: Node, slots: Sequence[int], pause: Callable[[Node, Node], int]
 ) -> Script:
     """Move slots one by one, as `redis-cli --cluster reshard` does."""
     for slot in slots:
@@ -31,7 +31,7 @@ def move_by_key(
         while keys := (yield source, ("CLUSTER", "GETKEYSINSLOT", slot, 1000)):
             batch = sorted(keys)[:KEYS_PER_BATCH]
             yield source, ("MIGRATE", *target.address, "", 0, world.options.node_timeout_ms, "KEYS", *batch)
-            yield pause()
+            yield pause(source, target)
         yield target, ("CLUSTER", "SETSLOT", slot, "NODE", target.id)
         for node in dict.fromkeys([source, *world.operator.primaries()]):
             with suppress(StepFailed):

@@ -8,6 +8,8 @@ import sys
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from tests.sim.__main__ import summarize
 from tests.sim.planted_bugs import BUGS
 from tests.sim.runs import Result, Settings, find_bug

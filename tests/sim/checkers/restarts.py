@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from shoal.cli.torture.history import Outcome
+from shoal.cli.torture.history import Operation, Outcome
 from tests.sim.checkers import Checker, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of
 from tests.sim.nodes.node import Ending, Node
@@ -29,12 +29,17 @@ class RestartsKeepData(Checker):
         super().__init__(world)
         self._copied_ms: dict[Node, int] = {}
         self._expected: dict[Node, tuple[set[Append], float]] = {}
+        self._unique_keys: dict[Node, set[bytes]] = {}
+        """The keys of an ended primary that no other shard had."""
 
     def synced(self, node: Node, source: Node) -> None:
         self._copied_ms[node] = self.world.scheduler.now
 
     def ended(self, node: Node, ending: Ending) -> None:
         self._expected[node] = appends_of(node), self._saved_until_ms(node, ending)
+        others = set(self.world.nodes).difference(self.world.lineages.shard_of(node))
+        keys = set(database_of(node).visible_keys() if node.server.is_primary else ())
+        self._unique_keys[node] = keys.difference(*(database_of(other).keys() for other in others))
 
     def _saved_until_ms(self, node: Node, ending: Ending) -> float:
         config, rdb = node.server.config, node.server.rdb
@@ -53,12 +58,15 @@ class RestartsKeepData(Checker):
         held, until_ms = self._expected.pop(node, (set(), 0))
         for key, value in sorted(held - appends_of(node)):
             write = self.world.clients.history.operations[int(value)]
-            if write.node != node.host or write.outcome is not Outcome.ACKNOWLEDGED:
-                continue
-            if until_ms < inf and self.world.writes.has_moved(write.request.slot):
-                continue  # the key may have left and returned since the save
-            if self._copied_ms.get(node, 0) < 1000 * write.invoked <= 1000 * write.completed < until_ms:
+            if write.outcome is Outcome.ACKNOWLEDGED and self._was_saved(node, key, write, until_ms):
                 raise Violation(f"{node} restarted without a saved write to {key.decode()}: {write}")
+
+    def _was_saved(self, node: Node, key: bytes, write: Operation, until_ms: float) -> bool:
+        if not self.world.writes.has_moved(write.request.slot):
+            is_own = write.node == node.host and self._copied_ms.get(node, 0) < 1000 * write.invoked
+            return is_own and 1000 * write.completed < until_ms
+        # A source deletes a key only after the target has confirmed it.
+        return until_ms == inf and key in self._unique_keys[node]
 
 
 class EmptyPrimariesWait(Checker):
