@@ -268,7 +268,7 @@ class Operator:
             return
         if self._agree_on_owners():
             self._share_replicas()
-            reshard.prepare_fix(world, self.primaries())
+            reshard.mark_stray_keys(world, self.primaries())
         if self._options.operations and reshard.needs_fix(self.primaries()):
             reshard.fix(world)
 

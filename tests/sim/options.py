@@ -114,6 +114,7 @@ def _draw_directives(rng: Random, timeout_ms: int, durable_replicas: int) -> dic
         "repl_backlog_size": rng.choice([2000, 1 << 20, 1 << 20]),
         "repl_diskless_sync": rng.random() < 0.7,
         "repl_diskless_sync_delay": rng.choice([0, 0, min(timeout_s, 5)]),
+        "rdb_del_sync_files": True,
         "shutdown_timeout": timeout_s,
         "shutdown_on_sigterm": rng.choice([(), ("failover",)]),
     }

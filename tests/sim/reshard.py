@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.errors import CliError
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.node.dataset.digest import contents_digest
-from tests.sim.checkers.datasets import database_of, owns
+from tests.sim.checkers.datasets import database_of
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool
 from tests.sim.scripts import Script, StepFailed
@@ -67,23 +66,11 @@ def fix(world: World) -> None:
         world.note(f"shoal fix fails: {error}")
 
 
-def prepare_fix(world: World, primaries: Sequence[Node]) -> None:
-    """Do what `shoal fix` leaves to the operator: of two values of a key, keep the one that clients see.
-
-    This also marks the slots of stray keys, which is cheaper than `--search-multiple-owners`.
-    """
+def mark_stray_keys(world: World, primaries: Sequence[Node]) -> None:
+    """Show `shoal fix` the slots of stray keys. `--search-multiple-owners` would be too slow."""
     for node in primaries:
-        database = database_of(node)
-        for slot in list(database.occupied_slots()):
-            owner = next((other for other in primaries if owns(other, slot)), None)
-            if owner is None or owns(node, slot):
-                continue
-            commands = [("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)] * (
-                slot not in node.view.importing
-            )
-            for key in sorted(database.keys_in_slot(slot)):
-                served = database_of(owner).stored(key)
-                if served is not None and contents_digest(served) != contents_digest(database.stored(key)):
-                    commands += [("ASKING",), ("DEL", key)]
-            if commands:
-                world.note(f"operator to {node}: {commands} -> {world.ask_all(node, commands)}")
+        for slot in list(database_of(node).occupied_slots()):
+            owner = node.view.slot_owner[slot]
+            if owner is not None and not owner.is_myself and slot not in node.view.importing:
+                world.note(f"operator to {node}: slot {slot} has stray keys")
+                world.ask_all(node, [("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)])

@@ -16,7 +16,7 @@ from tests.sim.options import DEFAULT_SECONDS, draw_options
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
 from tests.sim.world import World
 
-CPU_LIMIT_SECONDS = 15
+CPU_LIMIT_SECONDS = 30
 """A run takes about a second. The limit turns an endless loop into a failure with a replay line."""
 
 

@@ -22,13 +22,14 @@ def test_a_paused_write_does_not_hang_a_shutdown_that_times_out():
     assert not primary.is_alive
 
 
-@pytest.mark.parametrize("policy", ["always", "no"])
-def test_a_reset_replica_does_not_restart_with_its_old_keys(policy):
-    cluster = Cluster(0, (1,), appendonly=True, appendfsync=policy)
+@pytest.mark.parametrize("files", [{"appendonly": True}, {"save": ((3600, 1),)}])
+def test_a_reset_replica_does_not_restart_with_its_old_keys(files):
+    cluster = Cluster(0, (1,), **files)
     primary, replica = cluster.nodes
     cluster.run(100)
     cluster.ask_all(primary, [("SET", KEY, "value"), ("WAIT", 1, 0)])
     replica.fsync_aof()
+    cluster.ask(replica, "SAVE")
     cluster.ask(replica, "CLUSTER", "RESET")
     cluster.run(10)
     replica.kill(loses_power=True)

@@ -18,7 +18,7 @@ REPOSITORY = Path(__file__).parents[2]
 
 
 def test_the_replay_line_repeats_a_failure_with_any_hash_seed() -> None:
-    settings = Settings(bug="migrate_writes_twice")
+    settings = Settings(bug="ignore_failover_of_the_target", is_focused=True)
     line = find_bug(settings)
     _, *arguments = line.partition("#")[0].split()
     trace = settings.run(int(arguments[arguments.index("--seed") + 1]), keeps_trace=True).trace

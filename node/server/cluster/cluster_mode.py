@@ -54,7 +54,7 @@ from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import FsyncAofInBackground, ServerEffect
+from shoal.node.server.effects import FsyncAofInBackground, ReplaceSnapshot, ServerEffect
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replication.replication import Replication
 
@@ -229,8 +229,9 @@ class ClusterMode:
                 raise AssertionError(f"unhandled effect {effect!r}")
 
     def _reset_dataset(self) -> None:
-        """Empty the AOF too. After a restart, this node would claim the slots of any keys that it loads."""
+        """Empty the files too. After a restart, this node would claim the slots of any keys that it loads."""
         self._context.keyspace.flush()
+        self._context.effects.append(ReplaceSnapshot())
         self._propagation.operations.append((0, (b"FLUSHALL",)))
         self._propagation.propagate_recorded()
         if self._context.gates.is_aof_recording:

@@ -41,6 +41,7 @@ class Lineages(Checker):
         self.history |= {node: [number] for number, shard in enumerate(world.shards) for node in shard}
         self._by_replid: dict[str, int] = {}
         self._resetting: set[Node] = set()
+        self._restarted: set[Node] = set()
         self.tenures: list[Tenure] = []
         self.open_tenures: dict[Node, Tenure] = {}
 
@@ -55,7 +56,13 @@ class Lineages(Checker):
         holders = [other for other in self.shard_of(node) if other in self.open_tenures]
         return [other for other in holders if other is not node and node in holders]
 
+    def may_have_data_of(self, node: Node, source: Node) -> bool:
+        """A node's files can be from before its last sync."""
+        possible = self.history[node] if node in self._restarted else [self.of(node)]
+        return not set(possible).isdisjoint(self.history[source])
+
     def started(self, node: Node) -> None:
+        self._restarted.add(node)
         if node.view.myself.is_primary:
             self.promoted(node)
         self._resetting.discard(node)
@@ -85,6 +92,7 @@ class Lineages(Checker):
 
     def _change(self, node: Node, lineage: int) -> None:
         self.history[node].append(lineage)
+        self._restarted.discard(node)
         if tenure := self.open_tenures.pop(node, None):
             tenure.ended_ms = self.world.scheduler.now
 
@@ -102,9 +110,7 @@ class CandidatesHaveTheData(Checker):
         if primary is None or any(map(self.world.writes.has_moved, database_of(node).occupied_slots())):
             return
         source = self.world.by_host[primary.ip]
-        if node.cluster.machine._context.has_shard_data and not {*lineages.history[node]} & {
-            *lineages.history[source]
-        }:
+        if node.cluster.machine._context.has_shard_data and not lineages.may_have_data_of(node, source):
             raise Violation(f"{node} restarts and competes without the data of {source}")
 
     def sending(self, node: Node, message: Message) -> None:
@@ -115,7 +121,7 @@ class CandidatesHaveTheData(Checker):
         if is_candidate and header.message_flags & MessageFlag.FORCE_ACK:
             return  # the operator has decided
         competes = source is not None and (header.replication_offset or is_candidate)
-        if competes and lineages.of(node) not in lineages.history[source]:
+        if competes and not lineages.may_have_data_of(node, source):
             raise Violation(f"{node} competes without the data of {source}")
         if is_candidate and node in lineages.open_tenures and self._limits_age(node):
             raise Violation(f"{node} competes with the data that it had as a primary")

@@ -66,7 +66,7 @@ class RestartsKeepData(Checker):
             is_own = write.node == node.host and self._copied_ms.get(node, 0) < 1000 * write.invoked
             return is_own and 1000 * write.completed < until_ms
         # A source deletes a key only after the target has confirmed it.
-        return until_ms == inf and key in self._unique_keys[node]
+        return until_ms == inf and key in write.request.keys and key in self._unique_keys[node]
 
 
 class EmptyPrimariesWait(Checker):
