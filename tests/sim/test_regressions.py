@@ -77,3 +77,18 @@ def test_a_restart_makes_the_loaded_aof_durable():
     node.start()
     increment = node.storage.files["appendonlydir/appendonly.aof.1.incr.aof"]
     assert increment.durable_size == len(increment.data) > 0
+
+
+def test_a_full_sync_does_not_leave_an_aof_error_behind():
+    cluster = Cluster(0, (1,), appendonly=True)
+    primary, replica = cluster.nodes
+    cluster.run(100)
+    replica.storage.free_bytes = 0
+    cluster.ask(primary, "SET", KEY, "value")
+    cluster.run_until(lambda: replica.server.aof.write_error, "the replica cannot append")
+    cluster.ask_all(primary, [("DEBUG", "CHANGE-REPL-ID"), ("CLIENT", "KILL", "TYPE", "replica")])
+    cluster.run_until(lambda: not replica.server.aof.is_whole, "the full sync ends")
+    replica.storage.free_bytes = None
+    cluster.run_until(lambda: replica.server.aof.is_whole, "the rewrite ends")
+    cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert cluster.ask(replica, "SET", KEY, "new") == "OK"

@@ -221,6 +221,8 @@ class AppendOnlyFile:
         aof = self.server.aof
         self._end()
         aof.last_rewrite_ok, aof.failed_rewrites = True, 0
+        if not aof.unwritten_bytes:
+            aof.write_error = None  # a full sync has dropped the failed write, so no retry would clear this
         self.log.notice("Background AOF rewrite terminated with success")
         self.delete_history()
         self.log.notice("Background AOF rewrite finished successfully")

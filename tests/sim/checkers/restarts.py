@@ -46,7 +46,7 @@ class RestartsKeepData(Checker):
         if not config.appendonly:
             if config.save and ending is Ending.SHUTDOWN:
                 return inf
-            return 1000 * (rdb.saved_at - rdb.last_save_seconds) if rdb.saves else 0
+            return 1000 * (rdb.saved_at - rdb.last_save_seconds) if rdb.saves and config.save else 0
         if has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE):
             return inf
         is_healthy = node not in self.world.faults.troubled_disks and not self.world.counts["fault: pause"]
