@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from functools import cache
 from importlib import import_module
-from pkgutil import iter_modules
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 
@@ -17,6 +17,10 @@ def load() -> None:
 
 
 def _import_all(name: str) -> None:
-    for child in iter_modules(getattr(import_module(name), "__path__", [])):
-        if child.name != "native":  # declares no commands, and may not be built
-            _import_all(f"{name}.{child.name}")
+    for directory in getattr(import_module(name), "__path__", []):
+        for file in sorted(os.listdir(directory)):  # much faster than `pkgutil`
+            child = file.removesuffix(".py")
+            is_module = child != file or os.path.exists(f"{directory}/{file}/__init__.py")
+            # `native` declares no commands, and may not be built.
+            if is_module and child.isidentifier() and child not in ("__init__", "native"):
+                _import_all(f"{name}.{child}")

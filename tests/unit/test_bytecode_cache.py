@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import importlib
+import os
 import shutil
+import subprocess
 import sys
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
@@ -70,7 +72,7 @@ def test_a_package_earlier_in_the_path_wins(root: Path, monkeypatch: pytest.Monk
     assert start(root).fish.VALUE == "other"
 
 
-@pytest.mark.parametrize("kept", [slice(0), slice(100), slice(-4, None)], ids=["empty", "start", "end"])
+@pytest.mark.parametrize("kept", [slice(0), slice(100), slice(-50, None)], ids=["empty", "start", "end"])
 def test_a_damaged_cache_is_replaced(root: Path, kept: slice) -> None:
     start(root)
     damaged = cache_file(root).read_bytes()[kept]
@@ -94,3 +96,42 @@ def test_nothing_is_written_if_python_writes_no_bytecode(root: Path, monkeypatch
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     start(root)
     assert list((root / "__pycache__").iterdir()) == []
+
+
+def start_process(root: Path, *, setup: str = "") -> str:
+    """Import the package in a new process and return its value."""
+    program = f"""
+import shoal
+{setup}
+from shoal.bytecode_cache import cached_imports
+with cached_imports({str(root / "main.py")!r}):
+    import reef
+print(reef.fish.VALUE)
+"""
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": ""}
+    command = [sys.executable, "-c", program]
+    return subprocess.check_output(command, cwd=root, env=environment, text=True, timeout=120).strip()
+
+
+def test_an_upgrade_that_keeps_sizes_and_dates_is_noticed(root: Path) -> None:
+    for version in ("1.0", "1.1"):
+        os.utime(write_package(root, version) / "reef/fish.py", (1, 1))
+        assert start_process(root, setup=f"shoal.__version__ = {version!r}") == version
+        shutil.rmtree(root / "reef")
+
+
+@pytest.mark.parametrize("decorator", ["attrs.define", "dataclasses.dataclass"])
+def test_generated_methods_are_compiled_only_once(root: Path, decorator: str) -> None:
+    (root / "reef/fish.py").write_text(f"""
+import attrs, dataclasses, sys
+events = []
+sys.addaudithook(lambda event, args: events.append(event))
+@{decorator}
+class Fish:
+    fins: int = 3
+VALUE = Fish(), Fish(4) == Fish(4), "compile" in events
+""")
+    assert start_process(root) == "(Fish(fins=3), True, True)"
+    inode = cache_file(root).stat().st_ino
+    assert start_process(root) == "(Fish(fins=3), True, False)"
+    assert cache_file(root).stat().st_ino == inode
