@@ -124,6 +124,8 @@ class Dispatcher:
                             reply = handler(session, argv[1], argv[2])
                         elif count == 4:
                             reply = handler(session, argv[1], argv[2], argv[3])
+                        elif count == 5:
+                            reply = handler(session, argv[1], argv[2], argv[3], argv[4])
                         else:
                             reply = handler(session, *argv[1:])
                     except Exception as error:
@@ -140,8 +142,7 @@ class Dispatcher:
                         data = INTEGERS[reply] if 0 <= reply < SHORT else b":%d\r\n" % reply
                     else:
                         data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
-                    size = len(data)
-                    timer.calls.append((session.db, entry, argv, slot, 0, size, False))
+                    timer.calls.append((session.db, entry, argv, slot, 0, size := len(data), False))
                     if ready_keys:
                         self._runner.serve_blocked()
                     if data:

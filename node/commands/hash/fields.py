@@ -62,8 +62,8 @@ def hmset(call: Call, key: bytes, *pairs: bytes) -> Reply:
 def _set_fields(call: Call, name: str, key: bytes, pairs: tuple[bytes, ...]) -> int:
     if len(pairs) % 2:
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")
-    value = _change_or_create(call, key)
-    added = value.put_pairs(pairs)
+    value = call.db.change_hash(key)
+    added = (_create(call, key) if value is None else value).put_pairs(pairs)
     call.db.changed(key, "hset", len(pairs) // 2)
     return added
 

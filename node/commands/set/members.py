@@ -36,7 +36,8 @@ def sadd(call: Call, key: bytes, *members: bytes) -> Reply:
         call.db.set(key, value)
     added = 0
     for member in members:
-        added += value.put(member, 0)
+        if value.put(member, 0):
+            added += 1
     if added:
         call.db.changed(key, "sadd", added)
     return added

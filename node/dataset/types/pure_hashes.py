@@ -48,7 +48,7 @@ class HashValue(Table[bytes]):
     def put_pairs(self, words: Sequence[bytes]) -> int:
         """`put` alternating fields and values. Returns the number of new fields."""
         if len(words) == 2:
-            return int(self.put(words[0], words[1]))
+            return 1 if self.put(words[0], words[1]) else 0
         return sum(self.put(field, content) for field, content in zip(words[::2], words[1::2], strict=True))
 
     def pairs(self) -> Iterable[tuple[bytes, bytes]]:
