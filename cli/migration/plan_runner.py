@@ -21,6 +21,7 @@ from shoal.cli.topology.readiness import read_state, sees_whole_cluster
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import Topology
+from shoal.cluster.slot_sets import bits_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 
 AGREEMENT_TIMEOUT = 15.0
@@ -121,6 +122,8 @@ class PlanRunner:
                     running = await running_migrations(self._cluster)
                     view = await self._cluster.load()  # a migration may have ended since the last view
                     moves = moves_left(before, view, left)
+                    for move in moves or ():
+                        await self._introduce_source(view, move)
                     if moves is not None and not running and await self._all_serve(view):
                         # The nodes may have finished a migration while we could not watch it.
                         self.slots_moved += sum(map(len, left.values())) - sum(
@@ -131,6 +134,19 @@ class PlanRunner:
                     pass  # another node is failing or restarting
                 await trio.sleep(_TAKEOVER_POLL)
         raise error
+
+    async def _introduce_source(self, view: Topology, move: Move) -> None:
+        """Tell the target who owns the open slots that have no owner in its view.
+
+        Redis ignores claims for a slot that it is importing. So when the source becomes a replica, the slot
+        loses its owner there, and the target answers CLUSTERDOWN until an operator assigns it.
+        """
+        target = view.find(move.target)
+        assigned = ranges_to_bits(pair for line in target.view for pair in line.ranges)
+        opened = bits_of(slot for slot, _ in target.line.importing) & bits_of(move.slots)
+        await self._cluster.connection(target.id).call_many(
+            [("CLUSTER", "SETSLOT", slot, "NODE", move.source) for slot in slots_of(opened & ~assigned)]
+        )
 
     async def _all_serve(self, view: Topology) -> bool:
         links = [self._cluster.connection(node.id) for node in view.primaries]

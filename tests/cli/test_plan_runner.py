@@ -151,6 +151,23 @@ def test_a_reshard_resumes_after_a_manual_failover(shards: list[str], end: int) 
     assert shoal("check", third, "--search-multiple-owners").status == 0
 
 
+def test_a_reshard_resumes_when_the_target_knows_no_owner_of_an_open_slot(shards: list[str]) -> None:
+    source, target, third, successor = shards[:4]
+    keys = keys_in_slots(range(6), 5)
+    fill(source, keys)
+
+    def hand_over() -> None:
+        ask(target, "CLUSTER SETSLOT", 0, "IMPORTING", node_id(source))
+        ask(successor, "CLUSTER FAILOVER")
+        eventually(lambda: "slave" in own_line(source), "the former primary follows")
+        eventually(lambda: not slots_of(source, target), "the target knows that")
+
+    done = shoal_while({"Moving 6 slots": hand_over}, *reshard(source, target))
+    assert done.status == 0, done
+    assert read(target, keys)
+    assert shoal("check", third, "--search-multiple-owners").status == 0
+
+
 def test_a_reshard_resumes_while_its_seed_is_loading(shards: list[str], nodes: Nodes) -> None:
     source, target = shards[:2]
     keys = keys_in_slots(range(6), 600)
