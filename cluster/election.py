@@ -63,8 +63,8 @@ def advance(context: Context) -> None:
         context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
     elif not terms.may_take_over(context):
         _log_obstacle(context, "waiting for a new term")
-    elif won := [epoch for epoch, voters in election.votes.items() if len(voters) >= context.view.quorum]:
-        _win(context, primary, max(won))
+    elif epoch := _won_epoch(context, primary):
+        _win(context, primary, epoch)
     elif not is_manual and _should_ask_again(context, primary):
         _request_votes(context, primary, must_rescue)
     else:
@@ -285,6 +285,12 @@ def receive_vote(context: Context, sender: Node, header: Header) -> None:
     """Count a vote for the current attempt, once per epoch and primary with slots."""
     if sender.votes and header.current_epoch in context.election.votes:
         context.election.votes[header.current_epoch].add(sender.id)
+
+
+def _won_epoch(context: Context, primary: Node) -> int:
+    """The greatest epoch with a majority, or 0. A claim with it must beat the primary's, which may be new."""
+    won = [epoch for epoch, voters in context.election.votes.items() if len(voters) >= context.view.quorum]
+    return max((epoch for epoch in won if epoch > primary.config_epoch), default=0)
 
 
 def _win(context: Context, primary: Node, epoch: int) -> None:

@@ -211,6 +211,19 @@ def test_a_vote_of_an_older_epoch_does_not_count() -> None:
     assert stage.view.myself.is_replica
 
 
+def test_an_epoch_that_cannot_beat_the_failed_primary_is_not_won() -> None:
+    stage = sole_candidate()
+    stage.fails(A, by=B)
+    stage.receive(A, stage.ping(A, config_epoch=6), inbound=True)  # its last packet
+    stage.votes(B, epoch=6)
+    stage.votes(C, epoch=6)
+    assert stage.view.myself.is_replica
+    stage.wait(300)
+    stage.votes(B, epoch=7)
+    stage.votes(C, epoch=7)
+    assert (stage.view.myself.is_primary, stage.view.myself.config_epoch) == (True, 7)
+
+
 def test_votes_of_replicas_do_not_count() -> None:
     stage = candidate()
     stage.fails(A, by=B)
