@@ -71,6 +71,8 @@ class ShutdownSequence:
         if self._saving is not None:
             return
         self.log.notice("User requested shutdown...")
+        if server.durable is not None:
+            server.durable.mark_writes()
         if server.loading:
             request = replace(request, save=False, now=True, failover=False)
         if self._handing_over is not None:

@@ -187,6 +187,16 @@ def test_a_shutdown_answers_every_write_that_it_keeps(options):
     assert int(first_read(cluster)) == max(reply for reply in writer.replies if isinstance(reply, int))
 
 
+@pytest.mark.parametrize("options", [(), ("SAVE",), ("FAILOVER",)])
+@pytest.mark.parametrize("was_paused", [False, True])
+def test_a_write_in_the_same_turn_as_a_shutdown_is_answered(options, was_paused):
+    cluster, primary, replica, _ = durable_cluster(cluster_manual_failover_timeout=300, shutdown_timeout=1)
+    if was_paused:
+        cluster.network.cut([primary.host], [replica.host], one_way=True)
+        send(cluster, replica, ("CLUSTER", "FAILOVER"))
+    assert cluster.ask_all(primary, [("INCR", KEY), ("SHUTDOWN", *options)]) == [1]
+
+
 # --- waiting -------------------------------------------------------------------------------------------
 
 

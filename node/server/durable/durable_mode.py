@@ -60,6 +60,11 @@ class DurableMode:
         while self._advance():
             perform_effects()
 
+    def mark_writes(self) -> None:
+        """Send the marker now, because the replication stream may freeze before the turn ends."""
+        if self.confirmations is not None:
+            self.confirmations.send_marker(self.state)
+
     def sort_output(self) -> None:
         """Leave in `outgoing` only what may be sent now."""
         needed, confirmed = self._stream.needed_sequence, self._stream.confirmed_sequence
