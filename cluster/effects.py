@@ -65,7 +65,7 @@ class FollowPrimary:
 
 @dataclass(frozen=True, slots=True)
 class ResetDataset:
-    """Delete every key of this node."""
+    """Delete every key of this node. Unlike other effects, this precedes the save of its step."""
 
 
 @dataclass(frozen=True, slots=True)

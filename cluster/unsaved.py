@@ -9,7 +9,7 @@ The rule: a node commits itself to only two things, a vote and its own config ep
 
 - it sends no votes and no requests for votes. To other nodes, this looks like packet loss.
 - its other packets describe it as nodes.conf does, so it stays a member in its old role.
-- it postpones role changes and the deletion of keys. They happen in order once the save succeeds.
+- it postpones role changes. They happen in order once the save succeeds.
 
 What it knows about other nodes need not be durable, because gossip restores that after a crash. So it may
 follow another primary at once, unless an earlier role change is pending.
@@ -27,7 +27,6 @@ from shoal.cluster.effects import (
     BecomePrimary,
     Effect,
     FollowPrimary,
-    ResetDataset,
     Send,
 )
 from shoal.cluster.messages import (
@@ -113,7 +112,7 @@ class Unsaved:
         self._saved = saved
         """None if this node has never been saved. It must then send nothing."""
         self.waiting: list[Effect] = []
-        """Postponed changes of role and data, to be performed in order once the save succeeds."""
+        """Postponed changes of role, to be performed in order once the save succeeds."""
 
     def correct(self, header: Header) -> Header | None:
         """Return the header that may be sent, if any."""
@@ -125,7 +124,7 @@ class Unsaved:
             case Send(link, message):
                 allowed = self._saved.restrict(message) if self._saved is not None else None
                 return Send(link, allowed) if allowed is not None else None
-            case BecomePrimary() | ResetDataset():
+            case BecomePrimary():
                 self.waiting.append(effect)
                 return None
             case FollowPrimary() if self.waiting:

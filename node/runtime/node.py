@@ -194,6 +194,13 @@ class NodeRuntime:
         """Write nodes.conf through `saves`, and make it durable before any data file."""
         self.config_saves = saves
         self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
+        saves.replace_data_files = self._replace_data_files
+
+    def _replace_data_files(self) -> None:
+        if self.server.config.appendonly:
+            self.append_only.replace()
+        if not self.snapshots.replace():
+            raise OSError(f"{self.snapshots.path} must be replaced first")
 
     def finish_turn(self) -> None:
         """Finish a turn that started outside the reactor."""

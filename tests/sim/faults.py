@@ -50,26 +50,11 @@ class Faults:
 
     def strike_soon(self, node: Node, kind: str = "") -> None:
         def strike() -> None:
-            if self._world.has_faults and node.is_alive and self._may_harm(node):
+            if self._world.has_faults and node.is_alive:
                 getattr(self, kind or self._rng.choice(self._world.options.faults))(node)
 
         self._world.clients.burst()
         self._world.scheduler.after(self._rng.randint(0, 2 * self._network.max_delay_ms), strike)
-
-    def _may_harm(self, node: Node) -> bool:
-        return node not in self._world.operator.resetting
-
-    def is_unharmed(self, node: Node) -> bool:
-        """Whether the node's process and disk work normally."""
-        storage = node.storage
-        has_good_disk = (
-            storage.free_bytes is node.nodes_conf.error is None and storage.latency_ms == LATENCY_MS
-        )
-        return (
-            node.is_responsive
-            and has_good_disk
-            and not (node.is_stopping or node.server.aof.rewrite_scheduled)
-        )
 
     def _record(self, kind: str, *details: object) -> None:
         self._world.counts[f"fault: {kind.replace('_', ' ')}"] += 1
@@ -99,11 +84,7 @@ class Faults:
         self._repair_later(restart)
 
     def _kill(self, node: Node, kind: str, *, loses_power: bool) -> None:
-        if (
-            node.is_alive
-            and self._may_harm(node)
-            and self._world.loss_budget.allows_kill(node, loses_power=loses_power)
-        ):
+        if node.is_alive and self._world.loss_budget.allows_kill(node, loses_power=loses_power):
             self._record(kind, node)
             node.kill(loses_power=loses_power)
 
@@ -229,7 +210,7 @@ class Faults:
         """Up to three nodes cannot save the file, because nodes may share a disk."""
         nodes = [node, *self._rng.sample(self._world.nodes, self._rng.randint(0, 2))]
         self._record("broken_nodes_conf", nodes)
-        for each in filter(self._may_harm, nodes):
+        for each in nodes:
             each.nodes_conf.error = OSError(errno.EIO, "Input/output error")
             self._repair_later(partial(self._repair_nodes_conf, each))
 

@@ -31,8 +31,7 @@ class Operator:
         self._world, self._rng, self._options = world, rng, world.options
         self.scripts = Scripts(world)
         self._moving: set[int] = set()
-        self.resetting: set[Node] = set()
-        """These nodes are spared: a crash between the saves of a reset brings the old keys back."""
+        self._resetting: set[Node] = set()
         self._has_fixed = False
         self._is_spare_wanted = self._has_changed_members = False
         self._tidied_at = self._may_meet_spare_at = 0
@@ -108,19 +107,17 @@ class Operator:
             self.scripts.start(run(self._rng.choice(replicas)))
 
     def _reset(self, node: Node) -> Script:
-        if (
-            not self._world.faults.is_unharmed(node)
-            or node in self.resetting
-            or node.server.aof.rewriting_since
-        ):
+        if not node.is_responsive or node in self._resetting:
             raise StepFailed
         self._count_membership_change()
-        self.resetting.add(node)
+        self._resetting.add(node)
+        if self._world.has_faults and self._rng.random() < SABOTAGE_SHARE:
+            self._world.faults.torn_save(node)
         try:
             yield node, ("CLUSTER", "RESET")
             yield 10
         finally:
-            self.resetting.remove(node)
+            self._resetting.remove(node)
 
     def _dispensable_replicas(self) -> list[Node]:
         """The replicas whose primary is up, has all their data and can do without them."""
@@ -185,7 +182,7 @@ class Operator:
             return
         needed = self._options.durable_replicas
         primaries = [node for node in self.primaries() if len(self._replicas_of(node)) >= needed]
-        primaries = [node for node in primaries if node not in self.resetting]
+        primaries = [node for node in primaries if node not in self._resetting]
         route = self._rng.sample(primaries, min(len(primaries), self._rng.choice([2, 2, 3])))
         for source, target in pairwise(route):
             free = [slot for slot in BUSY_SLOTS if owns(source, slot) and not self._is_moving(slot)]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -22,19 +24,61 @@ def test_a_paused_write_does_not_hang_a_shutdown_that_times_out():
     assert not primary.is_alive
 
 
-@pytest.mark.parametrize("files", [{"appendonly": True}, {"save": ((3600, 1),)}])
-def test_a_reset_replica_does_not_restart_with_its_old_keys(files):
-    cluster = Cluster(0, (1,), **files)
+with_each_kind_of_file = pytest.mark.parametrize("files", [{"appendonly": True}, {"save": ((3600, 1),)}])
+
+
+def replica_with_saved_key(**directives):
+    cluster = Cluster(0, (1,), **directives)
     primary, replica = cluster.nodes
-    cluster.run(100)
-    cluster.ask_all(primary, [("SET", KEY, "value"), ("WAIT", 1, 0)])
+    cluster.run(500)
+    assert cluster.ask_all(primary, [("SET", KEY, "value"), ("WAIT", 1, 0)]) == ["OK", 1]
     replica.fsync_aof()
     cluster.ask(replica, "SAVE")
+    return cluster, replica
+
+
+def crash_before_disk_change(node, number, *, loses_power):
+    changes = count()
+    node.before_disk_change = lambda *_: next(changes) == number and node.kill(loses_power=loses_power)
+
+
+def restart(node):
+    """Return the node's role and its number of keys."""
+    node.before_disk_change = lambda *_: None
+    if node.is_alive:
+        node.kill(loses_power=True)
+    node.start()
+    return "primary" if node.view.myself.is_primary else "replica", len(node.server.keyspace)
+
+
+@with_each_kind_of_file
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_a_reset_replica_does_not_restart_as_a_primary_with_its_old_keys(files, loses_power):
+    outcomes = []
+    for step in count():
+        cluster, replica = replica_with_saved_key(cluster_durable_replicas=1, **files)
+        crash_before_disk_change(replica, step, loses_power=loses_power)
+        client = cluster.connect(replica)
+        client.send(("CLUSTER", "RESET"))
+        cluster.run(20)
+        outcomes.append(restart(replica))
+        if outcomes[-1] == ("replica", 0):
+            assert replica.cluster.machine.terms.marker is None, "it would pass for a complete copy"
+        if client.replies:
+            break
+    assert list(dict.fromkeys(outcomes)) == [("replica", 1), ("replica", 0), ("primary", 0)]
+
+
+@with_each_kind_of_file
+@pytest.mark.parametrize(("repaired_ms", "outcome"), [(0, ("replica", 1)), (1000, ("primary", 0))])
+def test_a_reset_on_a_full_disk_is_saved_once_there_is_room(files, repaired_ms, outcome):
+    cluster, replica = replica_with_saved_key(**files)
+    replica.storage.free_bytes = 0
     cluster.ask(replica, "CLUSTER", "RESET")
-    cluster.run(10)
-    replica.kill(loses_power=True)
-    replica.start()
-    assert (cluster.ask(replica, "DBSIZE"), replica.view.myself.slot_count) == (0, 0)
+    cluster.run(1000)
+    replica.storage.free_bytes = None
+    cluster.run(repaired_ms)
+    assert restart(replica) == outcome
 
 
 def test_a_second_manual_failover_does_not_release_the_paused_writes():

@@ -141,6 +141,20 @@ class AppendOnlyFile:
         if self._must_wait() or not self._begin():
             self.server.aof.rewrite_scheduled = True
 
+    def replace(self) -> None:
+        """Like `restart`, but block the node until the new base is durable. Raises OSError."""
+        aof = self.server.aof
+        aof.suspend()
+        self._abort_rewrite()
+        self.appender.forget_unwritten()
+        try:
+            AofRewrite(self.server, self.directory, self.appender).run_now()
+        except OSError:
+            self._drop_first_increment()
+            raise
+        aof.rewrite_scheduled, aof.write_error = False, None
+        self.delete_history()
+
     def flush(self) -> None:
         """Write every change so far to the file, including those of the current turn."""
         self._append_pending()

@@ -65,6 +65,8 @@ class NodesFileSaves:
         """Whether a requested save has not succeeded yet."""
         self.must_be_durable = False
         """Whether that save needs an fsync."""
+        self.replace_data_files: Callable[[], None] = lambda: None
+        """Raises OSError. The node sets it."""
         self._saved = SavedIdentity.of(cluster.view) if is_saved else None
         self._unsaved: Unsaved | None = None
         """Set while a durable save is overdue because the disk failed."""
@@ -115,7 +117,7 @@ class NodesFileSaves:
         restart, the node reports the keys as missing instead of redirecting.
         The rule: nodes.conf becomes durable no later than the data written after it.
         """
-        if self.is_due:
+        if self.is_due and not self.cluster.has_obsolete_files:
             self._save()
         return self.file.sync_later()
 
@@ -124,7 +126,11 @@ class NodesFileSaves:
         return header if header is None or self._unsaved is None else self._unsaved.correct(header)
 
     def _save(self) -> None:
+        """After CLUSTER RESET, the data files go first. A primary would claim the slots of their old keys."""
         try:
+            if self.cluster.has_obsolete_files:
+                self.replace_data_files()
+                self.cluster.has_obsolete_files = False
             self.file.save(self.cluster.machine.saved(), fsync=self.must_be_durable)
         except (OSError, NodesFileError) as error:
             self._not_before = self._clock() + RETRY_SECONDS

@@ -129,11 +129,13 @@ class RdbSaver:
             self._running = None
             self.server.rdb.in_progress_since = None
 
-    def replace(self) -> None:
-        """After FLUSHALL, keep the running save and, with save points, the file from restoring old keys."""
+    def replace(self) -> bool:
+        """After FLUSHALL, keep the running save and, with save points, the file from restoring old keys.
+
+        Returns False on failure.
+        """
         self.abort()
-        if self.server.config.save:
-            self.save_now()
+        return not self.server.config.save or self.save_now()
 
     def save_now(self) -> bool:
         """Save while blocking the node. Returns False on failure."""

@@ -54,7 +54,7 @@ from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import FsyncAofInBackground, ReplaceSnapshot, ServerEffect
+from shoal.node.server.effects import ServerEffect
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replication.replication import Replication
 
@@ -104,6 +104,8 @@ class ClusterMode:
         """Why nodes.conf could not be saved the last time."""
         self.save_now: Callable[[], str] = lambda: ""
         """Saves nodes.conf and returns an error text, which is empty on success. The runtime sets it."""
+        self.has_obsolete_files = False
+        """Whether the data files still have the keys that CLUSTER RESET has deleted."""
         self._host_problems = HostProblems(context)
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
@@ -177,6 +179,9 @@ class ClusterMode:
                 answer = Status(effect.text.encode())
                 if effect.is_error:
                     raise CommandError(effect.text)
+            elif isinstance(effect, ResetDataset):
+                self._replication.discard_dataset()
+                self.has_obsolete_files = True
             elif self._context.gates.has_backlog or not isinstance(effect, ReplicateOpenSlots):
                 self._context.effects.append(effect)
         return answer
@@ -210,8 +215,6 @@ class ClusterMode:
                 self._followed = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
-            case ResetDataset():
-                self._reset_dataset()
             case ReplicateOpenSlots(requests):
                 self._replicate(requests)
             case PauseWrites(until_ms):
@@ -227,15 +230,6 @@ class ClusterMode:
                     self._pubsub.publish(channel, message)
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
-
-    def _reset_dataset(self) -> None:
-        """Empty the files too. After a restart, this node would claim the slots of any keys that it loads."""
-        self._context.keyspace.flush()
-        self._context.effects.append(ReplaceSnapshot())
-        self._propagation.operations.append((0, (b"FLUSHALL",)))
-        self._propagation.propagate_recorded()
-        if self._context.gates.is_aof_recording:
-            self._context.effects.append(FsyncAofInBackground())
 
     def update_gates(self) -> None:
         """Copy the cluster state and the served slots to the gates."""

@@ -225,6 +225,19 @@ class Replication:
         context.log(Level.NOTICE, "MASTER MODE enabled")
         context.effects.append(RoleChanged())
 
+    def discard_dataset(self) -> None:
+        """Stop replicating and delete the keys. The caller must have the data files replaced.
+
+        The offset and the marker go too. With them, the empty dataset would pass for a copy of the shard's.
+        """
+        if self.primary_link is not None:
+            self.become_primary()
+            self.stream.restart_history()
+            self.stream.marker = None
+        self._context.keyspace.flush()
+        if self._context.config.appendonly:
+            self._aof.suspend()
+
     def take_over(self, replid: str) -> None:
         """Handle PSYNC … FAILOVER, with which the primary asks to swap roles."""
         if self.primary_link is None or self._context.cluster is not None:

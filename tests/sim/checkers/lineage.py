@@ -41,6 +41,8 @@ class Lineages(Checker):
         self.history |= {node: [number] for number, shard in enumerate(world.shards) for node in shard}
         self._by_replid: dict[str, int] = {}
         self._resetting: set[Node] = set()
+        self._unsaved_resets: dict[Node, int] = {}
+        """The lineage to which a node returns if it restarts before it has saved its reset."""
         self._restarted: set[Node] = set()
         self.tenures: list[Tenure] = []
         self.open_tenures: dict[Node, Tenure] = {}
@@ -62,13 +64,19 @@ class Lineages(Checker):
         return not set(possible).isdisjoint(self.history[source])
 
     def started(self, node: Node) -> None:
+        if node in self._unsaved_resets and node.view.myself.is_replica:
+            self._change(node, self._unsaved_resets[node])
+        self._unsaved_resets.pop(node, None)
         self._restarted.add(node)
         if node.view.myself.is_primary:
             self.promoted(node)
         self._resetting.discard(node)
 
     def stepped(self, step: Step) -> None:
+        if not step.node.cluster.save_error:
+            self._unsaved_resets.pop(step.node, None)
         if isinstance(step.event, Reset):
+            self._unsaved_resets[step.node] = self.of(step.node)
             self._resetting.add(step.node)
             if step.node.server.is_primary:
                 self.promoted(step.node)
