@@ -36,6 +36,8 @@ from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.tasks import POLL_SECONDS, until
 
 STOP_TIMEOUT = 15.0
+EXIT_SECONDS = 3.0
+"""How long a node may take from the end of its save to its exit."""
 SAVE_STALLED_SECONDS = 60.0
 _RANDOM_PORTS = range(10_000, 20_000)
 """These ports and their bus ports are below the range that outgoing connections use."""
@@ -163,7 +165,10 @@ async def until_stopped(directory: Path, have_exited: Callable[[], bool]) -> Non
             await until(have_exited)
             return
         if not is_saving(directory, SAVE_STALLED_SECONDS):
-            return
+            with trio.move_on_after(EXIT_SECONDS):
+                await until(have_exited)
+            if not is_saving(directory, SAVE_STALLED_SECONDS):
+                return
 
 
 def find_free_ports(host: str, count: int) -> int:

@@ -14,7 +14,9 @@ from typing import Any
 
 import pytest
 import redis.cluster
+import trio
 
+from shoal.cli.local.nodes import STOP_TIMEOUT, until_stopped
 from shoal.cli.local.state import ProcessIdentity, load_state, save_state, start_of
 from tests.cli.conftest import (
     HOST,
@@ -132,6 +134,12 @@ def test_a_node_that_takes_long_to_save_is_not_killed(
     assert bench.run("up", *options).status == 0
     assert ask(bench.address(0), "DBSIZE") == 30
     assert bench.run("down").status == 0
+
+
+async def test_a_node_that_has_just_saved_gets_time_to_exit(tmp_path: Path, autojump_clock) -> None:
+    exits_at = trio.current_time() + STOP_TIMEOUT + 1
+    await until_stopped(tmp_path, lambda: trio.current_time() >= exits_at)
+    assert trio.current_time() >= exits_at
 
 
 def test_data_and_roles_survive_a_restart_from_the_same_directory(bench: Bench) -> None:
