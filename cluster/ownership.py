@@ -313,6 +313,7 @@ def become_replica(context: Context, primary: Node) -> None:
         handoffs.drop_all(context)
         context.has_shard_data = False
         context.offset = 0
+        context.persist(fsync=True)  # before we follow: see unsaved.py
     view.make_replica(me, primary)
     links.end_silence(context)
     context.election = Election()

@@ -12,7 +12,8 @@ The rule: a node commits itself to only two things, a vote and its own config ep
 - it postpones role changes. They happen in order once the save succeeds.
 
 What it knows about other nodes need not be durable, because gossip restores that after a crash. So it may
-follow another primary at once, unless an earlier role change is pending.
+follow another primary at once, unless an earlier role change is pending. A primary that joins another shard
+waits too: it would restart as a primary with a copy of that shard's keys, which a repair would merge back.
 
 Why it ends: the save is retried until it succeeds. Meanwhile elections proceed without this node, and a
 winner has a greater epoch than any that this node took but could not save.
@@ -52,9 +53,10 @@ in a request for votes.
 
 @dataclass(frozen=True, slots=True)
 class SavedIdentity:
-    """This node's id, role, epochs and slots as saved in nodes.conf."""
+    """This node's id, shard, role, epochs and slots as saved in nodes.conf."""
 
     sender: str
+    shard_id: str
     own_epoch: int
     current_epoch: int
     config_epoch: int
@@ -68,6 +70,7 @@ class SavedIdentity:
         me = view.myself
         return cls(
             sender=me.id,
+            shard_id=me.shard_id,
             own_epoch=me.config_epoch,
             current_epoch=view.current_epoch,
             config_epoch=me.shard_primary.config_epoch,
@@ -108,7 +111,8 @@ class SavedIdentity:
 class Unsaved:
     """Filters effects from the time a durable save fails until one succeeds."""
 
-    def __init__(self, saved: SavedIdentity | None) -> None:
+    def __init__(self, saved: SavedIdentity | None, view: ClusterView) -> None:
+        self._view = view
         self._saved = saved
         """None if this node has never been saved. It must then send nothing."""
         self.waiting: list[Effect] = []
@@ -127,7 +131,11 @@ class Unsaved:
             case BecomePrimary():
                 self.waiting.append(effect)
                 return None
-            case FollowPrimary() if self.waiting:
+            case FollowPrimary() if self.waiting or self._is_saved_as_primary_of_another_shard():
                 self.waiting.append(effect)
                 return None
         return effect
+
+    def _is_saved_as_primary_of_another_shard(self) -> bool:
+        saved = self._saved
+        return saved is not None and saved.replica_of is None and saved.shard_id != self._view.myself.shard_id

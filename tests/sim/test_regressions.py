@@ -81,6 +81,19 @@ def test_a_reset_on_a_full_disk_is_saved_once_there_is_room(files, repaired_ms, 
     assert restart(replica) == outcome
 
 
+@pytest.mark.parametrize(("repaired_ms", "outcome"), [(0, ("primary", 0)), (2000, ("replica", 1))])
+def test_a_primary_copies_another_shard_only_once_it_is_saved_as_a_replica(repaired_ms, outcome):
+    cluster = Cluster(0, (0, 0), slot_counts=(16384, 0), appendonly=True)
+    primary, node = cluster.nodes
+    cluster.ask(primary, "SET", KEY, "value")
+    node.nodes_conf.error = OSError("Input/output error")
+    cluster.ask(node, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run(1000)
+    node.nodes_conf.error = None
+    cluster.run(repaired_ms)
+    assert restart(node) == outcome
+
+
 def test_a_second_manual_failover_does_not_release_the_paused_writes():
     cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=5000, cluster_allow_replica_migration=False)
     primary, first, second = cluster.shards[0]

@@ -157,4 +157,4 @@ class NodesFileSaves:
             )
         self.cluster.save_error = reason
         if self.must_be_durable and self._unsaved is None:
-            self._unsaved = Unsaved(self._saved)
+            self._unsaved = Unsaved(self._saved, self.cluster.view)
