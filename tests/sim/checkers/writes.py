@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
 from shoal.cli.torture.history import Operation, Outcome
+from shoal.cluster.events import Reset
 from shoal.cluster.handoffs import hidden_slots
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of, owns
@@ -39,6 +40,7 @@ class WritesSurvive(Checker):
         """A node's data before the restart or full sync that is in progress."""
         self._former_open_slots: dict[Node, OpenSlots] = {}
         self._dropped: defaultdict[Node, set[Append]] = defaultdict(set)
+        self._before_reset: defaultdict[Node, set[Append]] = defaultdict(set)
         self._excused: defaultdict[int, dict[Append, str]] = defaultdict(dict)
         """By lineage: the writes that no primary of the shard has any longer, with the cause."""
         self._moved_bits = 0
@@ -92,6 +94,8 @@ class WritesSurvive(Checker):
 
     def stepped(self, step: Step) -> None:
         node, lineages = step.node, self.world.lineages
+        if isinstance(step.event, Reset):
+            self._before_reset[node] |= appends_of(node)
         self._moved_bits |= node.view.migrating_bits | node.view.importing_bits | hidden_slots(node.view)
         for slot in node.view.migrating if node.view.myself.is_primary else ():
             opened_ms = self._opened_ms[lineages.of(node)].setdefault(slot, self.world.scheduler.now)
@@ -125,11 +129,11 @@ class WritesSurvive(Checker):
         writes = [each for each in operations if _is_acknowledged_write(each)]
         if not replicas or not writes or self.has_moved(writes[-1].request.slot):
             return
-        key, value, lineages = writes[-1].request.keys[0], writes[-1].value, self.world.lineages
+        key, value = writes[-1].request.keys[0], writes[-1].value
         copies = sum(
             (key, value) in self._dropped[node]
             or value in (database_of(node).stored(key) or ())
-            or lineages.of(node) != lineages.of(primary) in lineages.history[node]
+            or (key, value) in self._before_reset[node]
             for node in self.world.nodes
             if node is not primary
         )
