@@ -142,7 +142,10 @@ def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
         may_change_shard = context.settings.allow_replica_migration or lost == claimant.slot_bits
         if shard_primary.slot_count or not may_change_shard:
             return
-    primary = successor or claimant
+    _follow_new_owner(context, successor or claimant)
+
+
+def _follow_new_owner(context: Context, primary: Node) -> None:
     context.log(
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
     )
@@ -296,6 +299,21 @@ def follow_successor(context: Context) -> None:
         successor = handoffs.own_shard(context.view).primary
         if successor is not None and successor.config_epoch > me.config_epoch:
             become_replica(context, successor)
+
+
+def recognize_successor(context: Context, sender: Node, shard_id: str | None) -> None:
+    """Follow a primary that turns out to be our shard's only after it has taken the slots.
+
+    How it arises: a replica joins our shard and takes over while we are down. Its claim reaches us before its
+    shard id, so the slots seem to have moved to another shard without their keys.
+    Why it matters: we would keep our outdated keys for ever, and a repair would merge them back.
+    The rule: once our primary has no slots, we follow a newer owner that announces our shard id.
+    """
+    former = context.myself.shard_primary
+    is_replaced = former.is_primary and not former.slot_count and sender.config_epoch > former.config_epoch
+    if is_replaced and sender.votes and shard_id == context.myself.shard_id:
+        _follow_new_owner(context, sender)
+        open_slots.update_marks(context, sender, sender.slot_bits)
 
 
 def become_replica(context: Context, primary: Node) -> None:

@@ -122,6 +122,7 @@ def _on_ping(
         epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
+    ownership.recognize_successor(context, sender, message.extensions.shard_id)
     election.update_rank(context)
 
 

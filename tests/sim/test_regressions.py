@@ -94,6 +94,25 @@ def test_a_primary_copies_another_shard_only_once_it_is_saved_as_a_replica(repai
     assert restart(node) == outcome
 
 
+@pytest.mark.parametrize("returning", [0, 1], ids=["primary", "replica"])
+def test_a_node_follows_a_successor_that_it_remembers_in_another_shard(returning):
+    cluster = Cluster(0, (1, 1, 0), appendonly=True, cluster_allow_replica_migration=False)
+    shard, (_, successor), _ = cluster.shards
+    cluster.run(200)
+    cluster.ask_all(shard[0], [("SET", KEY, "value"), ("WAIT", 1, 0)])
+    shard[1].kill()
+    shard[0].nodes_conf.error = OSError("Input/output error")
+    cluster.ask(successor, "CLUSTER", "REPLICATE", shard[0].id)
+    cluster.run(500)
+    shard[0].kill()
+    cluster.run_until(lambda: successor.server.is_primary, "a failover")
+    node = shard[returning]
+    node.nodes_conf.error = None
+    node.start()
+    cluster.run_until(lambda: node.view.myself.shard_primary.id == successor.id, "the node follows")
+    assert not node.view.importing
+
+
 def test_a_second_manual_failover_does_not_release_the_paused_writes():
     cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=5000, cluster_allow_replica_migration=False)
     primary, first, second = cluster.shards[0]
