@@ -364,12 +364,18 @@ class Database(StoredKeys):
     def drop_from_slot(self, slot: int, limit: int) -> list[bytes]:
         """Remove and return up to `limit` keys of a slot, expired or not. Nothing is counted or announced."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
-        if self.keyspace.snapshots or self.expiring_hashes.count or len(keys) < self.count_in_slot(slot):
+        if not self.drop_whole_slot(slot, len(keys)):
             for key in keys:
                 self._remove(key)
-        else:
-            self.store.remove_slot(slot)
         return keys
+
+    def drop_whole_slot(self, slot: int, limit: int) -> int:
+        """Like `drop_from_slot`, but only if all keys can go at once. Returns their number, or else 0."""
+        count = self.count_in_slot(slot)
+        if not 0 < count <= limit or self.keyspace.snapshots or self.expiring_hashes.count:
+            return 0
+        self.store.remove_slot(slot)
+        return count
 
     def _remove(self, key: bytes) -> None:
         if self.keyspace.snapshots:

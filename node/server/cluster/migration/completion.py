@@ -77,18 +77,27 @@ class Completion:
         until_ns = context.clock_ns() + SLICE_NS
         hidden = hidden_slots(self._view)
         for slot in slots_of(record.slots):
-            while hidden >> slot & 1 and (keys := database.drop_from_slot(slot, KEYS_PER_DELETION)):
-                context.keyspace.changes += len(keys)
-                if database.watchers or context.keyspace.on_change is not None:
-                    for key in keys:
-                        database.announce(key, None, by_command=False)
-                self._propagation.record_deletion(0, *keys)
-                self._propagation.propagate_each()
+            while hidden >> slot & 1 and database.count_in_slot(slot):
+                context.keyspace.changes += self._delete_some(slot)
                 if context.clock_ns() > until_ns:
                     yield AT_ONCE
                     until_ns, hidden = context.clock_ns() + SLICE_NS, hidden_slots(self._view)
         yield from self._journal.confirm_data()
         self._journal.drop(record.name)
+
+    def _delete_some(self, slot: int) -> int:
+        """Returns the number of deleted keys. Listing them costs more than deleting them."""
+        keyspace, database = self._context.keyspace, self._context.keyspace.databases[0]
+        is_watched = database.watchers or keyspace.on_change is not None
+        needs_names = is_watched or self._propagation.is_wanted
+        if not needs_names and (count := database.drop_whole_slot(slot, KEYS_PER_DELETION)):
+            return count
+        keys = database.drop_from_slot(slot, KEYS_PER_DELETION)
+        for key in keys if is_watched else ():
+            database.announce(key, None, by_command=False)
+        self._propagation.record_deletion(0, *keys)
+        self._propagation.propagate_each()
+        return len(keys)
 
     # --- a grant without an answer -----------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.stream_ids import format_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value, copy_value, parts_of
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.aof_writer import ELEMENTS_PER_COMMAND, commands_for
 from shoal.node.persistence.dump_payload import dump
 from shoal.node.persistence.rdb_format import RDB_VERSION_OF_EXPIRING_FIELDS
@@ -26,6 +27,8 @@ from shoal.node.server.cluster.migration import protocol
 
 STEP_BYTES = 60 * 1024
 """The target reads this much in one turn."""
+STRING_STEP_BYTES = 3 * STEP_BYTES
+"""Compiled code loads short strings so fast that the overhead of each message matters."""
 LARGE_BYTES = 1024 * 1024
 REST_MS = 10
 """The break after each step in a container beyond LARGE_BYTES. Its elements are costly for both nodes."""
@@ -40,6 +43,8 @@ class SlotSnapshot:
         self._rdb = _RdbSink(self._commands) if as_rdb else None
         self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
         self.total_keys = self._iterator.total
+        self._had_only_short_strings = False
+        """Describes the last step. The next keys are probably alike."""
 
     @property
     def done(self) -> bool:
@@ -55,14 +60,18 @@ class SlotSnapshot:
         return REST_MS if self._commands.container_bytes > LARGE_BYTES else 0
 
     def step(self, budget: int = 0) -> bytes:
-        """Return about `budget` or STEP_BYTES more bytes, plus the keys that were written early."""
-        budget = budget or STEP_BYTES
+        """Return about `budget` more bytes, or those of a usual step, plus the keys that were written early."""
+        budget = budget or (STRING_STEP_BYTES if self._had_only_short_strings else STEP_BYTES)
         if not self._commands.postponed and self._iterator.step(budget) and self._rdb is not None:
             self._rdb.end()
         if self._commands.postponed:
             self._commands.write_postponed(budget)
         part = b"" if self._rdb is None else self._rdb.take()
-        return (protocol.message(protocol.RDB, part) if part else b"") + self._commands.take()
+        commands = self._commands.take()
+        if self._rdb is not None:
+            self._had_only_short_strings = IS_COMPILED and not (commands or self._rdb.has_other_values)
+            self._rdb.has_other_values = False
+        return (protocol.message(protocol.RDB, part) if part else b"") + commands
 
     def close(self) -> None:
         self._iterator.stop()
@@ -114,6 +123,8 @@ class _RdbSink(RdbWriter):
     def __init__(self, commands: _CommandSink) -> None:
         super().__init__(checksum=False)
         self._commands = commands
+        self.has_other_values = False
+        """Whether `add` was called. Short strings come through `add_batch`."""
         self.header({}, RDB_VERSION_OF_EXPIRING_FIELDS)
 
     def add(
@@ -124,6 +135,7 @@ class _RdbSink(RdbWriter):
         expiry_ms: int | None,
         access: AccessInfo = NO_ACCESS_INFO,
     ) -> int:
+        self.has_other_values = True
         if _is_bulky(value):
             return self._commands.add(database, key, value, expiry_ms, access)
         return super().add(database, key, value, expiry_ms, access)
