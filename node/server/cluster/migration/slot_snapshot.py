@@ -60,7 +60,7 @@ class SlotSnapshot:
         return REST_MS if self._commands.container_bytes > LARGE_BYTES else 0
 
     def step(self, budget: int = 0) -> bytes:
-        """Return about `budget` more bytes, or those of a usual step, plus the keys that were written early."""
+        """Return about `budget` bytes, or those of a usual step, plus the keys that were written early."""
         budget = budget or (STRING_STEP_BYTES if self._had_only_short_strings else STEP_BYTES)
         if not self._commands.postponed and self._iterator.step(budget) and self._rdb is not None:
             self._rdb.end()
