@@ -261,7 +261,9 @@ class Operator:
         self._tidied_at = world.scheduler.now
         if self._has_changed_members:
             self._complete_membership()
-        if not self._can_fix() or any(map(world.lineages.rivals_of, self.members)):
+        # A replaced primary must step down by itself, unless its successor has given all slots away.
+        owners = [node for node in self.members if node.view.myself.slot_count]
+        if not self._can_fix() or any(map(world.lineages.rivals_of, owners)):
             return
         if self._agree_on_owners():
             self._share_replicas()
