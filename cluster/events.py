@@ -179,7 +179,7 @@ class SlotChangedByPrimary:
 
 @dataclass(frozen=True, slots=True)
 class OpenSlotsCopied:
-    """On a replica: a full sync ended, and its snapshot had these open slots as (slot, node id) pairs."""
+    """The snapshot of a full sync or a restart had these open slots as (slot, node id) pairs."""
 
     migrating: tuple[tuple[int, str], ...] = ()
     importing: tuple[tuple[int, str], ...] = ()

@@ -82,10 +82,17 @@ def receive_from_primary(context: Context, request: SetSlot) -> None:
 
 
 def receive_full_sync(context: Context, copied: OpenSlotsCopied) -> None:
-    """Replace our marks with the primary's after a full sync."""
-    if context.myself.is_primary:
-        return
+    """Replace our marks with the primary's after a full sync.
+
+    A primary that restarts from a snapshot keeps the marks of nodes.conf. It propagates those that differ,
+    because a replica may continue from the snapshot's offset.
+    """
     view = context.view
+    if context.myself.is_primary:
+        for marks, loaded in ((view.migrating, copied.migrating), (view.importing, copied.importing)):
+            current = {(slot, node.id) for slot, node in marks.items()}
+            view.changed_marks.update(slot for slot, _ in current.symmetric_difference(loaded))
+        return
     view.close_all_slots()
     for slot, node_id in copied.migrating:
         view.mark_migrating(slot, view.nodes.get(node_id))

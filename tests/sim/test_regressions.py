@@ -113,6 +113,22 @@ def test_a_node_follows_a_successor_that_it_remembers_in_another_shard(returning
     assert not node.view.importing
 
 
+def test_a_shard_that_restarts_from_snapshots_agrees_on_its_open_slots():
+    cluster = Cluster(0, (1, 0))
+    primary, replica, target = cluster.nodes
+    cluster.ask(primary, "CLUSTER", "SETSLOT", 1, "MIGRATING", target.id)
+    cluster.ask_all(primary, [("SET", KEY, "value"), ("WAIT", 1, 0), ("SAVE",)])
+    cluster.ask(replica, "SAVE")
+    cluster.ask(primary, "CLUSTER", "SETSLOT", 1, "STABLE")
+    cluster.ask(primary, "CLUSTER", "SETSLOT", 2, "MIGRATING", target.id)
+    cluster.ask(primary, "CLUSTER", "SAVECONFIG")
+    restart(primary)
+    restart(replica)
+    cluster.run_until(cluster.is_settled, "the shard serves")
+    assert "sync_full:0" in cluster.ask(primary, "INFO", "stats")
+    assert list(replica.view.migrating) == list(primary.view.migrating) == [2]
+
+
 def test_a_second_manual_failover_does_not_release_the_paused_writes():
     cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=5000, cluster_allow_replica_migration=False)
     primary, first, second = cluster.shards[0]

@@ -123,7 +123,7 @@ class ClusterMode:
         """Report the slots that have keys to the machine, after the dataset is loaded at startup.
 
         A replica that resumes from its snapshot also takes the snapshot's open slots. Those in nodes.conf may
-        be older, and the replication stream will not repeat the difference.
+        be older, and the replication stream will not repeat the difference. A primary propagates it instead.
         """
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)

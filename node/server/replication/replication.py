@@ -75,7 +75,7 @@ class Replication:
         )
         self._link_ids = count(1)
         self.loaded_open_slots: bytes | None = None
-        """The open slots in the snapshot from which this node started as a replica."""
+        """The open slots in the snapshot from which this node resumed."""
         self._loaded_database = 0
         """The selected database in that snapshot."""
         self.loaded_handoffs = b""
@@ -149,9 +149,9 @@ class Replication:
             return
         self.history.adopt(replid, offset)
         self.loaded_handoffs = auxiliary.get(HANDOFFS_FIELD, b"")
+        self.loaded_open_slots = auxiliary.get(open_slot_encoding.FIELD, b"")
         if is_replica:
             self._loaded_database = database
-            self.loaded_open_slots = auxiliary.get(open_slot_encoding.FIELD, b"")
         else:
             self.stream.branch_history()
             self.stream.keep_backlog()
