@@ -332,6 +332,8 @@ def become_replica(context: Context, primary: Node) -> None:
         context.has_shard_data = False
         context.offset = 0
         context.persist(fsync=True)  # before we follow: see unsaved.py
+    elif view.awaiting_failover:
+        context.has_shard_data = False  # we restarted empty
     view.make_replica(me, primary)
     links.end_silence(context)
     context.election = Election()

@@ -224,6 +224,15 @@ def test_an_epoch_that_cannot_beat_the_failed_primary_is_not_won() -> None:
     assert (stage.view.myself.is_primary, stage.view.myself.config_epoch) == (True, 7)
 
 
+def test_a_primary_that_restarted_empty_does_not_replace_its_successor() -> None:
+    stage = Stage(A, keys={}, replica_validity_factor=0)
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    assert stage.view.myself.is_replica
+    stage.fails(D, by=B)
+    stage.wait(5000)
+    assert stage.view.current_epoch == 6
+
+
 def test_votes_of_replicas_do_not_count() -> None:
     stage = candidate()
     stage.fails(A, by=B)
