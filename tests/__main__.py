@@ -39,7 +39,7 @@ STATIC_CHECKS = {
     "cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES),
 }
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SIMULATOR = {"simulator": ("-m", "tests.sim", "--seeds", "200")}
+SIMULATOR = ("-m", "tests.sim", "--seeds", "200")
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE)
@@ -69,9 +69,10 @@ def main(arguments: list[str]) -> int:
     failed = []
     for command in STYLE:
         failed += _run(" ".join(command), ("-m", *command))
-    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | SIMULATOR
+    if not arguments:
+        failed += _run("simulator", SIMULATOR)  # it keeps all cores busy by itself
     with ThreadPoolExecutor(1) as background:
-        results = [background.submit(_run_buffered, *check) for check in checks.items()]
+        results = [background.submit(_run_buffered, *check) for check in STATIC_CHECKS.items()]
         if not arguments:
             _compile_tests()
         failed += _run("pytest", (*pytest, *(arguments or ALL_TESTS)))

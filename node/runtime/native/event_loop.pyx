@@ -92,7 +92,10 @@ cdef class EventLoop:
         self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
         self._wall_ahead_ns, self._steady_ahead_ns = clock.offsets_ns()  # only another task changes them
         while True:
-            count = self._poller.linger(now_ns) if lingers and not self._wants_turn else self._poller.poll()
+            if lingers and not self._wants_turn:
+                count = self._poller.linger(now_ns)
+            else:
+                count = self._poller.collect()
             began_ns = _steady_ns()
             if not count and not self._wants_turn:
                 free_ns = self._free_ns(others, began_ns)

@@ -16,7 +16,7 @@ cdef class Poller:
     cdef int _epoll_fd, _timer_fd
     cdef int64_t _renew_at_ns  # 0 while the timer is stopped
 
-    cdef int poll(self) except -1
+    cdef int collect(self) except -1
     cdef int linger(self, int64_t now_ns) except -1
     cdef bint sleep(self, int wakeup_fd, int64_t timeout_ns) except -1
     cdef int stop_timer(self) except -1

@@ -27,7 +27,7 @@ cdef enum:
 
 @cython.final
 cdef class Poller:
-    """`poll` and `linger` fill `events` and return their number."""
+    """`collect` and `linger` fill `events` and return their number."""
 
     def __cinit__(self, *args, **kwargs):
         self._epoll_fd, self._timer_fd = -1, timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)
@@ -42,7 +42,7 @@ cdef class Poller:
         if self._timer_fd >= 0:
             close(self._timer_fd)
 
-    cdef int poll(self) except -1:
+    cdef int collect(self) except -1:
         return self._wait(0)
 
     cdef int linger(self, int64_t now_ns) except -1:
