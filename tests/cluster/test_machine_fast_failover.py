@@ -43,8 +43,8 @@ def replica(members=STANDARD[:4], **settings: object) -> Stage:
     return stage
 
 
-def lose_primary(stage: Stage, **progress: bool) -> None:
-    stage.step(ev.ReplicationProgress(OFFSET, False, stage.now_ms, **progress))
+def lose_primary(stage: Stage, last_seen_ms: int = 0, **progress: bool) -> None:
+    stage.step(ev.ReplicationProgress(OFFSET, False, last_seen_ms or stage.now_ms, **progress))
     fail_to_reconnect(stage, A)
     report(stage, B, C)
 
@@ -132,10 +132,11 @@ def test_a_replica_first_reads_the_replication_stream_to_its_end() -> None:
 def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -> None:
     stage = replica(replica_no_failover=obstacle == "no failover", fast_failover=obstacle != "turned off")
     stage.receive(A, stage.ping(A, replication_offset=OFFSET + (obstacle == "behind")))
+    last_seen_ms = stage.now_ms
     if obstacle == "disconnected":
         stage.step(ev.ReplicationProgress(OFFSET, False, stage.now_ms))
         stage.now_ms += 2000
-    lose_primary(stage, may_take_over_early=obstacle != "shutting down")
+    lose_primary(stage, last_seen_ms, may_take_over_early=obstacle != "shutting down")
     stage.wait(TIMEOUT_MS - 1)
     assert not stage.view.nodes[A].fail
     stage.wait(1)
@@ -145,8 +146,9 @@ def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -
 def test_a_full_sync_from_the_restarted_primary_starts_no_election() -> None:
     stage = replica()
     stage.receive(A, stage.ping(A, replication_offset=500))
+    last_seen_ms = stage.now_ms
     lose_primary(stage)
-    stage.step(ev.ReplicationProgress(500, False, stage.now_ms))
+    stage.step(ev.ReplicationProgress(500, False, last_seen_ms))
     assert not stage.view.nodes[A].fail
 
 

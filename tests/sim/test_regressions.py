@@ -184,3 +184,20 @@ def test_a_full_sync_does_not_leave_an_aof_error_behind():
     cluster.run_until(lambda: replica.server.aof.is_whole, "the rewrite ends")
     cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert cluster.ask(replica, "SET", KEY, "new") == "OK"
+
+
+def test_a_primary_that_exits_just_after_a_resync_is_replaced_at_once():
+    """The link came up and broke between two ticks, so the replica thought that it was long gone."""
+    cluster = Cluster(1, (1, 0, 0), cluster_node_timeout=3_600_000)
+    primary, replica = cluster.shards[0]
+    replication = replica.server.replication
+    cluster.network.cut([primary.host], [replica.host], primary.address[1])
+    cluster.ask(replica, "CLIENT", "KILL", "TYPE", "master")
+    cluster.run(2000)
+    cluster.network.heal()
+    cluster.run_until(lambda: replication.primary_link.is_connected, "it resyncs", every_ms=1)
+    for socket in cluster.network.sockets_of(primary.host):
+        if socket.port == primary.address[1]:
+            socket.reset()
+    primary.kill()
+    cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
