@@ -197,6 +197,22 @@ def test_a_write_in_the_same_turn_as_a_shutdown_is_answered(options, was_paused)
     assert cluster.ask_all(primary, [("INCR", KEY), ("SHUTDOWN", *options)]) == [1]
 
 
+@pytest.mark.parametrize("error", [None, OSError("Input/output error")])
+def test_a_slot_migrates_only_if_a_restart_would_remember_it(error):
+    cluster, source, replica = durable_cluster(1, others=(1, 0))
+    target = cluster.shards[1][0]
+    cluster.ask(source, "CLUSTER", "SAVECONFIG")  # this delays the next routine save
+    source.nodes_conf.error = error
+    (reply,) = cluster.ask_all(source, [("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.id)])
+    cluster.run(10)
+    assert (
+        (reply == "OK") == (SLOT in source.view.migrating) == (SLOT in replica.view.migrating) == (not error)
+    )
+    source.kill(loses_power=True)
+    source.start()
+    assert (SLOT in source.view.migrating) == (not error)
+
+
 # --- waiting -------------------------------------------------------------------------------------------
 
 

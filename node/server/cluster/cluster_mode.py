@@ -37,7 +37,9 @@ from shoal.cluster.events import (
     Reset,
     SetConfigEpoch,
     SetSlot,
+    SetSlotMigrating,
     SetSlotNode,
+    SetSlotStable,
     SettingsChanged,
     Tick,
     WritesPaused,
@@ -58,6 +60,7 @@ from shoal.node.server.effects import ServerEffect
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replication.replication import Replication
 
+NOT_SAVED = "ERR Nothing was changed: nodes.conf cannot be saved"
 NEED_A_SAVE = (BumpEpoch, Failover, Replicate, Reset, SetConfigEpoch, SetSlotNode)
 """Requests that would have no effect, or only half of one, while nodes.conf cannot be saved."""
 
@@ -170,9 +173,23 @@ class ClusterMode:
     def request(self, request: AdminRequest) -> Reply:
         """Handle an operator's request. The reply is sent after all of its effects."""
         if self.save_error and isinstance(request, NEED_A_SAVE):
-            raise CommandError(f"ERR Nothing was changed: nodes.conf cannot be saved: {self.save_error}")
+            raise CommandError(f"{NOT_SAVED}: {self.save_error}")
         if not (isinstance(request, SetSlot) and self.view.myself.is_primary and self.machine.terms is None):
             self._report_progress()  # SETSLOT needs no offset, and would cost two steps under load
+        if isinstance(request, SetSlotMigrating) and self.machine.terms is not None:
+            return self._open_durably(request)
+        return self._execute(request)
+
+    def _open_durably(self, request: SetSlotMigrating) -> Reply:
+        """Save the mark or undo it. A source that restarted without it would hide the keys on the target."""
+        slot, former = request.slot, self.view.migrating.get(request.slot)
+        answer = self._execute(request)
+        if error := self.save_now():
+            self._execute(SetSlotStable(slot) if former is None else SetSlotMigrating(slot, former.id))
+            raise CommandError(f"{NOT_SAVED}: {error}")
+        return answer
+
+    def _execute(self, request: AdminRequest) -> Reply:
         answer: Reply = None
         for effect in self._step(request):
             if isinstance(effect, AnswerAdmin):
