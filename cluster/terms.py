@@ -199,7 +199,15 @@ def _must_wait(context: Context, state: TermState, term: Term) -> bool:
         patience_ms = max(context.settings.node_timeout_ms // 4, MINIMUM_PATIENCE_MS)
         state.rival = term
         state.rival_until_ms = context.now_ms + patience_ms + context.rng.randrange(patience_ms)
-    return context.now_ms < state.rival_until_ms and _is_reachable(context.view, term.node)
+    return context.now_ms < state.rival_until_ms and _is_active(context, term.node)
+
+
+def _is_active(context: Context, node_id: str) -> bool:
+    """A primary that is back stays marked FAIL for a while, and competes all the same."""
+    node = context.view.nodes.get(node_id)
+    if node is None or not node.is_failing:
+        return node is not None
+    return not node.refused_ms and context.now_ms < node.data_received_ms + MINIMUM_PATIENCE_MS
 
 
 def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> bool:

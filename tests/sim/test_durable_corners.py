@@ -62,6 +62,16 @@ def test_a_replaced_primary_that_takes_its_slots_back_is_replaced_again():
     cluster.run_until(lambda: serving(cluster) == ["confirmed"], "the write is served", every_ms=500)
 
 
+def test_nodes_that_have_marked_each_other_as_failed_do_not_outbid_each_other_without_pause():
+    cluster, primary, replica = durable_cluster(1, cluster_node_timeout=15000)
+    replica.cluster.dropped_message_type = MessageType.FAILOVER_AUTH_ACK
+    primary.cluster.dropped_message_type = MessageType.PONG
+    for known in (replica.view.nodes[primary.id], primary.view.nodes[replica.id]):
+        known.fail, known.failed_at_ms = True, cluster.scheduler.now
+    cluster.run(1000)
+    assert 1 < replica.view.promised_term.number < 5
+
+
 # --- turning the mode on and off -----------------------------------------------------------------------
 
 
