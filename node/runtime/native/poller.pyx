@@ -1,7 +1,7 @@
 """Waits for client sockets.
 
 A busy node sleeps ten thousand times a second. With a short timeout, each `epoll_wait` would program the
-hardware timer, which is slow in a virtual machine. So many waits share one timerfd.
+hardware timer, which is slow in a virtual machine. The waits therefore share one timerfd.
 """
 
 cimport cython

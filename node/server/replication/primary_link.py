@@ -364,6 +364,6 @@ class PrimaryLink:
         """Send REPLCONF ACK. This happens every second, and on GETACK."""
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
-        durable = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
+        fsynced = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
         marker = () if self._term is None else self._markers.acknowledgement(self._term)
-        self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *durable, *marker)))
+        self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *fsynced, *marker)))
