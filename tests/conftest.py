@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from shoal.node import implementation
 from tests.processes.launcher import forking
@@ -30,6 +31,10 @@ settings.register_profile(
 )
 settings.register_profile("million", settings.get_profile("shoal"), max_examples=5000)
 settings.load_profile("shoal")
+
+# Hypothesis mixes the constants of imported modules into its examples, and has no setting for it. A seed
+# would then not repeat a run, because the imports depend on which tests a worker ran before.
+providers.is_local_module_file = lambda path: False
 
 # Without cached bytecode, every process that a test starts would take almost twice as long to start.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
