@@ -240,6 +240,23 @@ IDLE_TIME = re.compile(rb"\$1\r\nv\r\n:\d+")
 """The idle time that CLAIM adds after an entry with the value `v`. It differs between servers."""
 
 
+WOKEN_KEYS = {
+    b"SWAPDB": b"total_blocking_keys",
+    b"FLUSHDB": b"total_blocking_keys_on_nokey",
+    b"FLUSHALL": b"total_blocking_keys_on_nokey",
+}
+"""The INFO field that counts the keys whose clients a command may wake."""
+
+
+def wakes_in_random_order(server: RealServer, commands: Sequence[Command]) -> bool:
+    """Redis visits several such keys in the order of a hash table, which differs from process to process."""
+    return any(
+        not re.search(field + rb":[01]\r", server.run("INFO", "clients").value)
+        for name, *_ in commands
+        if (field := WOKEN_KEYS.get(name.upper()))
+    )
+
+
 def check(server: RealServer, done: list[Step]) -> None:
     """Run the steps on Shoal and on the real server."""
     with connected(server) as theirs:
@@ -254,6 +271,8 @@ def check(server: RealServer, done: list[Step]) -> None:
             )
         ]
         for index, (number, commands) in enumerate([*done, *final_reads]):
+            if wakes_in_random_order(server, commands):
+                continue
             data = b"".join(encode_command(list(command)) for command in commands)
             ours.send(number, data)
             theirs.send(number, data)
@@ -314,3 +333,18 @@ def test_consumers_that_wait_with_claim_are_served_as_by_redis(redis88: RealServ
 def test_a_client_is_served_from_its_first_key_whichever_was_filled_first(redis8: RealServer) -> None:
     pushes = [(b"MULTI",), (b"RPUSH", b"b", b"1"), (b"RPUSH", b"a", b"2"), (b"EXEC",)]
     check(redis8, [(0, [(b"BLPOP", b"a", b"b", b"0")]), (WRITER, pushes)])
+
+
+def test_swapdb_serves_the_clients_of_all_keys_in_some_order(redis8: RealServer) -> None:
+    lines = [
+        (WRITER, b"RPUSH a 1\r\nRPUSH b 2\r\nSWAPDB 0 1\r\n"),
+        (0, b"BRPOPLPUSH a c 0\r\n"),
+        (1, b"BRPOPLPUSH b c 0\r\n"),
+        (WRITER, b"SWAPDB 0 1\r\nLLEN c\r\n"),
+    ]
+    with connected(redis8) as theirs:
+        for connections in (ShoalConnections(), theirs):
+            for number, line in lines:
+                connections.send(number, line)
+                received = connections.received()
+            assert received == [b"$1\r\n1\r\n", b"$1\r\n2\r\n", b"", b"", b"+OK\r\n:2\r\n"]
