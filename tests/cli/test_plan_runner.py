@@ -25,6 +25,7 @@ from tests.cli.test_hostile_server import mock_server, nodes_reply
 from tests.cli.test_reshard import fill, keys_in_slots, read
 from tests.cli.twins import nodes_text, own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
+from tests.processes.nodes import wait_for_replica
 
 pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
@@ -123,7 +124,7 @@ def test_a_reshard_resumes_from_the_successor_of_its_source(shards: list[str], n
     source, target, third = shards[:3]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
-    ask(source, "WAIT", 1, 5000)
+    wait_for_replica(port(source))
     done = shoal_while({"Moved slot": lambda: fail_over(nodes, shards)}, *reshard(source, target))
     assert done.status == 0, done
     assert "Going on as soon as all slots are served again." in done.out
@@ -136,7 +137,7 @@ def test_a_reshard_resumes_after_a_manual_failover(shards: list[str], end: int) 
     source, target, third = shards[:3]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
-    ask(source, "WAIT", 1, 5000)
+    wait_for_replica(port(source))
     leaving, successor = shards[end], shards[end + 3]
 
     def hand_over() -> None:
@@ -172,7 +173,7 @@ def test_a_reshard_resumes_while_its_seed_is_loading(shards: list[str], nodes: N
     source, target = shards[:2]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
-    ask(source, "WAIT", 1, 5000)
+    wait_for_replica(port(source))
     with ExitStack() as restarted:
 
         def restart_the_source() -> None:
@@ -189,7 +190,7 @@ def test_slots_taken_by_another_tool_stay_skipped_after_a_failover(shards: list[
     source, target, third, successor = shards[:4]
     keys = keys_in_slots(range(6), 600)
     fill(source, keys)
-    ask(source, "WAIT", 1, 5000)
+    wait_for_replica(port(source))
 
     def take_the_first_slot() -> None:
         ask(third, "CLUSTER SETSLOT", 0, "IMPORTING", node_id(source))

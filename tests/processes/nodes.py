@@ -10,6 +10,7 @@ with running_cluster(directory, primaries=3, replicas=1) as nodes:
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 import ssl
 import subprocess
@@ -71,6 +72,17 @@ def ask(port: int, *args: str | int | bytes, tls: ssl.SSLContext | None = None) 
     if isinstance(reply, hiredis.ReplyError):
         raise reply
     return reply
+
+
+def wait_for_replica(port: int) -> None:
+    """Wait until the first replica has all writes so far. WAIT covers only those of its own connection."""
+
+    def offset(pattern: str) -> int:
+        found = re.search(pattern + r"(\d+)", ask(port, "INFO", "replication"))
+        return int(found[1]) if found else -1
+
+    written = offset("master_repl_offset:")
+    wait_until(lambda: offset("state=online,offset=") >= written, "the replica has all writes")
 
 
 def check_dataset(port: int, pid: int, tls: ssl.SSLContext | None = None) -> None:

@@ -15,7 +15,7 @@ from shoal.cli.file_checks import check_aof, files_of_manifest
 from shoal.node.resp.writer import encode_command
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER, needs
-from tests.processes.nodes import HOST, Node, running_node, running_nodes, wait_until
+from tests.processes.nodes import HOST, Node, running_node, running_nodes, wait_for_replica, wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -178,7 +178,7 @@ def test_a_replica_writes_replicated_data_to_its_own_aof(tmp_path: Path) -> None
         wait_until(lambda: replica.info("persistence")["aof_rewrite_in_progress"] == "0", "its file is new")
         primary.ask("SET", "streamed", "1", "PX", 1000000)
         primary.ask("INCR", "script")
-        primary.ask("WAIT", 1, 10000)
+        wait_for_replica(primary.port)
         digest = primary.ask("DEBUG", "DIGEST")
         primary.kill()
         replica.kill()

@@ -12,7 +12,7 @@ import hiredis
 import pytest
 
 from tests.peers import REDIS7_SERVER, VALKEY8_SERVER, needs
-from tests.processes.nodes import HOST, SHOAL, Node, running_nodes, wait_until
+from tests.processes.nodes import HOST, SHOAL, Node, running_nodes, wait_for_replica, wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -63,7 +63,7 @@ def test_failover_needs_no_full_sync_and_loses_no_write(
         assert int(new.ask("GET", "count")) == writer.acknowledged
         wait_until(lambda: old.info("replication")["master_link_status"] == "up", "the old one follows")
         new.ask("INCR", "count")
-        new.ask("WAIT", 1, 10000)
+        wait_for_replica(new.port)
         assert int(old.ask("GET", "count")) == writer.acknowledged + 1
         assert int(new.info("stats")["sync_full"]) == copies, "a partial resync was enough"
 
@@ -117,7 +117,8 @@ def test_failover_waits_for_a_lagging_replica_until_timeout_or_abort(tmp_path: P
             primary.ask("FAILOVER", "ABORT")
             assert primary.ask("SET", "key", "2") == "OK"
         assert primary.info("replication")["role"] == "master"
-        assert primary.ask("WAIT", 1, 20000) == 1
+        wait_for_replica(primary.port)
+        assert replica.ask("GET", "key") == "2"
 
 
 @contextmanager
