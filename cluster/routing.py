@@ -30,7 +30,8 @@ class Request:
     """The facts about a command that routing needs.
 
     For EXEC, `keys` and `is_write` cover all queued commands. `asking` is the client's one-shot ASKING flag,
-    which RESTORE-ASKING implies. `readonly` is the session's READONLY flag.
+    which RESTORE-ASKING implies. `readonly` is the session's READONLY flag. `is_queued` means that MULTI
+    will only queue the command.
     """
 
     keys: Sequence[bytes]
@@ -39,6 +40,7 @@ class Request:
     is_shard_pubsub: bool = False
     asking: bool = False
     readonly: bool = False
+    is_queued: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +104,9 @@ def route(
 
     Clients can observe the order of the checks: CROSSSLOT comes before "cluster is down", and both come
     before a redirection. Keys that are split between source and target get TRYAGAIN.
+
+    In a transaction, only EXEC looks for the keys, as in Valkey 9. An ASK for one command would send the
+    whole transaction to the target, where an interrupted MIGRATE may have left an old copy of another key.
     """
     keys = request.keys
     if not keys:
@@ -119,7 +124,8 @@ def route(
         return refusal
     if is_open and request.is_migrate and view.myself.is_primary:
         return SERVE
-    presence = _count_keys(keys, exists) if is_open and not request.is_shard_pubsub else _Presence()
+    needs_keys = is_open and not (request.is_shard_pubsub or request.is_queued)
+    presence = _count_keys(keys, exists) if needs_keys else _Presence()
     if migrating_to is not None and presence.missing:
         return Refusal.TRY_AGAIN if presence.existing else Ask(slot, migrating_to)
     if is_importing and request.asking:

@@ -136,6 +136,7 @@ class GateChecks:
             is_migrate=entry.spec.name == "MIGRATE",
             asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
             readonly=session.readonly,
+            is_queued=session.transaction is not None and entry.spec.name != "EXEC",
         )
         database = self._context.keyspace.databases[0]
         decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
