@@ -77,6 +77,10 @@ class Settings:
         except Exception as error:  # a node that crashes or cannot start is a finding too
             problem = repr(error)
             world.log.append(traceback.format_exc())
+        # A node survives an exception in a command, even a checker's. It is the cause of whatever follows.
+        problem = next(
+            (entry.splitlines()[-1] for entry in world.log if "ERR internal error" in entry), problem
+        )
         counts = world.counts
         counts.update({"seeds": 1, "violations": int(bool(problem)), "simulated seconds": self.seconds})
         counts["CPU milliseconds"] = round(1000 * (time.process_time() - started))

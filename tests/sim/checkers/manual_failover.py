@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from shoal.cluster.events import Reset
 from shoal.cluster.messages import FailoverAuthRequest, Message, MessageFlag
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import appends_of
@@ -35,6 +36,7 @@ class ManualFailoverLosesNothing(Checker):
         node, primary = step.node, step.predecessor
         if (
             primary is None
+            or isinstance(step.event, Reset)
             or self._elections.get((node, node.view.myself.config_epoch)) is not primary.process
         ):
             return
