@@ -40,6 +40,21 @@ def writable_at_ms(context: Context) -> int:
     return max(context.not_writable_until_ms, rejoined_ms)
 
 
+def may_be_replaced(context: Context, now_ms: int) -> bool:
+    """Whether a replica may have taken over while this primary was down or cut off.
+
+    How it arises: a replaced primary finishes an import, defends an imported slot, or resolves a collision.
+    Each gives it a new config epoch without a vote.
+    Why it matters: that epoch counts for all its slots. It would win them back, and the shard would lose
+    every write since the failover.
+    The rule: the new epoch waits, just as clients do, until the result of any election has arrived.
+    """
+    if now_ms < context.yields_until_ms:
+        return context.myself.is_primary
+    is_waiting = context.awaits_majority or now_ms < writable_at_ms(context)
+    return is_waiting and not context.view.state_ok and bool(context.myself.replicas)
+
+
 def _is_ok(context: Context) -> bool:
     view = context.view
     failing = [node for node in view.nodes.values() if node.pfail or node.fail]

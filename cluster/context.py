@@ -58,6 +58,17 @@ class AdminError(Exception):
 
 
 @dataclass(slots=True)
+class Promotion:
+    """How this node last took over its shard."""
+
+    epoch: int
+    predecessor: Node | None
+    """The primary that we replaced, until it reports that it is a replica."""
+    outsiders: frozenset[Node]
+    """The nodes that belonged to other primaries with slots, whatever their shard ids."""
+
+
+@dataclass(slots=True)
 class Election:
     """A replica's attempt to replace its primary. `started_ms` is 0 if there is none.
 
@@ -114,8 +125,9 @@ class Context:
         self.offset = 0
         self.has_shard_data = True
         """Whether the dataset is this shard's. False for a new replica until its first full sync."""
-        self.promoted_epoch = 0
-        """The config epoch with which this node took over from its primary; 0 if it did not."""
+        self.promotion: Promotion | None = None
+        self.yields_until_ms = 0
+        """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
         self.last_headers: dict[str, Header] = {}

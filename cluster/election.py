@@ -8,7 +8,7 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster import epochs, gossip, open_slots, ownership, terms
-from shoal.cluster.context import Context, Election
+from shoal.cluster.context import Context, Election, Promotion
 from shoal.cluster.effects import Level
 from shoal.cluster.history import Kind
 from shoal.cluster.messages import (
@@ -304,7 +304,12 @@ def _win(context: Context, primary: Node, epoch: int) -> None:
 def replace_primary(context: Context, primary: Node) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch."""
     context.election = Election()
-    context.promoted_epoch = context.myself.config_epoch
+    outsiders = frozenset(
+        node
+        for node in context.view.others()
+        if node.shard_primary.votes and node.shard_primary is not primary
+    )
+    context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits
     ownership.become_primary(context)
     context.view.assign(slots, context.myself)

@@ -6,6 +6,7 @@ epoch that it has announced. Each new epoch is saved first.
 
 from __future__ import annotations
 
+from shoal.cluster import cluster_state
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Level
 from shoal.cluster.history import Kind
@@ -72,7 +73,8 @@ def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None
     have just been created all stand at 0, so two primaries can be at the same number.
     Why it matters: a slot claim is decided by the greater epoch; between equals the cluster would
     never agree about who owns a slot.
-    The rule: of the two, the node with the lexicographically smaller id takes current_epoch + 1.
+    The rule: of the two, the node with the lexicographically smaller id takes current_epoch + 1. So does,
+    once, a promoted replica that collides with the primary it replaced.
     Why it ends: each step strictly raises one node's epoch above all others it knows, and the
     other node does nothing; k colliding nodes settle in at most k - 1 steps.
 
@@ -81,7 +83,12 @@ def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None
     me = context.myself
     if not (me.is_primary and sender.is_primary) or config_epoch != me.config_epoch:
         return
-    if sender.id <= me.id:
+    promotion = context.promotion
+    has_replaced = promotion is not None and (promotion.predecessor, promotion.epoch) == (
+        sender,
+        config_epoch,
+    )
+    if (sender.id <= me.id and not has_replaced) or cluster_state.may_be_replaced(context, context.now_ms):
         return
     context.record_own(Kind.EPOCH, f"had the same config epoch as {sender.id}, and takes a new one")
     set_own(context, next_epoch(context))

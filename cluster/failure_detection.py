@@ -189,6 +189,21 @@ def _clear_failed(context: Context, node: Node) -> None:
         )
     else:
         return
+    _mark_recovered(context, node)
+
+
+def clear_after_promotion(context: Context, node: Node) -> None:
+    """Clear a FAIL flag that `node` got as a replica. If it is still silent, it times out again.
+
+    When a partition heals, a replica can win an election before its PONG arrives. As a primary it would keep
+    the flag for two node timeouts, and its own replicas would replace it, one after the other.
+    """
+    if node.fail and not node.refused_ms:
+        context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: it has become a master.")
+        _mark_recovered(context, node)
+
+
+def _mark_recovered(context: Context, node: Node) -> None:
     context.record(changes.recovered(node.id))
     node.fail = node.is_early = False
     context.changed()

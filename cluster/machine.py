@@ -38,6 +38,7 @@ from shoal.cluster import (
     ownership,
     packets,
     replica_migration,
+    setslot,
     terms,
 )
 from shoal.cluster.context import Context
@@ -132,6 +133,10 @@ class ClusterMachine:
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
         return failure_detection.count_reports(node, now_ms, self.settings.node_timeout_ms)
+
+    def must_wait(self, request: SetSlot, now_ms: int) -> bool:
+        """Whether it is too early for this request. The caller asks again later."""
+        return setslot.must_wait(self._context, request, now_ms)
 
     def next_deadline(self) -> int:
         """When the next `Tick` is due. This is at most `CRON_MS` away."""

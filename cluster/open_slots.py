@@ -14,7 +14,7 @@ Source: Valkey 8.0 replicates SETSLOT and has open slots follow failovers; Redis
 
 from __future__ import annotations
 
-from shoal.cluster import epochs
+from shoal.cluster import cluster_state, epochs
 from shoal.cluster.context import Context
 from shoal.cluster.effects import Level, ReplicateOpenSlots
 from shoal.cluster.events import (
@@ -249,7 +249,7 @@ def adjust_for_migration(context: Context, claimant: Node, contested: int, won: 
     for source, bits in context.imported_bits.items():
         if source.is_in_shard_of(claimant):
             kept |= bits & won & context.myself.slot_bits
-    if kept:
+    if kept and not cluster_state.may_be_replaced(context, context.now_ms):
         epochs.bump_without_consensus(context)
         context.changed(announce=True)
     return won & ~kept

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.cluster import epochs, gossip, handoffs, links, manual_failover, open_slots
+from shoal.cluster import epochs, failure_detection, gossip, handoffs, links, manual_failover, open_slots
 from shoal.cluster.context import Context, Election
 from shoal.cluster.effects import BecomePrimary, Level
 from shoal.cluster.handoff_records import Stage
@@ -30,25 +30,29 @@ def receive_claim(context: Context, sender: Node, header: Header, link: Link) ->
     if sender.is_primary:
         _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
         _resolve_claim(context, sender, header.config_epoch, claimed)
-        if context.promoted_epoch > header.config_epoch and sender.slot_bits:
-            _inherit_slots(context, sender)
     _send_update(context, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
 
 
-def _inherit_slots(context: Context, predecessor: Node) -> None:
-    """Take over slots that our old primary acquired just before we replaced it.
+def inherit_slots(context: Context, sender: Node) -> None:
+    """Take over slots that our old primary acquired before it knew that we had replaced it.
 
     How it arises: a primary finishes importing a slot. Its replica is promoted before it learns of that, and
     claims only the slots it knows.
     Why it matters: the old primary keeps a slot and stays a primary. Two primaries then hold the shard's
     data, and a repair tool may pick the older values.
-    The rule: a promoted replica takes over all slots of the primary that it replaced.
+    The rule: a promoted replica takes over all slots of its shard's earlier primaries. The shard id alone
+    does not identify them, because a Redis replica keeps it when it is reset and starts a new shard.
     Why it ends: the old primary receives the claim and becomes a replica. Any slot it gets later comes with a
-    greater epoch.
+    greater epoch than that of our promotion.
     """
-    me = context.myself
-    if me.is_primary and predecessor.is_in_shard_of(me):
-        context.view.assign(predecessor.slot_bits, me)
+    me, promotion = context.myself, context.promotion
+    if promotion is None or not me.is_primary or sender in promotion.outsiders:
+        return
+    if sender is promotion.predecessor and sender.is_replica:
+        promotion.predecessor = None
+    epoch = me.config_epoch if sender is promotion.predecessor else promotion.epoch
+    if sender.votes and sender.config_epoch < epoch and sender.is_in_shard_of(me):
+        context.view.assign(sender.slot_bits, me)
         open_slots.drop_stale_marks(context)
         context.changed(announce=True)
         context.persist(fsync=True)
@@ -132,6 +136,8 @@ def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
     context.persist(fsync=True)
     if not lost:
         return
+    if claimant.is_in_shard_of(me):
+        context.imported_bits.clear()  # a replaced primary must not defend its last slots
     successor = None if shard_primary.slot_count else _successor(context, claimant)
     if successor is None:
         not_copied = lost & ~handoffs.given_to(context.view, claimant)
@@ -270,6 +276,7 @@ def _record_promotion(
     """
     predecessor, claimed = node.primary, bitmap_to_bits(slots)
     context.view.make_primary(node)
+    failure_detection.clear_after_promotion(context, node)
     shard_slots = 0
     for other in context.view.nodes.values():
         if other is predecessor or other.is_in_shard_of(node):
@@ -281,6 +288,8 @@ def _record_promotion(
         took_over = (is_newer or bool(claimed)) and shard_id in (None, node.shard_id)
     if took_over:
         open_slots.follow_failover(context, node, predecessor)
+        if predecessor is context.myself:
+            context.yields_until_ms = context.now_ms + context.settings.node_timeout_ms
 
 
 def follow_grandparent(context: Context) -> None:
@@ -347,6 +356,7 @@ def become_replica(context: Context, primary: Node) -> None:
 def become_primary(context: Context) -> None:
     """Stop replicating. The caller assigns the slots and the epoch."""
     context.view.make_primary(context.myself)
+    context.yields_until_ms = 0
     context.primary_link_up = False
     context.primary_last_seen_ms = None
     context.emit(BecomePrimary())

@@ -123,6 +123,7 @@ def _on_ping(
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
     ownership.recognize_successor(context, sender, message.extensions.shard_id)
+    ownership.inherit_slots(context, sender)
     election.update_rank(context)
 
 

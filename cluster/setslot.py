@@ -6,7 +6,7 @@ then sends NODE to the target and to the source. Only NODE changes the owner.
 
 from __future__ import annotations
 
-from shoal.cluster import epochs, handoffs, open_slots
+from shoal.cluster import cluster_state, epochs, handoffs, open_slots
 from shoal.cluster.context import AdminError, Context
 from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
 from shoal.cluster.view import Node
@@ -35,6 +35,19 @@ def set_slot(context: Context, request: SetSlot) -> None:
             _set_node(context, slot, node_id)
     context.changed()
     context.persist()
+
+
+def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
+    """Whether a primary that may have been replaced must delay the end of an import.
+
+    Once the majority has timed out, the request runs, so that an operator can repair what is left.
+    """
+    return (
+        cluster_state.may_be_replaced(context, now_ms)
+        and not context.minority_seen_ms
+        and request == SetSlotNode(request.slot, context.myself.id)
+        and request.slot in context.view.importing
+    )
 
 
 def _changes_nothing(context: Context, request: SetSlot) -> bool:

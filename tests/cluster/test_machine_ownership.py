@@ -386,3 +386,16 @@ def test_a_packet_from_before_a_promotion_does_not_undo_it() -> None:
     assert stage.view.slot_owner[0] is stage.view.nodes[D]
     stage.receive(D, as_replica)
     assert stage.view.nodes[D].is_replica
+
+
+@pytest.mark.parametrize("by_update", [False, True])
+def test_a_promotion_clears_the_fail_flag_of_a_replica(by_update: bool) -> None:
+    stage = Stage(B)
+    stage.fails(D, by=C)
+    assert stage.view.nodes[D].fail
+    if by_update:
+        stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
+    else:
+        stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    assert stage.view.nodes[D].votes
+    assert not stage.view.nodes[D].fail

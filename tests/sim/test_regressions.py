@@ -201,3 +201,19 @@ def test_a_primary_that_exits_just_after_a_resync_is_replaced_at_once():
             socket.reset()
     primary.kill()
     cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
+
+
+def test_a_promoted_replica_leaves_another_shard_with_its_shard_id_alone():
+    """In Redis, a replica keeps its shard id when it is reset and becomes the primary of a new shard."""
+    cluster = Cluster(0, (0, 1, 0))
+    other, primary, replica, _ = cluster.nodes
+    other.view.myself.shard_id = primary.view.myself.shard_id
+    cluster.ask(other, "SET", KEY, "value")
+    cluster.run(2000)
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: replica.server.is_primary, "a failover")
+    cluster.ask(other, "CLUSTER", "DELSLOTS", 1)
+    cluster.run(2000)
+    cluster.ask(other, "CLUSTER", "ADDSLOTS", 1)
+    cluster.run_until(cluster.is_settled, "the nodes agree")
+    assert cluster.ask(other, "GET", KEY) == "value"

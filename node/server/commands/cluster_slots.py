@@ -19,10 +19,12 @@ from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
-from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
+from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 
+_RETRY_MS = 100
 _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
 _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
 
@@ -122,6 +124,10 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
     request = _request(parse_slot(slot), action.lower(), rest)
     if session.is_primary_link:
         cluster.step(SlotChangedByPrimary(request))
+    elif cluster.machine.must_wait(request, now_ms := session.keyspace.steady_ms) and not session.in_exec:
+        argv = [b"CLUSTER", b"SETSLOT", slot, action, *rest]
+        session.server.blocked.block(session, Blocked(BlockReason.MIGRATE, now_ms + _RETRY_MS, argv))
+        return NO_REPLY
     else:
         cluster.request(request)
     if request.slot not in cluster.view.importing:

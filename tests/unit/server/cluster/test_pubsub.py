@@ -242,6 +242,7 @@ def test_a_subscription_to_an_importing_slot_is_kept(primary: Member) -> None:
     assert client("SSUBSCRIBE", channel) == ["ssubscribe", channel, 1]
     primary.topology_changes()
     assert client.received() == []
+    primary.set_cluster_ok(True)  # a primary that is still starting would wait
     admin("CLUSTER", "SETSLOT", slot, "NODE", A)
     primary.topology_changes()
     assert admin("SPUBLISH", channel, "m") == 1
