@@ -69,7 +69,7 @@ def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tu
     elif isinstance(value, SetValue):
         yield from _with_elements(b"SADD", key, iter(value), 1)
     elif isinstance(value, HashValue):
-        yield from _with_elements(b"HMSET", key, chain.from_iterable(value.pairs()), 2)
+        yield from _with_elements(b"HMSET", key, value.flattened(), 2)
         if isinstance(value, ExpiringHash):
             for field, at_ms in value.expiries.at.items():
                 yield b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"1", field

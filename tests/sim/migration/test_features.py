@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import count
 
 import pytest
 from hiredis import ReplyError
@@ -10,6 +11,7 @@ from hiredis import ReplyError
 from shoal.cluster.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.messages import MessageType, Ping
 from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration.exporter import HURRY_ABOVE_BYTES, REST_FACTOR
 from shoal.node.server.effects import SendToPeer
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT, Node
@@ -383,6 +385,22 @@ def test_without_an_aof_both_sides_save_a_snapshot_afterwards():
     move.start()
     move.finish()
     assert [node.server.rdb.save_scheduled for node in move.nodes] == [True, True, False]
+
+
+@pytest.mark.parametrize(("written_bytes", "rests"), [(1, True), (HURRY_ABOVE_BYTES, False)])
+def test_a_large_container_moves_with_rests_unless_writes_pile_up(written_bytes, rests):
+    move, sent_ms = Move(), []
+    move.ask(move.source, "RPUSH", f"{TAG}list", *["x" * 300] * 6000)
+    move.hold_in_snapshot()
+    move.ask(move.source, "SET", KEY, "x" * written_bytes)
+
+    def record(node, step):
+        if isinstance(step, SendToPeer) and b"RPUSH" in step.data:
+            sent_ms.append(move.scheduler.now)
+
+    move.source.before_step, move.source.clock_ns = record, count(step=1_000_000).__next__
+    assert move.finish()["state"] == "success"
+    assert (sent_ms[-1] - sent_ms[-6] >= 5 * REST_FACTOR) == rests
 
 
 def test_the_step_that_reaches_a_large_value_sends_its_first_piece():

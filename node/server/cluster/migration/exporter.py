@@ -20,6 +20,13 @@ from shoal.node.server.context import ServerContext
 
 SLICE_NS = 2_000_000
 """How long one turn encodes keys."""
+REST_FACTOR = 32
+"""A step in a large container is followed by a rest this many times as long. Its elements cost the target as
+much as the source, so both nodes have most of their time for clients.
+"""
+MAX_REST_MS = 40
+HURRY_ABOVE_BYTES = 4 * 1024 * 1024
+"""There are no rests once this many writes have been collected, because they take memory until the end."""
 
 PAUSE_BELOW_BYTES = 32 * 1024
 """The slots are paused once the target is at most this far behind, which it applies in a few milliseconds."""
@@ -86,19 +93,27 @@ class Exporter(Transfer):
 
     def _send_slice(self, link: PeerLink, snapshot: SlotSnapshot) -> Steps:
         context = self._context
-        until_ns, is_slowed = context.clock_ns() + SLICE_NS, context.config.rdb_key_save_delay > 0
+        began_ns, is_slowed = context.clock_ns(), context.config.rdb_key_save_delay > 0
         while link.has_room and not snapshot.done:
             self._send_data(link, snapshot.step(1) if is_slowed else snapshot.step())
-            if is_slowed or snapshot.rest_ms or context.clock_ns() > until_ns:
+            if is_slowed or snapshot.is_in_large_container or context.clock_ns() > began_ns + SLICE_NS:
                 break
         self.job.copied_keys = snapshot.keys_written
-        sent_ms = context.keyspace.steady_ms
-        yield min(self._rest_ms(snapshot), WAIT)
-        while (left := sent_ms + self._rest_ms(snapshot) - context.keyspace.steady_ms) > 0:
-            yield min(left, WAIT)
+        rests = snapshot.is_in_large_container and self.job.buffered_bytes <= HURRY_ABOVE_BYTES
+        rest_ms = REST_FACTOR * (context.clock_ns() - began_ns) // 1_000_000 if rests else 0
+        yield from self._rest(min(rest_ms, MAX_REST_MS))
 
-    def _rest_ms(self, snapshot: SlotSnapshot) -> int:
-        return max(snapshot.rest_ms, self._context.config.rdb_key_save_delay // 1000)
+    def _rest(self, rest_ms: int) -> Steps:
+        """Yield at least once. `rdb-key-save-delay` prolongs the rest, and may change during it."""
+        config, keyspace = self._context.config, self._context.keyspace
+        began_ms = keyspace.steady_ms
+
+        def left_ms() -> int:
+            return began_ms + max(rest_ms, config.rdb_key_save_delay // 1000) - keyspace.steady_ms
+
+        yield min(left_ms(), WAIT)
+        while left_ms() > 0:
+            yield min(left_ms(), WAIT)
 
     def _catch_up(self, link: PeerLink) -> Steps:
         """Send the collected writes until the target and all replicas are close enough for a short pause."""

@@ -30,8 +30,6 @@ STEP_BYTES = 60 * 1024
 STRING_STEP_BYTES = 3 * STEP_BYTES
 """Compiled code loads short strings so fast that the overhead of each message matters."""
 LARGE_BYTES = 1024 * 1024
-REST_MS = 10
-"""The break after each step in a container beyond LARGE_BYTES. Its elements are costly for both nodes."""
 _SAMPLES = 3
 
 
@@ -55,9 +53,8 @@ class SlotSnapshot:
         return self._iterator.keys_written
 
     @property
-    def rest_ms(self) -> int:
-        """How long to wait before the next step."""
-        return REST_MS if self._commands.container_bytes > LARGE_BYTES else 0
+    def is_in_large_container(self) -> bool:
+        return self._commands.container_bytes > LARGE_BYTES
 
     def step(self, budget: int = 0) -> bytes:
         """Return about `budget` bytes, or those of a usual step, plus the keys that were written early."""
