@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from operator import itemgetter
 from typing import TypeAlias, Union
 
 from shoal.cluster.config_file import format_node, format_open_slots
 from shoal.cluster.messages import MessageType
 from shoal.cluster.routing import endpoint_of, port_of
-from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 
@@ -78,14 +78,9 @@ def cluster_slots(view: ClusterView, preferred_endpoint_type: str, *, tls: bool 
     return ranges
 
 
-def _owned_ranges(view: ClusterView) -> Iterator[tuple[int, int, Node]]:
-    first = 0
-    for slot in range(1, SLOT_COUNT + 1):
-        owner = view.slot_owner[first]
-        if slot == SLOT_COUNT or view.slot_owner[slot] is not owner:
-            if owner is not None:
-                yield first, slot - 1, owner
-            first = slot
+def _owned_ranges(view: ClusterView) -> list[tuple[int, int, Node]]:
+    ranges = [(*ends, node) for node in view.nodes.values() for ends in node.slot_ranges()]
+    return sorted(ranges, key=itemgetter(0))
 
 
 def _has_data(replica: Node) -> bool:
