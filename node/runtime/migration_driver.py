@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
@@ -37,13 +38,14 @@ class _Connection:
         self.link, self._on_event = link, on_event
         self.scope = trio.CancelScope()
         self._socket: socket.socket | None = None
-        self._unsent = bytearray()
+        self._unsent: deque[memoryview] = deque()
+        """One buffer would be copied whole whenever it grows after a partial send."""
         self._is_backed_up = trio.Event()
 
     def send(self, data: bytes) -> None:
         """Send what the socket takes now, and leave the rest to the writing task."""
         was_idle = not self._unsent
-        self._unsent += data
+        self._unsent.append(memoryview(data))
         if was_idle and self._socket is not None:
             self._flush(self._socket)
         if self._unsent:
@@ -51,7 +53,7 @@ class _Connection:
 
     def _flush(self, sock: socket.socket) -> None:
         try:
-            size = sock.send(self._unsent)
+            size = sock.send(self._unsent[0])
         except BlockingIOError:
             return
         except OSError:
@@ -59,7 +61,8 @@ class _Connection:
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)  # the reading task sees the end and reports it
             return
-        del self._unsent[:size]
+        if rest := self._unsent.popleft()[size:]:
+            self._unsent.appendleft(rest)
         self.link.sent(size)
 
     async def serve(self, sock: socket.socket) -> None:

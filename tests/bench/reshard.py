@@ -130,7 +130,7 @@ def main() -> int:
     parser.add_argument("--cases", nargs="+", choices=list(CASES), default=list(CASES))
     parser.add_argument("--slots", type=int, default=1000)
     parser.add_argument("--keys-per-slot", type=int, default=200)
-    parser.add_argument("--runs", type=int, default=3, help="how often each is measured")
+    parser.add_argument("--runs", type=int, default=5, help="how often each is measured")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
     options = parser.parse_args()
     tags = {key_slot(b"%d" % number): number for number in range(200_000)}

@@ -38,6 +38,7 @@ from shoal.node.dataset.types.sizes import value_bytes
 
 cdef enum:
     INDEX_BYTES_PER_KEY = 12
+    CACHED_KEYS = 4096  # the index of a slot with this many keys fits in the CPU cache
 
 
 @cython.final
@@ -229,16 +230,18 @@ cdef class KeyStore:
     def load(self, StringBatch strings not None, *, bint keep_expired):
         cdef int64_t now_ms = self.keyspace.now_ms, steady_ms = self.keyspace.steady_ms
         cdef bint is_lfu = self.keyspace.lfu_settings is not None
-        cdef Py_ssize_t offset = 0, prefetched = 0
-        cdef StringRecord record
+        cdef Py_ssize_t offset = 0
+        cdef StringRecord[MAX_PREFETCHED] records
+        cdef int[MAX_PREFETCHED] slots
+        cdef int index, count
         expired = []
-        while strings.read(&offset, &record):
-            if offset > prefetched:
-                _prefetch_records(self, strings, &prefetched)
-            if NO_EXPIRY < record.expiry_ms <= now_ms and not keep_expired:
-                expired.append(to_bytes(record.key))
-            else:
-                _load_record(self, &record, steady_ms, is_lfu)
+        while offset < strings.buffer.size:
+            count = _read_records(self, strings, &offset, records, slots)
+            for index in range(count):
+                if NO_EXPIRY < records[index].expiry_ms <= now_ms and not keep_expired:
+                    expired.append(to_bytes(records[index].key))
+                else:
+                    _load_record(self, &records[index], slots[index], steady_ms, is_lfu)
         self.report_opened_groups()
         return expired
 
@@ -290,20 +293,27 @@ cdef Timer* _random_timer(const TimerHeap* heap, uint64_t* random_state) noexcep
     return timer_at(heap, next_random(random_state) % heap.size)
 
 
-cdef void _prefetch_records(KeyStore store, StringBatch strings, Py_ssize_t* offset) noexcept:
+cdef int _read_records(
+    KeyStore store, StringBatch strings, Py_ssize_t* offset, StringRecord* records, int* slots
+) noexcept:
+    """Read the next few records and their slots, and prefetch their places. Returns their number."""
     cdef Slice[MAX_PREFETCHED] keys
-    cdef int[MAX_PREFETCHED] slots
-    cdef StringRecord record
     cdef int count = 0
-    while count < MAX_PREFETCHED and strings.read(offset, &record):
-        keys[count], slots[count] = record.key, slot_of(record.key)
+    while count < MAX_PREFETCHED and strings.read(offset, &records[count]):
+        keys[count], slots[count] = records[count].key, slot_of(records[count].key)
         count += 1
-    key_table.prefetch(&store.table, keys, slots, count)
+    # Our own snapshots come slot by slot, so a small slot is still in the cache.
+    cdef Slot* slot = slot_at(&store.table, slots[0])
+    if slots[count - 1] != slots[0] or (slot is not NULL and slot.entries.size > CACHED_KEYS):
+        key_table.prefetch(&store.table, keys, slots, count)
+    return count
 
 
-cdef int _load_record(KeyStore store, const StringRecord* record, int64_t steady_ms, bint is_lfu) except -1:
+cdef int _load_record(
+    KeyStore store, const StringRecord* record, int slot, int64_t steady_ms, bint is_lfu
+) except -1:
     cdef Place place
-    if locate(&store.table, record.key, slot_of(record.key), &place) is not NULL:
+    if locate(&store.table, record.key, slot, &place) is not NULL:
         raise KeyError(to_bytes(record.key))
     cdef Entry* entry = key_table.write_string(&store.table, &place, record.value, record.expiry_ms)
     entry.last_access_ms = steady_ms
