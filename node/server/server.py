@@ -36,6 +36,8 @@ from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.config.config import Config
@@ -70,7 +72,6 @@ if IS_COMPILED:
     from shoal.node.server.native.scripts import NativeScripts
 
 if TYPE_CHECKING:
-    from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
     from shoal.node.server.durable.durable_mode import DurableMode
 
 
@@ -376,10 +377,6 @@ class Server:
             self.durable = None
 
     def _create_slot_migrations(self, cluster: ClusterMode) -> None:
-        # Imported late, so that a node outside a cluster starts faster.
-        from shoal.node.server.cluster.migration.journal import Journal
-        from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
-
         context, propagation = self.context, self.propagation
         journal = Journal(context, cluster, propagation, self.aof, self.replication.loaded_handoffs)
         self.slot_migrations = SlotMigrations(

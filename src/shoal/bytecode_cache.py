@@ -46,7 +46,7 @@ def cached_imports(source: str) -> Iterator[None]:
         sys.meta_path.remove(finder)
         snippets = generated.used
         generated.detach_all()
-    # New snippets are no reason to write: some contain a hash that differs in each process.
+    # New snippets are no reason to write: a library may generate different text in each process.
     if finder.has_changed and not sys.dont_write_bytecode:
         _write(path, entries, snippets)
 

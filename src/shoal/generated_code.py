@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from types import CodeType, ModuleType
 from typing import Any
+from zlib import crc32
 
 Snippets = dict[tuple[str, str, str], CodeType]
 """A key is the arguments of `compile`."""
@@ -24,6 +25,7 @@ class GeneratedCode:
         """If this module generates code, make it use the cache."""
         if module.__name__ == "attr._make":
             self._shadow(module, "compile", self._compile)
+            self._shadow(module, "hash", _stable_hash)
         elif module.__name__ == "dataclasses":
             self._shadow(module, "exec", self._exec)
 
@@ -46,3 +48,8 @@ class GeneratedCode:
     def _exec(self, source: str | CodeType, *args: Any, **options: Any) -> None:
         code = self._compile(source, "<string>", "exec") if isinstance(source, str) else source
         exec(code, *args, **options)
+
+
+def _stable_hash(value: object) -> int:
+    """attrs puts the hash of a class's name into the source text, which would differ in each process."""
+    return crc32(value.encode(errors="replace")) if type(value) is str else hash(value)

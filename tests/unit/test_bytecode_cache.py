@@ -120,7 +120,7 @@ def test_an_upgrade_that_keeps_sizes_and_dates_is_noticed(root: Path) -> None:
         shutil.rmtree(root / "reef")
 
 
-@pytest.mark.parametrize("decorator", ["attrs.define", "dataclasses.dataclass"])
+@pytest.mark.parametrize("decorator", ["attrs.define", "attrs.frozen", "dataclasses.dataclass"])
 def test_generated_methods_are_compiled_only_once(root: Path, decorator: str) -> None:
     (root / "reef/fish.py").write_text(f"""
 import attrs, dataclasses, sys
