@@ -30,6 +30,7 @@ settings.register_profile(
     print_blob=True,
 )
 settings.register_profile("million", settings.get_profile("shoal"), max_examples=5000)
+settings.register_profile("soak", settings.get_profile("shoal"), max_examples=500)
 settings.load_profile("shoal")
 
 # Hypothesis mixes the constants of imported modules into its examples, and has no setting for it. A seed
