@@ -23,8 +23,9 @@ from threading import Thread
 
 from redis.exceptions import MovedError, RedisError
 
+from tests.processes.namespaces import ISOLATED
 from tests.processes.nodes import wait_until
-from tests.processes.pods import ISOLATED, SUBNET, Pod, Pods, connect
+from tests.processes.pods import SUBNET, Pod, Pods, connect
 
 ONE_KEY_PER_SHARD = ("a", "b", "c")
 

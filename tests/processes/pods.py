@@ -2,14 +2,13 @@
 
 A pod is a process in its own network namespace, with the command, environment and probes of the manifest. A
 bridge connects the pods, and /etc/hosts stands in for the headless service. All of this exists only inside
-the namespaces of `ISOLATED`, which have no route to the outside and end with their first process.
+the namespaces of `namespaces.py`.
 """
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -19,22 +18,15 @@ import yaml
 from redis import Connection
 
 from tests.patience import DEADLINE_SECONDS
+from tests.processes import namespaces
 from tests.processes.metrics import get
 
 MANIFESTS = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes"
-ISOLATED = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child")
 SUBNET = "192.0.2"
 SECRETS = {
     "password": "a-password-for-tests",
     "cluster-secret": "a-secret-that-only-the-nodes-of-this-test-know",
 }
-
-
-def can_isolate() -> bool:
-    if not (shutil.which("unshare") and shutil.which("ip")):
-        return False
-    probe = [*ISOLATED, "ip", "link", "add", "probe", "type", "bridge"]
-    return subprocess.run(probe, capture_output=True, check=False).returncode == 0
 
 
 def resources() -> dict[tuple[str, str], dict[str, Any]]:
@@ -70,11 +62,6 @@ def _launch_arguments(container: dict[str, Any], fields: dict[str, str]) -> tupl
     return [re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], word) for word in words], env
 
 
-def _ip(*commands: str, namespace: str = "") -> None:
-    inside = ("-netns", namespace) if namespace else ()
-    subprocess.run(["ip", *inside, "-batch", "-"], input="\n".join(commands), text=True, check=True)
-
-
 class Pod:
     process: subprocess.Popen[bytes]
     ip: str
@@ -90,12 +77,12 @@ class Pod:
     def start(self, ip: str) -> None:
         name, self.ip = self.name, ip
         mac = f"02:00:00:00:00:{int(ip.rpartition('.')[2]):02x}"  # keeps ARP caches valid when an IP moves
-        _ip(
+        namespaces.ip(
             f"netns add {name}",
             f"link add {name} type veth peer name eth0 address {mac} netns {name}",
             f"link set {name} master pods up",
         )
-        _ip("link set lo up", f"address add {ip}/24 dev eth0", "link set eth0 up", namespace=name)
+        namespaces.ip("link set lo up", f"address add {ip}/24 dev eth0", "link set eth0 up", namespace=name)
         fields = {"metadata.name": name, "metadata.namespace": "default", "status.podIP": ip}
         argv, env = _launch_arguments(self._container, fields)
         with (self._volume / "log").open("ab") as log:
@@ -105,7 +92,7 @@ class Pod:
     def remove(self) -> int:
         """Wait for the process to exit, remove its network, and return its exit status."""
         status = self.process.wait(DEADLINE_SECONDS)
-        _ip(f"link delete {self.name}", f"netns delete {self.name}")
+        namespaces.ip(f"link delete {self.name}", f"netns delete {self.name}")
         return status
 
     def passes(self, probe: str) -> bool:
@@ -138,7 +125,7 @@ class Pods:
         for file in (self._hosts, switch):
             subprocess.run(["mount", "--bind", file, f"/etc/{file.name}"], check=True)
         subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)
-        _ip(
+        namespaces.ip(
             "link set lo up",
             "link add pods address 02:00:00:00:00:01 type bridge",
             f"address add {SUBNET}.1/24 dev pods",

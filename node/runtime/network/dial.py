@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import socket
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import trio
 
 if TYPE_CHECKING:
     from shoal.node.runtime.network.tls.tls_socket import TlsContext
+
+_MAX_TIMEOUT_MS = 2**31 - 1
 
 
 async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str = "") -> socket.socket:
@@ -20,3 +23,10 @@ async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str =
     sock = socket.socket(fileno=stream.socket.detach())
     sock.setblocking(False)
     return sock if tls is None else await tls.secure(sock, host=host)
+
+
+def limit_retransmission(sock: socket.socket, timeout_ms: int) -> None:
+    """Make the connection fail if sent data stays unacknowledged for this long. Only Linux supports it."""
+    if hasattr(socket, "TCP_USER_TIMEOUT"):
+        with suppress(OSError):  # a sandbox may lack the option
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(timeout_ms, _MAX_TIMEOUT_MS))

@@ -11,15 +11,18 @@ from contextlib import suppress
 import trio
 
 from shoal.node.runtime.disk.slices import after_loading
-from shoal.node.runtime.network.dial import dial
+from shoal.node.runtime.network.dial import dial, limit_retransmission
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.server.config.config import Config
 from shoal.node.server.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.server import Server
 
 READ_SIZE = 64 * 1024
 """The most that one turn applies: a few milliseconds of work."""
+MIN_NETWORK_TIMEOUT_MS = 2000
+"""Enough for a few retransmissions, however short the node timeout is."""
 
 
 class PrimaryConnection:
@@ -91,10 +94,14 @@ class PrimaryConnection:
         if port in self.unreachable_ports:
             raise OSError(errno.EHOSTUNREACH, "partitioned")
         config = self.server.config
-        with trio.fail_after(config.repl_timeout):
-            return await dial(
+        timeout_ms = _network_timeout_ms(config)
+        with trio.fail_after(timeout_ms / 1000):
+            sock = await dial(
                 host, port, self._certificates.for_replication, source_ip=config.bind_source_addr
             )
+        if config.cluster_enabled:
+            limit_retransmission(sock, timeout_ms)
+        return sock
 
     async def _read(self, link: int, sock: socket.socket) -> None:
         while link in self._scopes:
@@ -127,6 +134,21 @@ class PrimaryConnection:
         if primary_link is not None:
             step(primary_link)
             self._finish_turn()
+
+
+def _network_timeout_ms(config: Config) -> int:
+    """How long the primary's machine may leave our packets unanswered.
+
+    How it arises: TCP doubles its wait after each lost packet. So after a partition, a connection can stay
+    idle for as long as the partition has lasted, while the cluster bus has long since reconnected.
+    Why it matters: the replica falls behind, but the cluster considers it healthy and may promote it.
+    The rule: in a cluster, we start a new connection after the node timeout. A primary that is only busy or
+    paused keeps its link, because its kernel still answers.
+    """
+    timeout_ms = 1000 * config.repl_timeout
+    if config.cluster_enabled:
+        return min(timeout_ms, max(config.cluster_node_timeout, MIN_NETWORK_TIMEOUT_MS))
+    return timeout_ms
 
 
 def _reason(error: BaseException) -> str:

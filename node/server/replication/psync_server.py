@@ -122,7 +122,15 @@ class PsyncServer:
         replica.last_seen_ms = keyspace.steady_ms
         if not replica.reads_redis_8:
             keyspace.restores_as_commands = True
+        self._disconnect_earlier_links(replica)
         self._stream.attached.append(replica)
+
+    def _disconnect_earlier_links(self, replica: Replica) -> None:
+        """We may not have noticed that a node gave up its last connection. WAIT would count it twice."""
+        for earlier in self._stream.attached:
+            if replica.node_id and earlier.node_id == replica.node_id:
+                self._context.log(Level.NOTICE, f"Replica {replica.name} has replaced its connection")
+                self._full_sync.disconnect(earlier)
 
     # --- attached replicas -------------------------------------------------------------------------
 

@@ -1,19 +1,18 @@
 """The Kubernetes manifests, with network namespaces as pods."""
 
-import os
 import subprocess
 import sys
 
 import pytest
 
-from tests.processes.pods import MANIFESTS, can_isolate
+from tests.processes.namespaces import require_namespaces
+from tests.processes.pods import MANIFESTS
 
 pytestmark = pytest.mark.processes
 
 
 def test_pods_form_a_cluster_and_keep_all_confirmed_writes_when_they_restart_with_new_addresses() -> None:
-    if os.environ.get("CI") != "true" and not can_isolate():
-        pytest.skip("needs unshare, ip and permission to create network namespaces")
+    require_namespaces()
     command = [sys.executable, "-m", "tests.bench.pod_restarts", "--rounds", "1", "--one-by-one", "1"]
     done = subprocess.run(command, cwd=MANIFESTS.parents[1], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
