@@ -27,8 +27,8 @@ from shoal.node.server.cluster.migration import protocol
 
 STEP_BYTES = 60 * 1024
 """The target reads this much in one turn."""
-STRING_STEP_BYTES = 3 * STEP_BYTES
-"""Compiled code loads short strings so fast that the overhead of each message matters."""
+STRING_STEPS = 3 if IS_COMPILED else 1
+"""Steps per message while there are only short strings. They load so fast that its overhead matters."""
 LARGE_BYTES = 1024 * 1024
 _SAMPLES = 3
 
@@ -41,8 +41,6 @@ class SlotSnapshot:
         self._rdb = _RdbSink(self._commands) if as_rdb else None
         self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
         self.total_keys = self._iterator.total
-        self._had_only_short_strings = False
-        """Describes the last step. The next keys are probably alike."""
 
     @property
     def done(self) -> bool:
@@ -58,17 +56,22 @@ class SlotSnapshot:
 
     def step(self, budget: int = 0) -> bytes:
         """Return about `budget` bytes, or those of a usual step, plus the keys that were written early."""
-        budget = budget or (STRING_STEP_BYTES if self._had_only_short_strings else STEP_BYTES)
+        commands = b""
+        for _ in range(1 if budget else STRING_STEPS):
+            self._write(budget or STEP_BYTES)
+            commands = self._commands.take()
+            if self.done or commands or self._rdb is None or self._rdb.has_other_values:
+                break
+        part = b"" if self._rdb is None else self._rdb.take()
+        return (protocol.message(protocol.RDB, part) if part else b"") + commands
+
+    def _write(self, budget: int) -> None:
+        if self._rdb is not None:
+            self._rdb.has_other_values = False
         if not self._commands.postponed and self._iterator.step(budget) and self._rdb is not None:
             self._rdb.end()
         if self._commands.postponed:
             self._commands.write_postponed(budget)
-        part = b"" if self._rdb is None else self._rdb.take()
-        commands = self._commands.take()
-        if self._rdb is not None:
-            self._had_only_short_strings = IS_COMPILED and not (commands or self._rdb.has_other_values)
-            self._rdb.has_other_values = False
-        return (protocol.message(protocol.RDB, part) if part else b"") + commands
 
     def close(self) -> None:
         self._iterator.stop()
