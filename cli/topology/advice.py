@@ -65,6 +65,5 @@ def advise_on_migration(view: Topology, migration: Migration) -> Advice:
                 return Advice(
                     migration.slots, problem, f"shoal call {view.seed} CLUSTER FORGET {lost.line.id}"
                 )
-    return Advice(
-        migration.slots, f"are moving from {migration.source} to {migration.target} ({migration.state})"
-    )
+    status = ": ".join(filter(None, (migration.state, migration.message)))
+    return Advice(migration.slots, f"are moving from {migration.source} to {migration.target} ({status})")

@@ -136,6 +136,31 @@ def test_fix_leaves_an_undecided_handoff_alone_and_check_names_the_way_out():
     assert status == 1 and report["problems"][-1]["command"].endswith(f"CLUSTER FORGET {move.target.id}")
 
 
+def test_fix_does_not_take_keepalives_for_progress():
+    move = Move()
+    move.hold_in_snapshot()
+    started_ms = move.scheduler.now
+    with pytest.raises(CliError, match="being migrated"):
+        run_tool(move, "fix", "--yes", "--timeout", 5000)
+    assert move.scheduler.now - started_ms < 10_000
+
+
+def test_fix_ends_although_the_sources_replica_is_cut_off_during_a_migration():
+    move = Move((1, 0, 0))
+    move.hold_in_snapshot()
+    move.cut_off_replica(0)
+    assert run_tool(move, "fix", "--yes")[0] == 0
+    assert move.ask(move.source, "GET", KEY) == "value"
+
+
+def test_check_names_the_replica_that_a_migration_waits_for():
+    move = Move((0, 1, 0))
+    move.hold_in_snapshot()
+    replica = move.cut_off_replica(1)
+    move.run_until(lambda: "Waiting" in move.status(move.target)["message"], "the target waits")
+    assert f"Waiting for replica {replica.id}" in str(run_tool(move, "check")[1]["problems"])
+
+
 @pytest.mark.parametrize("moved", [1, 3])
 def test_fix_keeps_both_values_after_redis_cli_ran_into_a_network_cut(moved):
     """These are the commands of `redis-cli --cluster fix`. It gives the slot to the node with more keys."""

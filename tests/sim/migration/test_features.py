@@ -55,6 +55,12 @@ class Move(Cluster):
         self.start(*options)
         self.run_until(lambda: self.status()["state"] == "failover-granted", "the grant is sent")
 
+    def cut_off_replica(self, shard: int) -> Node:
+        """The other nodes still reach it, so it is never marked FAIL."""
+        primary, replica = self.shards[shard]
+        self.network.cut([primary.host], [replica.host])
+        return replica
+
     def finish(self) -> dict:
         self.network.heal()
         self.source.server.config.rdb_key_save_delay = 0
@@ -248,6 +254,35 @@ def test_a_full_target_gives_up_instead_of_evicting_hidden_keys(monkeypatch):
     assert move.target.server.keyspace.evicted == 0
 
 
+@pytest.mark.parametrize("shard", [0, 1])
+def test_a_replica_that_loses_contact_with_its_primary_rolls_the_migration_back(shard):
+    move = Move((1, 1, 0))
+    move.hold_in_snapshot()
+    replica = move.cut_off_replica(shard)
+    move.source.server.config.rdb_key_save_delay = 0
+    move.run_until(lambda: move.status()["state"] == "failed", "the source gives up")
+    move.assert_rolled_back(f"Replica {replica.id} is not in sync")
+
+
+def test_a_replica_that_is_down_only_delays_the_migration():
+    move = Move((1, 1, 0))
+    move.hold_in_snapshot()
+    for shard in move.shards[:2]:
+        shard[1].kill(loses_power=True)
+    assert move.finish()["state"] == "success"
+
+
+def test_after_the_grant_the_target_waits_for_its_replica_and_says_so():
+    move = Move((0, 1, 0))
+    move.hold_in_handoff()
+    move.network.heal()
+    replica = move.cut_off_replica(1)
+    move.run_until(lambda: replica.id in move.status(move.target)["message"], "the target names it")
+    assert move.owner_of(0) is move.source and move.source.server.gates.paused_slots
+    assert move.finish()["state"] == "success"
+    assert move.status(move.target)["message"] == ""
+
+
 def test_the_collected_writes_are_limited():
     move = Move()
     move.ask(move.source, "CONFIG", "SET", "client-output-buffer-limit", "replica 1000 0 0")
@@ -408,6 +443,15 @@ def test_the_step_that_reaches_a_large_value_sends_its_first_piece():
     move.ask(move.source, "SET", KEY, "x" * 2_000_000)
     move.hold_in_snapshot()
     assert move.finish()["state"] == "success"
+
+
+def test_a_large_value_after_short_strings_still_moves_in_small_pieces():
+    move, sizes = Move(), []
+    move.ask(move.source, "SET", tag_of(1), "x" * 2_000_000)
+    move.source.before_step = lambda node, step: isinstance(step, SendToPeer) and sizes.append(len(step.data))
+    move.hold_in_snapshot()
+    assert move.finish()["state"] == "success"
+    assert max(sizes) < 150_000
 
 
 def test_a_source_that_is_killed_right_after_migrate_still_redirects():

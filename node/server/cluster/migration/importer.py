@@ -124,10 +124,12 @@ class Importer(Transfer):
             self._context.effects.append(AdvanceMigrations())
 
     def _handle(self, argv: Arguments) -> None:
-        self.job.copied_bytes += sum(map(len, argv))
+        """Only data counts as copied, because tools take that for progress."""
         if len(argv) < 3 or argv[0].upper() != b"CLUSTER" or argv[1].upper() != b"SYNCSLOTS":
+            self.job.copied_bytes += sum(map(len, argv))
             self._loader.apply(argv)
         elif (kind := argv[2].upper()) == protocol.RDB and len(argv) == 4:
+            self.job.copied_bytes += len(argv[3])
             self.job.copied_keys += self._loader.load(argv[3])
         elif kind not in (protocol.ACK, protocol.CAPA):
             self._messages.append([kind, *argv[3:]])

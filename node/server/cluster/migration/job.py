@@ -52,6 +52,8 @@ class Job:
     outcome: State | None = None
     """The final state, once it is known. It is shown only after the cleanup."""
     message: str = ""
+    obstacle: str = ""
+    """What keeps the job from ending, if that needs an operator's attention."""
     started_ms: int = -1
     updated_ms: int = 0
     acked_ms: int = 0
@@ -82,6 +84,10 @@ class Job:
     def _ranges(self) -> bytes:
         return b" ".join(b"%d-%d" % bounds for bounds in ranges_of(self.slots))
 
+    @property
+    def _explanation(self) -> bytes:
+        return ". ".join(filter(None, (self.message, self.obstacle))).encode()
+
     def valkey_status(self) -> Reply:
         """An entry of CLUSTER GETSLOTMIGRATIONS. The last three fields are Shoal's."""
         return {
@@ -94,7 +100,7 @@ class Job:
             b"last_update_time": (self.updated_ms or self.created_ms) // 1000,
             b"last_ack_time": (self.acked_ms or self.created_ms) // 1000,
             b"state": self.state.value[0],
-            b"message": self.message.encode(),
+            b"message": self._explanation,
             b"cow_size": 0,
             b"remaining_repl_size": self.buffered_bytes,
             b"total_keys": self.total_keys,
@@ -111,7 +117,7 @@ class Job:
             b"dest": self.target.encode(),
             b"operation": b"migrate" if self.is_export else b"import",
             b"state": self.state.value[1],
-            b"last_error": self.message.encode(),
+            b"last_error": self._explanation,
             b"retries": 0,
             b"create_time": self.created_ms,
             b"start_time": self.started_ms,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
 from shoal.cluster.handoff_records import Handoff, format_handoffs, parse_handoffs
@@ -14,6 +16,7 @@ from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import FsyncAofInBackground
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.propagation import Propagation
+from shoal.node.server.replication.replica import Replica
 
 GETACK_PREFIX = b"handoffs="
 """Replicas get all records as the argument of REPLCONF GETACK, which other servers ignore."""
@@ -145,18 +148,21 @@ class Journal:
     def _is_replicated(self, replid: str, offset: int, sequence: int) -> bool:
         """Whether every working replica has reached an offset, and durable mode has confirmed a marker.
 
-        A replica that does not give its node id cannot be recognized, so those are only counted. If the
-        history has restarted since, any replica that is online has synced with a later state.
+        If the history has restarted since, any replica that is online has synced with a later state.
         """
         if self._context.config.cluster_durable_replicas:
             sequence = min(sequence, self._stream.needed_sequence)  # a full sync can lower the number
             if self._stream.confirmed_sequence < sequence or self._context.gates.durability_problem:
                 return False
         offset = max(offset, 1) if replid == self._stream.history.replid else 1
-        reached = [
-            replica.node_id
-            for replica in self._stream.attached
-            if replica.is_online and replica.acked_offset >= offset
-        ]
-        missing = [node for node in own_shard(self.view).working_replicas if node.id not in reached]
-        return len(missing) <= reached.count("")
+        return not self._replicas_except(lambda replica: replica.is_online and replica.acked_offset >= offset)
+
+    def silent_replicas(self, since_ms: int) -> list[str]:
+        """The working replicas that are not connected, or have shown no sign of life since then."""
+        return self._replicas_except(lambda replica: replica.last_seen_ms >= since_ms)
+
+    def _replicas_except(self, is_fine: Callable[[Replica], bool]) -> list[str]:
+        """A replica that does not give its node id cannot be recognized, so those are only counted."""
+        fine = [replica.node_id for replica in self._stream.attached if is_fine(replica)]
+        missing = [node.id for node in own_shard(self.view).working_replicas if node.id not in fine]
+        return missing if len(missing) > fine.count("") else []

@@ -28,7 +28,7 @@ from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.importer import Importer
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.peer_links import PeerLinks
+from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.command_table import CommandTable
@@ -41,6 +41,8 @@ from shoal.node.server.session import Session
 
 RETRY_MS = 10
 """How long a command from a source waits before it is tried again."""
+REPLICA_TIMEOUTS = 2
+"""How many reply timeouts a silent replica gets. One that is down is marked FAIL sooner."""
 
 
 class SlotMigrations:
@@ -70,6 +72,7 @@ class SlotMigrations:
         self._exporters: dict[Job, Exporter] = {}
         self._importers: dict[Job, Importer] = {}
         self._paused_since: dict[Job, int] = {}
+        self._lacks_replica_since: dict[Job, int] = {}
         cluster.on_topology_changed = self.wake
         self._discard_unsaved_imports()
         self.wake()
@@ -113,12 +116,15 @@ class SlotMigrations:
 
     def cancel(self, job: Job) -> bool:
         """Roll a migration back. Returns False if it is too late for that."""
-        is_transferring = job in self._exporters or job in self._importers
-        if not is_transferring or job.state is State.GRANTED or job.outcome is not None:
+        if not self._can_roll_back(job):
             return False
         job.decide(State.CANCELLED)
         self.wake()
         return True
+
+    def _can_roll_back(self, job: Job) -> bool:
+        is_transferring = job in self._exporters or job in self._importers
+        return is_transferring and job.state is not State.GRANTED and job.outcome is None
 
     def refuse(self, name: str, slots: int, source: Node) -> bool:
         """Answer a source that is in doubt. Returns True if this shard will never take the slots."""
@@ -171,6 +177,7 @@ class SlotMigrations:
         else:
             self.journal.publish()
             self._adopt_records()
+            self._watch_replicas()
             for job, steps in list(self.running.items()):
                 if (delay_ms := next(steps, None)) is None:
                     self._finish(job, "The slots were assigned to another node")
@@ -202,6 +209,28 @@ class SlotMigrations:
                 job = self._add_job(record.name, record.slots, record.peer, is_export=record.is_export)
                 self._run(job, self._completion.steps(job))
 
+    def _watch_replicas(self) -> None:
+        """Do not wait in silence for a replica that has lost contact with us.
+
+        How it arises: a replica cannot reach its primary, but the other nodes can reach it.
+        Why it matters: it is never marked FAIL, so no step is confirmed, and the source buffers all writes.
+        The rule: a migration that can still roll back does so. After that, the replica might take over
+        without a record that it needs, so we keep waiting and report it.
+        """
+        context = self._context
+        steady_ms, timeout_ms = context.keyspace.steady_ms, reply_timeout_ms(context)
+        silent = self.journal.silent_replicas(steady_ms - timeout_ms)
+        since = self._lacks_replica_since
+        self._lacks_replica_since = {job: since.get(job, steady_ms) for job in self.running if silent}
+        for job in self.running:
+            if steady_ms - self._lacks_replica_since.get(job, steady_ms) <= REPLICA_TIMEOUTS * timeout_ms:
+                job.obstacle = ""
+            elif self._can_roll_back(job):
+                job.decide(State.FAILED, f"Replica {silent[0]} is not in sync")
+            elif not job.obstacle:
+                job.obstacle = f"Waiting for replica {silent[0]}, which has lost contact with its primary"
+                context.log(Level.WARNING, f"{job}: {job.obstacle}")
+
     def _migrate(self, transfer: Transfer) -> Steps:
         job = transfer.job
         try:
@@ -232,7 +261,7 @@ class SlotMigrations:
             job.decide(State.SUCCESS)
         job.decide(State.FAILED, reason_if_not_moved)
         assert job.outcome is not None
-        job.ended_ms = context.keyspace.now_ms
+        job.ended_ms, job.obstacle = context.keyspace.now_ms, ""
         job.enter(job.outcome, job.ended_ms)
         level = Level.WARNING if job.state is State.FAILED else Level.NOTICE
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
