@@ -217,3 +217,19 @@ def test_a_promoted_replica_leaves_another_shard_with_its_shard_id_alone():
     cluster.ask(other, "CLUSTER", "ADDSLOTS", 1)
     cluster.run_until(cluster.is_settled, "the nodes agree")
     assert cluster.ask(other, "GET", KEY) == "value"
+
+
+def test_wait_counts_a_replica_once_although_its_earlier_link_still_seems_open():
+    cluster = Cluster(0, (1,))
+    primary, replica = cluster.nodes
+    writer = cluster.connect(primary)
+    writer.send(("SET", KEY, "value"), ("WAIT", 1, 0))
+    cluster.run_until(lambda: len(writer.replies) == 2, "the replica confirms")
+    for socket in cluster.network.sockets_of(replica.host):
+        if socket.peer.host == primary.host and socket.port == primary.address[1]:
+            socket.vanish()
+    cluster.ask(replica, "CLIENT", "KILL", "TYPE", "master")
+    cluster.run(200)
+    writer.send(("WAIT", 2, 100))
+    cluster.run_until(lambda: len(writer.replies) == 3, "WAIT ends")
+    assert writer.replies == ["OK", 1, 1]
