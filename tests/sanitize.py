@@ -15,6 +15,13 @@ ROOT = Path(__file__).resolve().parent.parent
 BUILD = Path("build", "sanitize")
 PACKAGES = ROOT / BUILD / "lib"
 SANITIZERS = "-fsanitize=address,undefined"
+ASAN_OPTIONS = (
+    "detect_leaks=0",  # Python does not free everything at exit
+    "detect_stack_use_after_return=1",  # keeps red zones off the real stack, which greenlet copies
+    "allocator_may_return_null=1",
+    "abort_on_error=1",
+    "malloc_context_size=6",
+)
 COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
 
 
@@ -25,8 +32,7 @@ def main(arguments: list[str]) -> int:
         "PYTHONMALLOC": "malloc",  # Python's own allocator would hide the bounds of small blocks
         # AddressSanitizer must be loaded first, and must find the C++ runtime that greenlet uses.
         "LD_PRELOAD": " ".join(map(library, ("libasan.so", "libstdc++.so.6"))),
-        # Python does not free everything at exit.
-        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1:abort_on_error=1:malloc_context_size=6",
+        "ASAN_OPTIONS": ":".join(ASAN_OPTIONS),
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }
     # The default capture mode would lose the report of a process that aborts.
