@@ -51,8 +51,9 @@ def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING
         if kind is not MessageType.PONG:
             probes.send(context, node)
         return
-    if kind is MessageType.PING and not node.ping_sent_ms:
-        node.ping_sent_ms = context.now_ms
+    if kind is MessageType.PING:
+        node.link.pinged_ms = context.now_ms
+        node.ping_sent_ms = node.ping_sent_ms or context.now_ms
     elif kind is MessageType.MEET:
         node.meet_sent_ms = context.now_ms
     context.send(node.link, build_ping(context, node, kind))
@@ -135,8 +136,26 @@ def ping_quiet_nodes(context: Context) -> None:
         ping_random_node(context)
     interval = context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
     for node in context.view.others():
-        if not node.ping_sent_ms and node.connected and context.now_ms - node.pong_received_ms > interval:
+        if node.ping_sent_ms:
+            _repeat_lost_ping(context, node)
+        elif node.connected and context.now_ms - node.pong_received_ms > interval:
             send_ping(context, node)
+
+
+def _repeat_lost_ping(context: Context, node: Node) -> None:
+    """Ping again if a node keeps sending packets but has not answered for a node timeout.
+
+    How it arises: its machine received our ping, lost power before the PONG left, and is back.
+    Why it matters: our link looks open until we send on it, and we send no ping while one is pending. The
+    node's own packets keep us from replacing the link. So no PONG would ever clear a FAIL flag, and our next
+    message would be lost.
+    Why it ends: the machine answers the new ping with a reset, and we reconnect.
+    """
+    link = node.link
+    if link is None or context.view.awaiting_failover:
+        return
+    if link.pinged_ms < min(node.data_received_ms, context.now_ms - context.settings.node_timeout_ms):
+        send_ping(context, node)
 
 
 # Building packets

@@ -73,7 +73,11 @@ def close(context: Context, node: Node) -> None:
 
 
 def recycle_stalled(context: Context) -> None:
-    """Close links with no reply for half the node timeout, in case only the connection is broken."""
+    """Close links with no reply for half the node timeout, in case only the connection is broken.
+
+    Packets from the node spare an open link, whose PONG may be queued behind a large message. They do not
+    spare an attempt to connect, which TCP may repeat only a minute after a partition has healed.
+    """
     timeout = context.settings.node_timeout_ms
     for node in context.view.others():
         link = node.link
@@ -82,7 +86,7 @@ def recycle_stalled(context: Context) -> None:
             and context.now_ms - link.created_ms > timeout
             and node.ping_sent_ms
             and context.now_ms - node.ping_sent_ms > timeout // 2
-            and context.now_ms - node.data_received_ms > timeout // 2
+            and (context.now_ms - node.data_received_ms > timeout // 2 or not link.connected)
         ):
             close(context, node)
 

@@ -42,6 +42,7 @@ class Link:
     connected: bool = False
     sender_id: str = ""
     is_identified: bool = False
+    pinged_ms: int = 0
 
     @property
     def is_outbound(self) -> bool:

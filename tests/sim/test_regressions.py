@@ -233,3 +233,21 @@ def test_wait_counts_a_replica_once_although_its_earlier_link_still_seems_open()
     writer.send(("WAIT", 2, 100))
     cluster.run_until(lambda: len(writer.replies) == 3, "WAIT ends")
     assert writer.replies == ["OK", 1, 1]
+
+
+@pytest.mark.parametrize("is_connected", [False, True], ids=["connection attempt", "ping"])
+def test_a_link_recovers_if_the_peer_lost_power_before_its_answer_left(is_connected):
+    cluster = Cluster(0, (1, 0, 0), appendonly=True, cluster_ping_interval=100)
+    observer, replica = cluster.shards[1][0], cluster.shards[0][1]
+    known = observer.view.nodes[replica.id]
+    cluster.run(5000)
+    cluster.run_until(lambda: not known.ping_sent_ms, "no ping is pending", every_ms=1)
+    cluster.network.cut([replica.host], [observer.host], one_way=True)
+    cluster.run_until(
+        lambda: known.ping_sent_ms and known.link and known.connected == is_connected, "we wait", every_ms=1
+    )
+    cluster.run(20)
+    replica.kill(loses_power=True)
+    cluster.network.heal()
+    replica.start()
+    cluster.run_until(lambda: not known.ping_sent_ms and not known.is_failing, "a PONG arrives")
