@@ -23,6 +23,8 @@ Other primaries ignore capabilities that they do not know.
 """
 EXPECTS_PRIMARY = b"primary-id="
 """The prefix of a capability that names the cluster node which the replica means to follow."""
+EXPECTS_SHARD = b"shard-id="
+"""The same for the ID of that node's shard, which is empty if the replica does not know it."""
 PROMISED_TERM = b"durable-term="
 """The prefix of a capability that names the only term in which the replica may follow."""
 
@@ -54,7 +56,8 @@ class Introduction:
     """The Valkey version whose format the replica reads. With it, a primary may propagate SETSLOT."""
     node_id: str = ""
     primary_id: str = ""
-    """In a cluster, the IDs of the replica and of its primary."""
+    shard_id: str = ""
+    """In a cluster, the IDs of the replica, of its primary and of that node's shard."""
     term: str = ""
 
 
@@ -212,7 +215,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
     if introduction.primary_id:
         expected, node_id = EXPECTS_PRIMARY + introduction.primary_id.encode(), introduction.node_id.encode()
-        commands.append((b"REPLCONF", b"capa", expected, b"set-cluster-node-id", node_id))
+        shard = EXPECTS_SHARD + introduction.shard_id.encode()
+        commands.append((b"REPLCONF", b"capa", expected, b"capa", shard, b"set-cluster-node-id", node_id))
     if introduction.term:
         commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands

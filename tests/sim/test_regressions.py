@@ -251,3 +251,20 @@ def test_a_link_recovers_if_the_peer_lost_power_before_its_answer_left(is_connec
     cluster.network.heal()
     replica.start()
     cluster.run_until(lambda: not known.ping_sent_ms and not known.is_failing, "a PONG arrives")
+
+
+def test_a_returning_replica_does_not_copy_a_former_primary_that_was_reset():
+    cluster = Cluster(0, (2, 0, 0), appendonly=True, cluster_allow_replica_migration=False)
+    former, successor, absent = cluster.shards[0]
+    cluster.run(500)
+    assert cluster.ask_all(former, [("SET", KEY, "value"), ("WAIT", 2, 0)]) == ["OK", 2]
+    absent.kill()
+    cluster.ask(successor, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: not former.server.is_primary, "a failover")
+    cluster.ask(former, "CLUSTER", "RESET")
+    cluster.network.cut([absent.host], [node.host for node in cluster.nodes if node is not former])
+    absent.start()
+    cluster.run(8000)
+    assert len(absent.server.keyspace) == 1
+    cluster.network.heal()
+    cluster.run_until(lambda: absent.view.myself.shard_primary.id == successor.id, "it follows the successor")

@@ -145,6 +145,7 @@ class PrimaryLink:
         self._context.log(Level.NOTICE, f"MASTER <-> REPLICA sync started with {self.host}:{self.port}")
         self._last_input_ms = self._context.keyspace.steady_ms
         me = self._context.cluster.view.myself if self._context.cluster is not None else None
+        primary = me.primary if me is not None else None
         self._psync = PsyncClient(
             Introduction(
                 listening_port=config.replica_announce_port
@@ -158,7 +159,8 @@ class PrimaryLink:
                 password=config.masterauth,
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
                 node_id=me.id if me is not None else "",
-                primary_id=me.primary.id if me is not None and me.primary is not None else "",
+                primary_id=primary.id if primary is not None else "",
+                shard_id=primary.shard_id if primary is not None else "",
                 term=str(self._term or ""),
             )
         )

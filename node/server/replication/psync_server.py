@@ -66,14 +66,16 @@ class PsyncServer:
         self._begin_full_sync(replica)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """The first three checks protect what may be the last copy of a shard's data.
+        """The first four checks protect what may be the last copy of a shard's data.
 
-        A full sync would replace it if this node has inherited the address of the replica's primary, or is a
-        primary that restarted with less data.
+        A full sync would replace it if this node has inherited the address of the replica's primary, was
+        reset or moved to another shard in the replica's absence, or restarted with less data.
         """
         cluster, expected = self._context.cluster, replica.expected_primary
         if expected and (cluster is None or cluster.view.myself.id != expected):
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
+        if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):
+            raise CommandError("NOMASTERLINK Can't SYNC: this node has left the replica's shard")
         if cluster is not None and cluster.view.awaiting_failover:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.terms is not None:

@@ -40,7 +40,8 @@ class Replica:
         self.node_id = ""
         """Its ID in the cluster. Only a replica that supports a handover sends it."""
         self.expected_primary = ""
-        """The ID of the cluster node that it means to follow, if it sent one."""
+        self.expected_shard = ""
+        """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
         self.term: Term | None = None
         """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False
