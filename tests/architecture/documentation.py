@@ -16,6 +16,7 @@ Names from outside the project belong in FOREIGN.
 
 from __future__ import annotations
 
+import ast
 import builtins
 import fnmatch
 import keyword
@@ -228,7 +229,7 @@ def _wrong_defaults(prose: str) -> Iterator[str]:
 
 
 def untested_promises(text: str) -> list[str]:
-    """The rows of PROMISES.md that name no test, or name something that is not a test."""
+    """The rows of PROMISES.md that name no test, or name anything but a test function or a program."""
     rows = [line.strip("|").rsplit("|", 1) for line in text.splitlines() if line.startswith("| ")]
     references = {promise.strip(): re.findall(r"`([^`]+)`", cell) for promise, cell in rows}
     del references["Promise"]  # the header
@@ -238,5 +239,9 @@ def untested_promises(text: str) -> list[str]:
 def _is_test(reference: str) -> bool:
     if reference.startswith("python -m tests."):
         return not any(_unknown_arguments(reference.split()))
-    paths = ROOT.glob(f"{reference}test_*.py" if reference.endswith("/") else reference)
-    return any(path.name.startswith("test_") and "def test_" in path.read_text() for path in paths)
+    file, _, name = reference.partition("::")
+    path = ROOT / file
+    if not (path.is_file() and path.name.startswith("test_") and name.startswith("test_")):
+        return False
+    functions = (ast.FunctionDef, ast.AsyncFunctionDef)
+    return any(isinstance(node, functions) and node.name == name for node in ast.parse(path.read_text()).body)

@@ -11,6 +11,8 @@ from tests.architecture.documentation import unknown_names, untested_promises
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files, missing_files
 
 PAGES = [*sorted(ROOT.glob("*.md")), *files("*.md")]
+THIS_FILE = "tests/architecture/test_documentation.py"
+A_TEST = f"{THIS_FILE}::test_every_promise_names_a_test"
 
 
 def relative(path: Path) -> str:
@@ -80,10 +82,19 @@ def test_every_promise_names_a_test() -> None:
 
 @pytest.mark.parametrize(
     "cell",
-    ["", "by design", "`tests/test_gone.py`", "`tests/peers.py`", "`tests/cli/`, `python -m tests.gone`"],
+    [
+        "",
+        "by design",
+        "`tests/cli/`",
+        f"`{THIS_FILE}`",
+        f"`{THIS_FILE}::test_gone`",
+        f"`{THIS_FILE}::relative`",
+        "`tests/test_gone.py::test_every_promise_names_a_test`",
+        f"`{A_TEST}`, `python -m tests.gone`",
+    ],
 )
 def test_a_promise_without_a_test_is_found(cell: str) -> None:
-    table = f"| Promise | Test |\n|---|---|\n| Tested. | `tests/cli/` |\n| Untested. | {cell} |"
+    table = f"| Promise | Test |\n|---|---|\n| Tested. | `{A_TEST}` |\n| Untested. | {cell} |"
     assert untested_promises(table) == ["Untested."]
 
 
