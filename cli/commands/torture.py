@@ -17,6 +17,7 @@ from shoal.cli.commands.up import find_server
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.tasks import first_of
+from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
 from shoal.cli.torture.results import Incident, Round
@@ -26,6 +27,12 @@ from shoal.cli.torture.rounds import StartError, run_round
 def read_settings(options: Namespace) -> Settings:
     if (options.durable or options.wait) and not options.replicas:
         raise CliError("--durable and --wait need replicas; leave out --replicas 0")
+    if options.linearizable_reads and not options.durable:
+        raise CliError("--linearizable-reads needs --durable")
+    faults = options.faults or list(FaultKind if options.durable else SINGLE_FAULTS)
+    for kind in faults:
+        if kind in OVERLAPPING_FAULTS and not options.durable:
+            raise CliError(f"the fault {kind} needs --durable")
     return Settings(
         program=find_server(options.server),
         directives=options.directives,
@@ -33,9 +40,10 @@ def read_settings(options: Namespace) -> Settings:
         replicas=options.replicas,
         node_timeout_ms=options.node_timeout,
         durable=options.durable,
+        linearizable_reads=options.linearizable_reads,
         seconds=options.seconds,
         interval=options.interval,
-        faults=options.faults,
+        faults=faults,
         clients=options.clients,
         rate=options.rate,
         wait=options.wait,

@@ -16,7 +16,8 @@ from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode, Topology
-from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.options import OVERLAPPING_FAULTS, FaultKind
+from shoal.cli.torture.overlapping_faults import empty_primary, empty_replica, lagging_replica, stale_replica
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.proxies import Direction
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
@@ -25,6 +26,8 @@ Injection = tuple[str, Callable[[], Awaitable[None]]]
 """The description of a fault, and a function that returns when the fault has ended."""
 
 _RESHARD_SLOTS = 8
+_ELECTION_TIMEOUTS = 3
+"""An overlapping fault lasts at least this many node timeouts, so that the wrong node has time to win."""
 
 
 def owner_of(view: Topology, slot: int) -> LiveNode:
@@ -38,6 +41,8 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
         return _prepare_reshard(testbed, view, primary, fault)
     shard = [testbed.by_port[each.address.port] for each in (primary, *view.replicas_of(primary.id))]
     node, *replicas = shard
+    if fault.kind in OVERLAPPING_FAULTS:
+        return _prepare_overlap(testbed, node, replicas, fault)
     victim = f"primary {node.name}"
     if fault.hits_replica and replicas:
         node = replicas[fault.choice % len(replicas)]
@@ -54,6 +59,22 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
     else:
         arrow, directions = ("->", outbound) if fault.is_outbound else ("<-", inbound)
     return f"cut {victim} {arrow} {others}", partial(_cut, testbed, directions, fault.seconds)
+
+
+def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
+    if not replicas:
+        raise CliError(f"{primary.name} has lost its replicas to other shards")
+    chosen = replicas.pop(fault.choice % len(replicas))
+    if fault.kind is FaultKind.LAGGING_REPLICA:
+        description, inject = f"kill primary {primary.name} while {chosen.name} lags", lagging_replica
+    elif fault.kind is FaultKind.STALE_REPLICA:
+        description, inject = f"stale replica {chosen.name}, pause {primary.name}", stale_replica
+    elif fault.kind is FaultKind.EMPTY_REPLICA:
+        description, inject = f"empty replica {chosen.name}, pause {primary.name}", empty_replica
+    else:
+        description, inject = f"empty primary {primary.name}, pause its replicas", empty_primary
+    seconds = max(fault.seconds, _ELECTION_TIMEOUTS * testbed.settings.node_timeout_ms / 1000)
+    return description, partial(inject, testbed, primary, [chosen, *replicas], seconds)
 
 
 async def _kill(testbed: Testbed, node: Node, seconds: float) -> None:

@@ -22,6 +22,20 @@ class FaultKind(StrEnum):
     CUT = "cut"
     ONE_WAY = "one-way"
     RESHARD = "reshard"
+    LAGGING_REPLICA = "lagging-replica"
+    STALE_REPLICA = "stale-replica"
+    EMPTY_REPLICA = "empty-replica"
+    EMPTY_PRIMARY = "empty-primary"
+
+
+OVERLAPPING_FAULTS = (
+    FaultKind.LAGGING_REPLICA,
+    FaultKind.STALE_REPLICA,
+    FaultKind.EMPTY_REPLICA,
+    FaultKind.EMPTY_PRIMARY,
+)
+"""Only durable mode promises to survive these."""
+SINGLE_FAULTS = tuple(kind for kind in FaultKind if kind not in OVERLAPPING_FAULTS)
 
 
 def add_torture_command(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -37,14 +51,19 @@ def add_torture_command(commands: argparse._SubParsersAction[argparse.ArgumentPa
     add("--server", help="server program (default: SHOAL_SERVER, or the shoal-server installed with shoal)")
     add("--durable", action="store_true", help="turn on Shoal's durable mode, and allow no lost write")
     add(
+        "--linearizable-reads",
+        action="store_true",
+        help="with --durable: turn on linearizable reads, and allow no stale read",
+    )
+    add(
         "--wait", action="store_true", help="confirm writes with WAIT, and allow no loss of a confirmed write"
     )
     add(
         "--faults",
         type=_fault_kinds,
-        default=",".join(FaultKind),
         metavar="LIST",
-        help="kinds of faults (default %(default)s)",
+        help=f"kinds of faults (default {', '.join(SINGLE_FAULTS)}; "
+        f"with --durable also {', '.join(OVERLAPPING_FAULTS)})",
     )
     for name, parse, default, text in (
         ("--rounds", positive, 1, "how many rounds, each with a new cluster"),

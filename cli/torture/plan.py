@@ -23,6 +23,7 @@ class Settings:
     replicas: int
     node_timeout_ms: int
     durable: bool
+    linearizable_reads: bool
     seconds: int
     interval: int
     faults: Sequence[FaultKind]

@@ -52,7 +52,9 @@ class Round:
                 return self.settings.durable or finding.operations[0].is_confirmed
             case Anomaly.UNDONE_READ:
                 return self.settings.durable
-        return finding.anomaly is not Anomaly.STALE_READ
+            case Anomaly.STALE_READ:
+                return self.settings.linearizable_reads
+        return True
 
     def failures(self) -> list[str]:
         """Return the reasons why the round failed."""

@@ -63,7 +63,7 @@ async def run_round(
 async def _inject_faults(
     testbed: Testbed, result: Round, clock: Clock, announce: Callable[[Incident], None]
 ) -> None:
-    """Faults do not overlap, because no server keeps its data if all copies fail at once."""
+    """Each fault starts in a recovered cluster, because no server keeps its data if all copies fail."""
     await trio.sleep(_CALM_SECONDS)
     for number, fault in enumerate(plan_faults(result.settings, result.seed), 1):
         before = await wait_for_recovery(testbed)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import socket
 from collections.abc import AsyncIterator, Sequence
@@ -64,6 +65,14 @@ class Node:
     def require_running(self) -> None:
         if self.process is not None and (status := self.process.poll()) is not None:
             raise CliError(f"{self.name} exited unexpectedly with status {status}", log_tail(self.home))
+
+    def delete_data(self) -> None:
+        """Delete the AOF and the snapshot of a node that is down. It keeps its identity."""
+        for path in self.home.iterdir():
+            if path.is_dir():
+                shutil.rmtree(path)
+            elif path.name not in (CONFIG_FILE, LOG_FILE, SETTINGS_FILE):
+                path.unlink()
 
     def end(self) -> None:
         if self.process is not None:
@@ -151,6 +160,8 @@ def _prepare(node: Node, settings: Settings) -> None:
     directives["appendonly"] = "yes"
     if settings.durable:
         directives["cluster-durable-replicas"] = "1"
+    if settings.linearizable_reads:
+        directives["cluster-durable-linearizable-reads"] = "yes"
     node.home.mkdir()
     write_settings(node.home / SETTINGS_FILE, directives)
 

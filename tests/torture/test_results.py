@@ -6,8 +6,9 @@ import pytest
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.commands.torture import read_settings
-from shoal.cli.torture.checkers import check
-from shoal.cli.torture.options import FaultKind
+from shoal.cli.errors import CliError
+from shoal.cli.torture.checkers import Anomaly, check
+from shoal.cli.torture.options import SINGLE_FAULTS, FaultKind
 from shoal.cli.torture.plan import plan_faults
 from shoal.cli.torture.report import describe_round
 from shoal.cli.torture.results import Incident, Round
@@ -32,7 +33,28 @@ def test_the_seed_selects_the_faults():
     assert plan == plan_faults(settings_of(), 1) != plan_faults(settings_of(), 2)
     assert plan[:2] == plan_faults(settings_of("--seconds", "10"), 1)
     assert len(plan) == 12
-    assert {fault.kind for fault in plan[:5]} == set(FaultKind)
+    assert {fault.kind for fault in plan[:5]} == set(SINGLE_FAULTS)
+
+
+def test_a_durable_round_has_the_overlapping_faults_too():
+    assert {fault.kind for fault in plan_faults(settings_of("--durable"), 1)} == set(FaultKind)
+
+
+@pytest.mark.parametrize("option", ["--linearizable-reads", "--faults=kill,empty-primary"])
+def test_what_only_durable_mode_promises_is_refused_without_it(option):
+    with pytest.raises(CliError, match="needs --durable"):
+        settings_of(option)
+
+
+@pytest.mark.parametrize(("options", "fails"), [([], False), (["--linearizable-reads"], True)])
+def test_a_stale_read_fails_the_round_if_reads_are_linearizable(options, fails):
+    result = round_with_writes([1], "--durable", *options)
+    (write,) = result.history.operations
+    read = result.history.invoke(Request(False, (b"key",), write.request.slot), 1, "node2", 2)
+    result.history.complete(read, [[]], 2)
+    result.findings = check(result.history, {b"key": [write.value]})
+    assert [finding.anomaly for finding in result.findings] == [Anomaly.STALE_READ]
+    assert bool(result.failures()) == fails
 
 
 @pytest.mark.parametrize(

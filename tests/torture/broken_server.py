@@ -1,0 +1,27 @@
+"""A node that lacks one rule of durable mode. Usage: broken_server.py RULE [ARGUMENTS OF THE SERVER]."""
+
+import sys
+from unittest.mock import patch
+
+from shoal.node.runtime.main import main
+
+TERMS = "shoal.cluster.terms"
+TERM_STATE = "shoal.cluster.term_state.TermState"
+
+# `patch` fails if a name is gone, so a renamed function cannot leave the server intact.
+PLANTED_BUGS = {
+    "replies-do-not-wait": {
+        "shoal.node.server.durable.durable_mode.DurableMode.sort_output": lambda *_: None,
+    },
+    "any-node-wins-a-term": {
+        f"{TERMS}._is_quorum": lambda *_: True,
+        f"{TERMS}.is_primary_behind": lambda *_: False,
+        f"{TERM_STATE}.nodes_ahead": property(lambda _: []),
+    },
+    "a-restarted-node-is-complete": {f"{TERM_STATE}.is_complete": property(lambda _: True)},
+}
+
+if __name__ == "__main__":
+    for name, replacement in PLANTED_BUGS[sys.argv.pop(1)].items():
+        patch(name, replacement).start()
+    sys.exit(main())

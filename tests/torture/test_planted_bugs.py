@@ -1,0 +1,43 @@
+"""`shoal torture --durable` fails a server that lacks a rule of durable mode, and passes the real one."""
+
+import json
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.torture.options import OVERLAPPING_FAULTS
+from tests.torture.test_runs import torture
+
+pytestmark = pytest.mark.processes
+SHORT = "--durable --seed 2 --interval 1 --clients 6 --rate 100 --json"
+
+
+def broken_server(directory, bug):
+    command = shlex.join([sys.executable, str(Path(__file__).with_name("broken_server.py")), bug])
+    program = directory / bug
+    program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    program.chmod(0o755)
+    return program
+
+
+@pytest.mark.parametrize(
+    ("bug", "fault"),
+    [
+        ("replies-do-not-wait", "lagging-replica"),
+        ("any-node-wins-a-term", "empty-primary"),
+        ("a-restarted-node-is-complete", "stale-replica"),
+    ],
+)
+def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault):
+    server = broken_server(tmp_path, bug)
+    status, output = torture(tmp_path, f"{SHORT} --seconds 1 --faults {fault} --server {server}")
+    assert status == 1
+    assert json.loads(output)["counts"]["lost"] > 0, output
+
+
+def test_the_real_server_survives_the_same_faults(tmp_path):
+    status, output = torture(tmp_path, f"{SHORT} --seconds 4 --faults {','.join(OVERLAPPING_FAULTS)}")
+    assert status == 0, output
+    assert {fault["kind"] for fault in json.loads(output)["rounds"][0]["faults"]} == set(OVERLAPPING_FAULTS)
