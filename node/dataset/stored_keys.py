@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
@@ -17,6 +17,9 @@ if IS_COMPILED:
     from shoal.node.dataset.native.key_store import KeyStore
 else:
     from shoal.node.dataset.storage.key_store import KeyStore
+
+MAX_DRAWS = 16
+"""How often a sample tries to replace a hidden key."""
 
 
 class StoredKeys:
@@ -131,12 +134,29 @@ class StoredKeys:
         return self._any_visible_key(rng) if key is not None and key_slot(key) in self._hidden else key
 
     def sample(self, rng: Random, count: int) -> list[bytes]:
-        """Return up to `count` keys for eviction, possibly with repeats."""
-        keys = self.store.sample(rng, count)
-        if self._hidden:
-            keys = [key for key in keys if key_slot(key) not in self._hidden]
-            if not keys and (key := self._any_visible_key(rng)) is not None:
-                keys = [key]
+        """Return up to `count` uniformly random keys for eviction, possibly with repeats."""
+        keys = self._draw_visible(self.store.sample, rng, count)
+        if not keys and (key := self._any_visible_key(rng)) is not None:
+            return [key]
+        return keys
+
+    def sample_expiring(self, rng: Random, count: int) -> list[bytes]:
+        """`sample` the keys that have an expiry."""
+        keys = self._draw_visible(self.store.sample_expiring, rng, count)
+        if not keys and (first := self.store.next_expiry()) is not None:
+            return [first[1]]
+        return keys
+
+    def _draw_visible(
+        self, draw: Callable[[Random, int], list[bytes]], rng: Random, count: int
+    ) -> list[bytes]:
+        """Draw again for each hidden key. The result is short or empty if nearly all keys are hidden."""
+        if not self._hidden:
+            return draw(rng, count)
+        keys: list[bytes] = []
+        for _ in range(MAX_DRAWS):
+            if len(keys) < count:
+                keys += [key for key in draw(rng, count - len(keys)) if key_slot(key) not in self._hidden]
         return keys
 
     def _any_visible_key(self, rng: Random) -> bytes | None:

@@ -93,5 +93,5 @@ class EvictionPool:
 
 
 def _sample(database: Database, rng: Random, count: int, *, is_volatile: bool) -> list[bytes]:
-    """Sample up to `count` keys, only those with an expiry if volatile. Fast, but not quite uniform."""
-    return database.store.sample_expiring(rng, count) if is_volatile else database.sample(rng, count)
+    """Sample up to `count` keys, only those with an expiry if volatile."""
+    return database.sample_expiring(rng, count) if is_volatile else database.sample(rng, count)

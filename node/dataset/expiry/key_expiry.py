@@ -54,7 +54,7 @@ class ExpiryIndex:
         return heap is not None and key in heap.at and heap.at[key] <= now_ms
 
     def pause(self, slots: Iterable[int]) -> None:
-        """Set the slots whose groups `next`, `pop_due` and `random_keys` skip."""
+        """Set the slots whose groups `next` and `pop_due` skip."""
         self._paused = frozenset(slot >> GROUP_SHIFT for slot in slots)
         self._rebuild_order()
 
@@ -118,16 +118,12 @@ class ExpiryIndex:
             yield from () if heap is None else heap.at.values()
 
     def random_keys(self, rng: Random, count: int) -> list[bytes]:
-        """Sample up to `count` keys, possibly with repeats. Fast, but not quite uniform."""
-        found: list[bytes] = []
-        start = rng.randrange(GROUP_COUNT)
-        for step in range(GROUP_COUNT if self.count else 0):
-            group = (start + step) % GROUP_COUNT
-            if (heap := self.heaps[group]) is not None and group not in self._paused:
-                found += heap.random_names(rng, count - len(found))
-                if len(found) >= count:
-                    break
-        return found
+        """Sample up to `count` keys, possibly with repeats. A group's chance grows with its keys."""
+        if self.count <= count:
+            return list(self)
+        heaps = [heap for heap in self.heaps if heap is not None]
+        chosen = rng.choices(heaps, [len(heap.at) for heap in heaps], k=count)
+        return [name for heap in chosen for name in heap.random_names(rng, 1)]
 
     def check(self) -> None:
         """Check that the heap of groups finds the earliest expiry."""

@@ -5,7 +5,6 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
 from shoal.node.dataset.native cimport hash_index, key_table
-from shoal.node.dataset.native.hash_index cimport next_random
 from shoal.node.dataset.native.key_cursor cimport KeyCursor, preserve
 from shoal.node.dataset.native.key_entry cimport (
     NO_EXPIRY,
@@ -31,7 +30,7 @@ from shoal.node.dataset.native.key_table cimport (
 from shoal.node.dataset.native.slot_keys cimport DiscardedKeys, Slot, disown, scheduled_slot
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
-from shoal.node.dataset.native.timer_heap cimport HeapItem, Timer, TimerHeap, timer_at
+from shoal.node.dataset.native.timer_heap cimport HeapItem, Timer, timer_at
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 
 from shoal.node.dataset.types.sizes import value_bytes
@@ -163,12 +162,10 @@ cdef class KeyStore:
         return keys
 
     def sample_expiring(self, rng, Py_ssize_t count, /):
-        cdef uint64_t state = rng.getrandbits(64) if self.table.schedule.size else 0
-        cdef Slot* slot
+        cdef uint64_t state = rng.getrandbits(64) if self.table.expiry_count else 0
         keys = []
-        while self.table.schedule.size and len(keys) < count:
-            slot = scheduled_slot(_random_timer(&self.table.schedule, &state))
-            _add_key(entry_of(_random_timer(&slot.expiries, &state)), <void*>keys)
+        while self.table.expiry_count and len(keys) < count:
+            _add_key(key_table.random_expiring_entry(&self.table, &state), <void*>keys)
         return keys
 
     def some_expiries(self, Py_ssize_t count, /):
@@ -287,10 +284,6 @@ cdef int64_t _native_expiry(expiry_ms) except? -1:
 
 cdef int _add_key(void* entry, void* keys) except -1:
     (<list>keys).append(to_bytes(key_of(entry)))
-
-
-cdef Timer* _random_timer(const TimerHeap* heap, uint64_t* random_state) noexcept:
-    return timer_at(heap, next_random(random_state) % heap.size)
 
 
 cdef int _read_records(

@@ -22,6 +22,7 @@ cdef struct KeyTable:
     TimerHeap schedule  # the slots that have expiries, by their earliest
     Slot** groups[GROUP_COUNT]  # an empty group or slot is NULL
     Py_ssize_t group_sizes[GROUP_COUNT]
+    Py_ssize_t group_expiry_counts[GROUP_COUNT]
     uint32_t paused[GROUP_COUNT]  # a bit for each slot that is left out of the schedule
 
 
@@ -44,6 +45,7 @@ cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1
 cdef Slot* next_slot(const KeyTable* table, int number) noexcept
 cdef void release(KeyTable* table) noexcept
 cdef Entry* random_entry(KeyTable* table, uint64_t* random_state) noexcept
+cdef Entry* random_expiring_entry(KeyTable* table, uint64_t* random_state) noexcept
 cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, int count) noexcept
 cdef int check(KeyTable* table) except -1
 

@@ -68,7 +68,7 @@ cdef void remove_slot(KeyTable* table, Slot* slot) noexcept:
     """Delete all keys of a slot. A snapshot that still needs them keeps them, as after a flush."""
     if slot.is_scheduled:
         timer_heap.remove(&table.schedule, &slot.earliest, _slot_precedes)
-    table.expiry_count -= slot.expiries.size
+    _count_expiries(table, slot, -<Py_ssize_t>slot.expiries.size)
     _count_keys(table, slot, -slot.entries.size)
     _close(table, slot)
 
@@ -155,14 +155,14 @@ cdef void _start_timer(KeyTable* table, Slot* slot, Entry* entry, int64_t expiry
     if entry.has_expiry:
         timer_of(entry).at_ms = expiry_ms
         timer_heap.push(&slot.expiries, timer_of(entry), _key_precedes)
-        table.expiry_count += 1
+        _count_expiries(table, slot, 1)
         _reschedule(table, slot)
 
 
 cdef void _stop_timer(KeyTable* table, Slot* slot, Entry* entry) noexcept:
     if entry.has_expiry:
         timer_heap.remove(&slot.expiries, timer_of(entry), _key_precedes)
-        table.expiry_count -= 1
+        _count_expiries(table, slot, -1)
         _reschedule(table, slot)
 
 
@@ -248,20 +248,43 @@ cdef inline void _count_keys(KeyTable* table, const Slot* slot, Py_ssize_t added
     table.group_sizes[slot.number // GROUP_SLOTS] += added
 
 
+cdef inline void _count_expiries(KeyTable* table, const Slot* slot, Py_ssize_t added) noexcept:
+    table.expiry_count += added
+    table.group_expiry_counts[slot.number // GROUP_SLOTS] += added
+
+
 # --- reading -----------------------------------------------------------------------------------------
 
 
 cdef Entry* random_entry(KeyTable* table, uint64_t* random_state) noexcept:
     """Return a uniformly random entry. The table must not be empty."""
-    cdef Py_ssize_t group = 0, rank = hash_index.next_random(random_state) % <uint64_t>table.size
-    while rank >= table.group_sizes[group]:
-        rank -= table.group_sizes[group]
-        group += 1
-    cdef Slot* slot = next_slot(table, group * GROUP_SLOTS)
+    cdef Py_ssize_t rank = hash_index.next_random(random_state) % <uint64_t>table.size
+    cdef Slot* slot = next_slot(table, _skip_groups(table.group_sizes, &rank))
     while rank >= slot.entries.size:
         rank -= slot.entries.size
         slot = next_slot(table, slot.number + 1)
     return <Entry*>hash_index.random_entry(&slot.entries, random_state)
+
+
+cdef Entry* random_expiring_entry(KeyTable* table, uint64_t* random_state) noexcept:
+    """Return a uniformly random entry among those with an expiry, paused or not. There must be one."""
+    cdef Py_ssize_t rank = hash_index.next_random(random_state) % <uint64_t>table.expiry_count
+    cdef Slot* slot = next_slot(table, _skip_groups(table.group_expiry_counts, &rank))
+    while rank >= slot.expiries.size:
+        rank -= slot.expiries.size
+        slot = next_slot(table, slot.number + 1)
+    return entry_of(timer_heap.timer_at(&slot.expiries, rank))
+
+
+cdef inline int _skip_groups(const Py_ssize_t* counts, Py_ssize_t* rank) noexcept:
+    """Return the first slot of the group that holds a rank, and make the rank relative to that group."""
+    cdef Py_ssize_t left = rank[0]
+    cdef int group = 0
+    while left >= counts[group]:
+        left -= counts[group]
+        group += 1
+    rank[0] = left
+    return group * GROUP_SLOTS
 
 
 cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, int count) noexcept:
@@ -284,19 +307,22 @@ cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, i
 
 cdef int check(KeyTable* table) except -1:
     """Raise InvariantError if an invariant is broken."""
-    cdef Py_ssize_t[GROUP_COUNT] sizes
+    cdef Py_ssize_t[GROUP_COUNT] sizes, expiry_counts
     cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0
     cdef Slot* slot = next_slot(table, 0)
     memset(sizes, 0, sizeof(sizes))
+    memset(expiry_counts, 0, sizeof(expiry_counts))
     while slot is not NULL:
         _check_slot(table, slot)
         sizes[slot.number // GROUP_SLOTS] += slot.entries.size
+        expiry_counts[slot.number // GROUP_SLOTS] += slot.expiries.size
         size += slot.entries.size
         expiry_count += slot.expiries.size
         scheduled += slot.is_scheduled
         slot = next_slot(table, slot.number + 1)
     ensure(size == table.size and not memcmp(sizes, table.group_sizes, sizeof(sizes)), "the keys are counted")
     ensure(expiry_count == table.expiry_count, "the keys with an expiry are counted")
+    ensure(not memcmp(expiry_counts, table.group_expiry_counts, sizeof(sizes)), "and so are each group's")
     ensure(scheduled == table.schedule.size, "the schedule holds the scheduled slots")
     timer_heap.check(&table.schedule, _slot_precedes)
 

@@ -187,29 +187,23 @@ class KeyStore:
         return self.expiries.next(until_ms)
 
     def pause_expiry(self, slots: Set[int], /) -> None:
-        """Set the slots that `next_expiry` and `sample_expiring` skip. They may skip the whole groups."""
+        """Set the slots that `next_expiry` skips. It may skip their whole groups."""
         self.expiries.pause(slots)
 
     # --- sampling ----------------------------------------------------------------------------------
 
     def random_key(self, rng: Random, /) -> bytes | None:
         """Return a uniformly random key, or None if there is none."""
-        if not self._size:
-            return None
-        [group] = rng.choices(range(GROUP_COUNT), list(map(len, self._access_times)))
-        tables = self._tables_of(group)
-        return rng.choices(tables, list(map(len, tables)))[0].random_key(rng)
+        return next(iter(self.sample(rng, 1)), None)
 
     def sample(self, rng: Random, count: int, /) -> list[bytes]:
-        """Return up to `count` keys, possibly with repeats. Fast, but not always uniform."""
+        """Return `count` uniformly random keys, possibly with repeats, or none if the store is empty."""
         if not self._size:
             return []
         keys: list[bytes] = []
-        slot = self.next_slot(rng.randrange(SLOT_COUNT))
-        slot = self.next_slot(0) if slot is None else slot
-        while slot is not None and len(keys) < count:
-            keys += self.tables[slot].random_keys(rng, count - len(keys))
-            slot = self.next_slot(slot + 1)
+        for group in rng.choices(range(GROUP_COUNT), list(map(len, self._access_times)), k=count):
+            tables = self._tables_of(group)
+            keys.append(rng.choices(tables, list(map(len, tables)))[0].random_key(rng))
         return keys
 
     def sample_expiring(self, rng: Random, count: int, /) -> list[bytes]:

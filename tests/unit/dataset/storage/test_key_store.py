@@ -111,6 +111,19 @@ def test_a_random_key_is_as_likely_in_a_full_slot_as_in_a_sparse_one():
     assert len(set(drawn)) > 1640  # 1,729 are expected
 
 
+@pytest.mark.parametrize("hides_a_slot", [False, True])
+@pytest.mark.parametrize("method", ["sample", "sample_expiring"])
+def test_a_sample_for_eviction_is_fair_however_the_keys_are_spread(method, hides_a_slot):
+    database, rng = database_with([]), Random(1)
+    hidden = [b"{hidden}%d" % number for number in range(2000 * hides_a_slot)]
+    for key in (*TAGGED[:1500], *(b"%d" % number for number in range(500)), *hidden):
+        database.set_until(key, b"v", 1 << 50)
+    database.hide_slots(hides_a_slot << key_slot(b"hidden"))
+    drawn = [key for _ in range(400) for key in getattr(database, method)(rng, 5)]
+    assert 1400 < sum(key.startswith(b"{tag}") for key in drawn) < 1600
+    assert not {*drawn} & {*hidden}
+
+
 def test_hidden_slots_are_not_listed_sampled_or_expired_even_after_a_flush():
     database, rng = database_with([b"flushed"]), Random(1)
     database.hide_slots(1 << key_slot(b"tag"))
@@ -123,7 +136,7 @@ def test_hidden_slots_are_not_listed_sampled_or_expired_even_after_a_flush():
     for picked in (
         [database.random_key(rng)],
         database.sample(rng, 5),
-        database.store.sample_expiring(rng, 5),
+        database.sample_expiring(rng, 5),
     ):
         assert set(picked) == {b"visible"}
     database.keyspace.now_ms = 1
