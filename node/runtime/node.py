@@ -297,7 +297,7 @@ class NodeRuntime:
 
     async def _run_cron(self) -> None:
         """Run periodic work ten times a second: expiry, timeouts and save points."""
-        trimmer = Trimmer()
+        after_clients, after_keys, keyspace = Trimmer(), Trimmer(), self.server.keyspace
         while True:
             with trio.move_on_after(CRON_SECONDS):
                 await self._cron_wanted.wait()
@@ -310,7 +310,8 @@ class NodeRuntime:
                 self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
-            trimmer.tick(len(self.server.sessions))
+            after_clients.tick(len(self.server.sessions))
+            after_keys.tick(len(keyspace) + sum(map(len, keyspace.discarded)))
             self.migrations.tick()
             if self._deferred_saves and self.server.rdb.can_snapshot:
                 self._save(self._deferred_saves.popleft())

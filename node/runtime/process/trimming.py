@@ -1,6 +1,6 @@
-"""Returns freed memory to the operating system after a crowd of clients has left.
+"""Returns freed memory to the operating system after most clients have left, or most keys.
 
-The C library keeps what their buffers used, so one burst of slow readers would enlarge the process for good.
+The C library keeps what they used, so one burst of slow readers or keys would enlarge the process for good.
 """
 
 from __future__ import annotations
@@ -21,15 +21,17 @@ def trim_heap() -> None:
 
 
 class Trimmer:
+    """Watches one population: the clients or the keys."""
+
     def __init__(self) -> None:
         self._peak = self._last = 0
         self._not_before = 0.0
 
-    def tick(self, clients: int) -> None:
-        """Trim if the number of clients has stopped falling, far below its peak."""
-        is_falling, self._last, self._peak = clients < self._last, clients, max(self._peak, clients)
-        if is_falling or self._peak < 2 * clients + CROWD or (began := perf_counter()) < self._not_before:
+    def tick(self, count: int) -> None:
+        """Trim if the count has stopped falling, far below its peak."""
+        is_falling, self._last, self._peak = count < self._last, count, max(self._peak, count)
+        if is_falling or self._peak < 2 * count + CROWD or (began := perf_counter()) < self._not_before:
             return
         trim_heap()
-        self._peak = clients
+        self._peak = count
         self._not_before = began + (perf_counter() - began) / MAX_SHARE_OF_TIME
