@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from shoal.node.dataset.copies import Copies
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.observers import ChangeListener, Snapshot
 from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
@@ -52,6 +53,7 @@ class KeyspaceState:
         """The snapshots in progress."""
         self.held_values: dict[int, int] = {}
         """The `id` of each value that must not be modified, with the number of snapshots that hold it."""
+        self.copies = Copies()
         self.discarded: list[DiscardedKeys] = []
         """Flushed keys that the server frees in the background."""
         self.on_expired: Callable[[int, bytes], None] = lambda index, key: None

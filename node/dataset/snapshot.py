@@ -29,6 +29,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import AccessInfo, Record, StringBatch
+from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, parts_of
 
 LARGE_VALUE_ELEMENTS = 4096
@@ -36,6 +37,8 @@ LARGE_VALUE_ELEMENTS = 4096
 
 SKIPPED_KEY_BYTES = 8
 """What a changed key takes from the budget. Otherwise one step could pass millions of them."""
+
+_SAMPLES = 5
 
 
 class Sink(Protocol):
@@ -59,6 +62,8 @@ class BatchSink(Protocol):
 
 
 class _LargeValue(NamedTuple):
+    database: int
+    key: bytes
     value: Value
     pieces: Iterator[int]
     is_early: bool
@@ -83,6 +88,7 @@ class SnapshotIterator:
         self._large: deque[_LargeValue] = deque()
         """The values that are held. The first one is being written."""
         keyspace.snapshots.append(self)
+        keyspace.copies.add(self)
 
     @property
     def keys_written(self) -> int:
@@ -92,6 +98,16 @@ class SnapshotIterator:
     def copied(self) -> int:
         """Bytes that were written early because their keys were about to change."""
         return self._copied + sum(cursor.strings.size for _, cursor in self._cursors)
+
+    @property
+    def held_bytes(self) -> int:
+        """The memory of the large values that their keys have let go. The sink reports its own."""
+        databases = self._keyspace.databases
+        return sum(
+            value_bytes(large.value, _SAMPLES)
+            for large in self._large
+            if databases[large.database].stored(large.key) is not large.value
+        )
 
     def step(self, budget: int) -> bool:
         """Write about `budget` bytes. Returns True when the snapshot is complete."""
@@ -146,7 +162,7 @@ class SnapshotIterator:
         self._keys_written += 1
         if type(value) is bytes or parts_of(value) <= LARGE_VALUE_ELEMENTS:
             return self._sink.add(index, key, value, expiry_ms, access)
-        self._large.append(_LargeValue(value, self._sink.add_in_pieces(index, *record), is_early))
+        self._large.append(_LargeValue(index, key, value, self._sink.add_in_pieces(index, *record), is_early))
         held = self._keyspace.held_values
         held[id(value)] = held.get(id(value), 0) + 1
         return 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import chain, islice
 
+from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.eviction.last_access import AccessInfo
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
@@ -26,6 +27,7 @@ class AofWriter:
     def __init__(self, annotation: bytes = b"") -> None:
         self._parts = [annotation]
         self._database = _NO_DATABASE
+        self.held_bytes = 0
 
     def function(self, code: bytes) -> None:
         """Write the source of one function library."""
@@ -37,7 +39,7 @@ class AofWriter:
     def take(self) -> bytes:
         """Return and clear the buffered output."""
         data = b"".join(self._parts)
-        self._parts = []
+        self._parts, self.held_bytes = [], 0
         return data
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
@@ -57,6 +59,7 @@ class AofWriter:
             self._database = database
             encoded = encode_command((b"SELECT", b"%d" % database)) + encoded
         self._parts.append(encoded)
+        self.held_bytes += len(encoded) + PART_BYTES
         return len(encoded)
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, islice
 from struct import pack
 
+from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo, StringBatch
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
@@ -61,6 +62,12 @@ class RdbWriter:
         self._deferred: list[bytes] | None = None
         """Entries that must follow the key that is being written in pieces."""
         self._database = -1
+        self._ready_bytes = self._deferred_bytes = 0
+
+    @property
+    def held_bytes(self) -> int:
+        """The memory of the keys that have been added and not taken."""
+        return self._ready_bytes + self._deferred_bytes
 
     def header(self, auxiliary: Mapping[bytes, bytes], version: int = rdb.RDB_VERSION) -> None:
         """Write the signature and auxiliary fields such as redis-ver, ctime or repl-offset."""
@@ -77,7 +84,7 @@ class RdbWriter:
     def add_batch(self, database: int, strings: StringBatch) -> int:
         """Like `add` for each key, but faster."""
         entries = self._select(database) + encode_batch(strings, compress=self._compress)
-        (self._parts if self._deferred is None else self._deferred).append(entries)
+        self._keep(entries)
         return max(len(entries), strings.size)
 
     def add(
@@ -94,7 +101,7 @@ class RdbWriter:
         """
         kind, body = encode_value(value, self._string, for_valkey=self._for_valkey)
         entry = self._head(database, key, kind, expiry_ms, access) + body
-        (self._parts if self._deferred is None else self._deferred).append(entry)
+        self._keep(entry)
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
 
     def add_in_pieces(
@@ -121,6 +128,15 @@ class RdbWriter:
             yield len(piece)
         self._parts += self._deferred
         self._deferred = None
+        self._ready_bytes, self._deferred_bytes = self.held_bytes, 0
+
+    def _keep(self, entries: bytes) -> None:
+        if self._deferred is None:
+            self._parts.append(entries)
+            self._ready_bytes += len(entries) + PART_BYTES
+        else:
+            self._deferred.append(entries)
+            self._deferred_bytes += len(entries) + PART_BYTES
 
     def _head(
         self, database: int, key: bytes, kind: bytes, expiry_ms: int | None, access: AccessInfo
@@ -151,7 +167,7 @@ class RdbWriter:
     def take(self) -> bytes:
         """Return and clear the buffered output."""
         data = b"".join(self._parts)
-        self._parts = []
+        self._parts, self._ready_bytes = [], 0
         if self._with_checksum:
             self._checksum = crc64(data, self._checksum)
         return data

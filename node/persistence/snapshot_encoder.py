@@ -31,6 +31,9 @@ class SnapshotEncoder:
             for code in keyspace.functions:
                 writer.function(code)
         self._iterator = SnapshotIterator(keyspace, writer, slots)
+        self.copies = keyspace.copies
+        """The account for a caller that keeps the bytes from `step` waiting."""
+        self.copies.add(writer)
 
     @classmethod
     def rdb(

@@ -79,9 +79,9 @@ class MemoryUsage:
         )
 
     def uncounted_bytes(self) -> int:
-        """Output for replicas and the AOF.
+        """Output for replicas and the AOF, and the copies for snapshots and migrations.
 
-        If it counted, the DELs of an eviction would cause more evictions.
+        If they counted, the DELs and copies of an eviction would cause more evictions.
         """
         attached = self._replication.attached
         longest = max(
@@ -89,7 +89,9 @@ class MemoryUsage:
         )  # the chunks are shared
         longest = max(longest, self.backlog_bytes)
         counted = self._context.config.repl_backlog_size
-        return max(longest - counted, 0) + self._aof.unwritten_bytes
+        return (
+            max(longest - counted, 0) + self._aof.unwritten_bytes + self._context.keyspace.copies.held_bytes
+        )
 
     @property
     def backlog_bytes(self) -> int:
@@ -97,12 +99,13 @@ class MemoryUsage:
         return len(backlog) if backlog is not None else 0
 
     def overhead_bytes(self) -> int:
-        """The memory used by clients, buffers and scripts."""
+        """The memory used by clients, buffers, copies and scripts."""
         unsent = sum(session.out_bytes for session in self._context.sessions.values())
         return (
             EMPTY_SERVER_BYTES
             + unsent
             + self.backlog_bytes
             + self._aof.unwritten_bytes
+            + self._context.keyspace.copies.held_bytes
             + self._scripts.memory_bytes
         )

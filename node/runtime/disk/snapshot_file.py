@@ -28,6 +28,9 @@ class SnapshotFile:
         self.encoder = encoder
         self._disk = disk
         self._has_started = False
+        self.held_bytes = 0
+        """The slice that the writer has yet to accept. After a stall, it has all keys that changed."""
+        encoder.copies.add(self)
         with ExitStack() as on_failure:
             on_failure.callback(encoder.stop)
             self.writer = disk.start_writer(SYNC_EVERY_BYTES if incremental_fsync else 0)
@@ -45,12 +48,17 @@ class SnapshotFile:
             writer, self._has_started = self.writer, True
             try:
                 while not self.encoder.done:
-                    writer.write(background_slice(self.encoder, config))
+                    self._queue(background_slice(self.encoder, config))
                     await writer.accepted()
+                    self.held_bytes = 0
                     await between_slices(config, writer.has_failed)
                 await writer.durable()
             finally:
                 self._close()
+
+    def _queue(self, data: bytes) -> None:
+        self.writer.write(data)
+        self.held_bytes = len(data)
 
     def rename(self, path: Path) -> None:
         """Give the complete file its final name. The caller must fsync the directory."""
@@ -72,6 +80,7 @@ class SnapshotFile:
             raise
 
     def _close(self) -> None:
+        self.held_bytes = 0
         if self._has_started:
             self.writer.kill()
         else:

@@ -9,6 +9,7 @@ from contextlib import closing
 from shoal.cluster.handoff_records import Handoff, Stage
 from shoal.cluster.handoffs import recorded_slots
 from shoal.cluster.view import Node
+from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
@@ -52,6 +53,13 @@ class Exporter(Transfer):
         self._is_shoal = False
         self._writes: deque[bytes] = deque()
         self._requests: deque[bytes] = deque()
+        context.keyspace.copies.add(self)
+
+    @property
+    def held_bytes(self) -> int:
+        """The memory of the collected writes, and of the output that the target has yet to read."""
+        unsent = 0 if self._link is None else self._link.unsent_bytes
+        return self.job.buffered_bytes + PART_BYTES * len(self._writes) + unsent
 
     def steps(self) -> Steps:
         while self.job.slots & recorded_slots(self._view, *Stage) or not self._journal.has_all_replicas:
@@ -148,7 +156,8 @@ class Exporter(Transfer):
 
     def roll_back(self) -> None:
         """Without a grant, the target cannot take the slots, so the pause may end."""
-        self.job.buffered_bytes = 0
+        self._writes.clear()
+        self._link, self.job.buffered_bytes = None, 0
         if self.job.name in self._journal.records:
             self._journal.drop(self.job.name)
 

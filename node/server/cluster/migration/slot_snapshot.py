@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Iterator
 
 from shoal.cluster.slot_sets import slots_of
+from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
@@ -41,6 +42,11 @@ class SlotSnapshot:
         self._rdb = _RdbSink(self._commands) if as_rdb else None
         self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
         self.total_keys = self._iterator.total
+        keyspace.copies.add(self)
+
+    @property
+    def held_bytes(self) -> int:
+        return self._commands.held_bytes + (0 if self._rdb is None else self._rdb.held_bytes)
 
     @property
     def done(self) -> bool:
@@ -82,15 +88,20 @@ class _CommandSink:
 
     def __init__(self) -> None:
         self._parts: list[bytes] = []
-        self.postponed: deque[Iterator[tuple[bytes, ...]]] = deque()
-        """The remaining commands of values that have few elements but many bytes."""
+        self.postponed: deque[tuple[Iterator[tuple[bytes, ...]], int]] = deque()
+        """The remaining commands and the size of each value that has few elements but many bytes."""
+        self._part_bytes = 0
         self.container_bytes = 0
         """How much has been written of the container that is being written in pieces."""
+
+    @property
+    def held_bytes(self) -> int:
+        return self._part_bytes + sum(size for _, size in self.postponed)
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         if not _is_bulky(value):
             return sum(map(self._write, commands_for(key, value, expiry_ms)))
-        self.postponed.append(_pieces(key, copy_value(value), expiry_ms))
+        self.postponed.append((_pieces(key, copy_value(value), expiry_ms), value_bytes(value, _SAMPLES)))
         return LARGE_BYTES
 
     def add_in_pieces(
@@ -102,7 +113,7 @@ class _CommandSink:
         self.container_bytes = 0
 
     def write_postponed(self, budget: int) -> None:
-        for argv in self.postponed[0]:
+        for argv in self.postponed[0][0]:
             budget -= self._write(argv)
             if budget <= 0:
                 return
@@ -110,10 +121,11 @@ class _CommandSink:
 
     def _write(self, argv: tuple[bytes, ...]) -> int:
         self._parts.append(encode_command(argv))
+        self._part_bytes += len(self._parts[-1]) + PART_BYTES
         return len(self._parts[-1])
 
     def take(self) -> bytes:
-        parts, self._parts = self._parts, []
+        parts, self._parts, self._part_bytes = self._parts, [], 0
         return b"".join(parts)
 
 
