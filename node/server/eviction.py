@@ -4,9 +4,9 @@ Measuring memory is too slow to do before each command (see `memory_usage.py`). 
 limit is estimated conservatively, and measured when the estimate runs out and at intervals:
 
 - Far from the limit, commands take the fast path, and `begin_turn` charges the bytes that arrived.
-- Near the limit, writes take the slow path, and `before_command` charges their arguments. After a write that
-  can add more than that (SETRANGE, a script), memory is measured. Buffered input and output are charged in
-  the next turn.
+- Near the limit, writes take the slow path, and `before_command` charges their arguments. A script is
+  charged for the writes that it calls. After a write that can add more than its arguments (SETRANGE, COPY),
+  memory is measured. Buffered input and output are charged in the next turn.
 
 Both call `make_room` when the headroom is used up. It evicts keys until their estimated sizes cover the
 excess and a small reserve. If they were smaller, the next measurement shows it.
@@ -59,9 +59,15 @@ KEYS_PER_CLOCK_CHECK = 16
 TENACITY_STEP_US, MAX_LINEAR_TENACITY, TENACITY_GROWTH, NO_TIME_LIMIT = 50, 10, 1.15, 100
 """`maxmemory-eviction-tenacity`: 50 µs per step up to 10, then 15% more per step. 100 means no limit."""
 
-_FAST = int(Flag.FAST)
-_GROWS_BY_ITS_ARGUMENTS = frozenset(["SET", "SETEX", "PSETEX", "MSET", "MSETNX", "LINSERT"])
-"""Writes that, like the FAST ones, add no more data than their arguments contain."""
+IMPORT_GROWTH = 4
+"""Very small keys take this many times their size in a migration's message."""
+
+_FAST, _DENYOOM = int(Flag.FAST), int(Flag.DENYOOM)
+_GROWS_BY_ITS_ARGUMENTS = {
+    *("SET", "SETEX", "PSETEX", "MSET", "MSETNX", "MSETEX", "GEOADD"),
+    *("LINSERT", "LSET", "LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH"),
+}
+"""Writes that add no more data than their arguments contain, like those with FAST or without DENYOOM."""
 
 
 class Eviction:
@@ -119,12 +125,28 @@ class Eviction:
             self._groups_seen = keyspace.groups_opened
         if self._headroom < 0:
             self.make_room()
+        self.charge(entry, argv)
+
+    def charge(self, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        """Charge what a command may add. Called only near the limit."""
         if not entry.is_write:
             return
-        if entry.flag_bits & _FAST or entry.spec.name in _GROWS_BY_ITS_ARGUMENTS:
-            self._headroom -= sum(map(len, argv)) + ELEMENT_BYTES * len(argv) + COMMAND_BYTES
-        else:
+        may_grow = entry.flag_bits & _DENYOOM and not entry.flag_bits & _FAST
+        if may_grow and entry.spec.name not in _GROWS_BY_ITS_ARGUMENTS:
             self._headroom = UNKNOWN
+        else:
+            self._headroom -= sum(map(len, argv)) + ELEMENT_BYTES * len(argv) + COMMAND_BYTES
+
+    def admit_import(self, argv: Sequence[bytes]) -> bool:
+        """Charge a message from the source of a migration, or return False while eviction is behind."""
+        if not self.limit:
+            return True
+        if self._headroom < 0 and not self.is_evicting:
+            self.make_room()
+        if self.is_evicting:
+            return False
+        self._headroom -= IMPORT_GROWTH * sum(map(len, argv)) + COMMAND_BYTES
+        return True
 
     def make_room(self) -> None:
         """Measure, evict as needed within the time limit, and update the gates."""

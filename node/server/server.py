@@ -161,6 +161,7 @@ class Server:
 
         self.memory = MemoryUsage(context, self.replication.stream, self.aof, self.scripts)
         self.eviction = Eviction(context, self.memory, self.propagation, self.timer)
+        calls.charge = self.eviction.charge
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.dispatcher = Dispatcher(
             context, table, checks, runner, self.client_limits, self.suspension, native, native_scripts
@@ -380,6 +381,14 @@ class Server:
         context, propagation = self.context, self.propagation
         journal = Journal(context, cluster, propagation, self.aof, self.replication.loaded_handoffs)
         self.slot_migrations = SlotMigrations(
-            context, cluster, journal, self.table, self.replay, propagation, self.blocked_on_keys, self.rdb
+            context,
+            cluster,
+            journal,
+            self.table,
+            self.replay,
+            propagation,
+            self.blocked_on_keys,
+            self.rdb,
+            self.eviction,
         )
         self.replication.on_acknowledged = self.slot_migrations.wake

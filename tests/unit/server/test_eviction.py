@@ -192,6 +192,44 @@ def test_memory_is_measured_after_a_write_of_unknown_size(world: World, client: 
     assert world.server.memory.used_bytes() <= world.server.config.maxmemory
 
 
+def test_a_write_of_unknown_size_in_a_script_is_measured_too(world: World, client: Client) -> None:
+    fill(client, 40)
+    limit(world, "allkeys-lru", 5_000, maxmemory_samples=40)
+    world.pass_time(10)
+    client("EVAL", "redis.call('SETRANGE', KEYS[1], 20000, 'x')", 1, "big")
+    client("SET", "k", 1)
+    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+
+
+def test_a_script_is_charged_for_the_values_that_it_makes(world: World, client: Client) -> None:
+    fill(client, 40)
+    limit(world, "allkeys-lru", 5_000, maxmemory_samples=40)
+    world.pass_time(10)
+    client("EVAL", "redis.call('SET', KEYS[1], string.rep('x', 20000))", 1, "big")
+    client("SET", "k", 1)
+    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        ("DEL", "list"),
+        ("LTRIM", "list", 0, 1),
+        ("LMOVE", "list", "list", "LEFT", "RIGHT"),
+        ("EVAL", "return redis.call('INCR', KEYS[1])", 1, "counter"),
+    ],
+)
+def test_near_the_limit_a_small_write_measures_nothing(world: World, client: Client, write: tuple) -> None:
+    client("RPUSH", "list", "a", "b", "c")
+    limit(world, "allkeys-lru", 500_000)
+    world.pass_time(1)
+    before = world.server.host.measured
+    for _ in range(50):
+        client(*write)
+    assert world.server.gates.is_near_maxmemory
+    assert world.server.host.measured == before
+
+
 def test_far_from_the_limit_writes_take_the_fast_path(world: World, client: Client) -> None:
     limit(world, "allkeys-lru", 1 << 30)
     world.pass_time(1)

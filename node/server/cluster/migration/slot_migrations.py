@@ -34,6 +34,7 @@ from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import AdvanceMigrations
+from shoal.node.server.eviction import Eviction
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
@@ -58,10 +59,12 @@ class SlotMigrations:
         propagation: Propagation,
         blocked_on_keys: BlockedOnKeys,
         rdb: RdbState,
+        eviction: Eviction,
     ) -> None:
         self._context, self._cluster, self._view = context, cluster, cluster.view
         self._table, self._propagation, self._rdb = table, propagation, rdb
         self._blocked_on_keys, self._blocked = blocked_on_keys, blocked_on_keys.clients
+        self._eviction = eviction
         self.journal = journal
         self.links = PeerLinks(context)
         self._completion = Completion(context, journal, self.links, propagation)
@@ -316,7 +319,7 @@ class SlotMigrations:
         return CommandTable(())
 
     def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
-        if self.is_suspended:
+        if self.is_suspended or not self._eviction.admit_import(argv):
             self.retry_soon(session, argv)
         else:
             importer.receive(argv)

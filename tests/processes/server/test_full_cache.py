@@ -1,0 +1,144 @@
+"""A node at `maxmemory` evicts about as much as is written, also while a copy of its data cannot proceed."""
+
+import os
+import signal
+from contextlib import contextmanager
+from random import Random
+
+import psutil
+import pytest
+import redis
+
+from shoal.cluster.slots import key_slot
+from shoal.node.runtime.process.heap import heap_meter
+from tests.processes.nodes import HOST, running_node, wait_until
+
+pytestmark = pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
+
+MEGABYTE = 1 << 20
+VALUE = Random(1).randbytes(8000)
+CACHE = ("--save", "", "--maxmemory-policy", "allkeys-lru", "--repl-backlog-size", "64kb")
+WRITES = 300
+
+
+def write(client, keys, value=VALUE):
+    pipeline = client.pipeline(transaction=False)
+    for key in keys:
+        pipeline.set(key, value)
+    pipeline.execute()
+
+
+def fill(client, prefix="old", count=4000):
+    """Write 32 MB by default, and set the limit to what the node then uses."""
+    for first in range(0, count, 100):
+        write(client, (f"{prefix}:{number}" for number in range(first, first + 100)))
+    client.config_set("maxmemory", client.info("memory")["used_memory"])
+
+
+def evicted_by_writes(client, prefix="new"):
+    before = client.info("stats")["evicted_keys"]
+    for number in range(WRITES):
+        client.set(f"{prefix}:{number}", VALUE)
+    return client.info("stats")["evicted_keys"] - before
+
+
+@contextmanager
+def stopped(pid):
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@pytest.mark.parametrize(
+    ("command", "preamble"), [("BGSAVE", "yes"), ("BGREWRITEAOF", "yes"), ("BGREWRITEAOF", "no")]
+)
+def test_a_hung_disk_causes_no_eviction(tmp_path, command, preamble):
+    directives = (*CACHE, "--aof-use-rdb-preamble", preamble)
+    with running_node(tmp_path, *directives) as node, redis.Redis(HOST, node.port) as client:
+        fill(client)
+        client.config_set("rdb-key-save-delay", 10_000_000)
+        node.ask(command)
+        wait_until(psutil.Process(node.pid).children, "the writer starts")
+        with stopped(psutil.Process(node.pid).children()[0].pid):
+            client.config_set("rdb-key-save-delay", 0)
+            assert 0.8 * WRITES < evicted_by_writes(client) < 1.2 * WRITES
+            assert client.info("memory")["mem_not_counted_for_evict"] > WRITES * len(VALUE) // 2
+        wait_until(lambda: not psutil.Process(node.pid).children(), "the file is written")
+        wait_until(lambda: not client.info("memory")["mem_not_counted_for_evict"], "the copies are freed")
+
+
+def test_the_copy_of_a_large_value_for_a_snapshot_causes_no_eviction(tmp_path):
+    with running_node(tmp_path, *CACHE) as node, redis.Redis(HOST, node.port) as client:
+        client.hset("large", mapping={b"field:%d" % number: b"v" * 50 for number in range(50_000)})
+        fill(client, count=1000)
+        client.config_set("rdb-key-save-delay", 10_000_000)
+        node.ask("BGSAVE")
+        client.hset("large", "field:1", "changed")
+        assert evicted_by_writes(client) < 1.2 * WRITES
+        assert client.hget("large", "field:1") == b"changed"
+
+
+@pytest.fixture
+def shards(tmp_path):
+    """A source that has the slot of `{moves}`, and a target that has that of `{stays}`."""
+    assert key_slot(b"moves") != key_slot(b"stays")
+    directives = (*CACHE, "--cluster-enabled", "yes", "--cluster-require-full-coverage", "no")
+    for name in ("source", "target"):
+        (tmp_path / name).mkdir()
+    with (
+        running_node(tmp_path / "source", *directives) as source,
+        running_node(tmp_path / "target", *directives) as target,
+    ):
+        source.ask("CLUSTER", "ADDSLOTS", key_slot(b"moves"))
+        target.ask("CLUSTER", "ADDSLOTS", key_slot(b"stays"))
+        source.ask("CLUSTER", "MEET", HOST, target.port)
+        for node in (source, target):
+            wait_until(lambda node=node: node.cluster_info()["cluster_slots_ok"] == "2", "they have met")
+            wait_until(lambda node=node: node.cluster_info()["cluster_state"] == "ok", "they serve")
+        yield source, target
+
+
+def start_migration(source, target):
+    slot = key_slot(b"moves")
+    source.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.ask("CLUSTER", "MYID"))
+
+
+def migration_state(node):
+    status = node.ask("CLUSTER", "GETSLOTMIGRATIONS")[0]
+    return status[status.index("state") + 1]
+
+
+def test_a_slow_migration_causes_no_eviction_on_its_source(shards):
+    source, target = shards
+    with redis.Redis(HOST, source.port) as client:
+        fill(client, "{moves}")
+        client.config_set("rdb-key-save-delay", 10_000_000)
+        start_migration(source, target)
+        wait_until(lambda: migration_state(source) == "snapshotting", "the copy starts")
+        assert 0.8 * WRITES < evicted_by_writes(client, "{moves}new") < 1.2 * WRITES
+
+
+def test_the_target_of_a_migration_stays_near_its_limit(shards):
+    source, target = shards
+    with redis.Redis(HOST, source.port) as at_source, redis.Redis(HOST, target.port) as at_target:
+        write(at_source, (f"{{moves}}{number}" for number in range(1000)))
+        for first in range(0, 50_000, 1000):
+            write(at_target, (f"{{stays}}{number}" for number in range(first, first + 1000)), VALUE[:200])
+        limit = at_target.info("memory")["used_memory"]
+        at_target.config_set("maxmemory", limit)
+        start_migration(source, target)
+        wait_until(lambda: migration_state(source) in ("success", "failed"), "the migration ends")
+        assert at_target.info("memory")["used_memory_peak"] < 1.1 * limit
+        assert target.ask("CLUSTER", "COUNTKEYSINSLOT", key_slot(b"moves")) > 900
+
+
+def test_the_process_shrinks_after_its_keys_are_gone(tmp_path):
+    with running_node(tmp_path, "--save", "") as node, redis.Redis(HOST, node.port) as client:
+        empty = client.info("memory")["used_memory_rss"]
+        for first in range(0, 8000, 100):
+            write(client, (f"key:{number}" for number in range(first, first + 100)))
+        client.move("key:7999", 1)  # at the top of the heap, it keeps the C library from trimming by itself
+        node.ask("FLUSHDB")
+        wait_until(lambda: client.info("memory")["used_memory_rss"] < empty + 20 * MEGABYTE, "it shrinks")
