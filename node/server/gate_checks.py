@@ -19,7 +19,12 @@ from shoal.node.server.clients.transaction import keys_of
 from shoal.node.server.cluster.migration.paused_slots import must_wait
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
-from shoal.node.server.durable.command_check import check_durable
+from shoal.node.server.durable.command_check import (
+    check_can_confirm,
+    check_durable,
+    is_frozen_read,
+    request_marker,
+)
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.session import Session
@@ -67,7 +72,7 @@ class GateChecks:
             flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
         is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
         if self._context.cluster is not None:
-            if self._context.config.cluster_durable_replicas:
+            if self._context.cluster.terms is not None:
                 check_durable(self._gates, session, entry)
             if entry.names_keys:
                 self._check_slot(session, entry, argv, is_write)
@@ -79,6 +84,8 @@ class GateChecks:
             raise CommandError("OOM command not allowed when used memory > 'maxmemory'.")
         if is_write:
             self._gates.check_writable()
+        elif self._gates.lacks_durable_replicas:
+            check_can_confirm(self._context, entry)
         if session.subscriptions is not None and session.resp == 2:
             check_runs_while_subscribed(entry.spec)
         if self._gates.is_stale_replica and not _allowed(session, entry, flags, Flag.STALE):
@@ -104,7 +111,7 @@ class GateChecks:
         may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
         if (
             not session.is_replica_link
-            and self._gates.pause.holds(is_write=may_write)
+            and self._gates.pause.holds(is_write=may_write or is_frozen_read(self._context, entry))
             and entry.spec.full_name != "client|unpause"
         ):
             self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.pause.until_ms, argv))
@@ -120,6 +127,8 @@ class GateChecks:
         if self._gates.paused_slots and not is_queued and must_wait(self._gates, session, entry, argv):
             self._blocked.block(session, Blocked(BlockReason.MIGRATE, self._gates.handoff_deadline_ms, argv))
             return True
+        if self._gates.awaits_command:
+            request_marker(self._context, entry, may_write=may_write)
         return False
 
     def _check_slot(self, session: Session, entry: CommandEntry, argv: Arguments, is_write: bool) -> None:

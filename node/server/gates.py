@@ -17,6 +17,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.flag_input import FlagInput
 
 _DIRECTIVES = (
+    "cluster-durable-linearizable-reads",
     "min-replicas-to-write",
     "min-replicas-max-lag",
     "replica-serve-stale-data",
@@ -47,6 +48,8 @@ class Gates:
     measures_every_reply = FlagInput[bool]()
     durability_problem = FlagInput[str]()
     """Why a primary in durable mode must not serve its data, if it must not."""
+    awaits_command = FlagInput[bool]()
+    """Whether a primary in durable mode must see the next command that needs a marker of its own."""
 
     # Conditions that affect writes
     is_primary = FlagInput[bool]()
@@ -73,6 +76,7 @@ class Gates:
         self._has_backlog = self._is_aof_recording = False
         self._aof_error: str | None = None
         self._durability_problem, self._lacks_durable_replicas = "", False
+        self._awaits_command = False
         self._migrating_keys: frozenset[bytes] = frozenset()
         self._paused_slots = self._exported_slots = 0
         self.handoff_deadline_ms = 0
@@ -116,6 +120,8 @@ class Gates:
             or self._is_near_maxmemory
         )
         self.is_open_for_busy_script = writes
+        if self._awaits_command:
+            reads, writes = reads and not self._config.cluster_durable_linearizable_reads, False
         self.open_for[:] = (False, False) if self._is_script_suspended else (reads, writes)
         self._keyspace.expiry_mode = self._expiry_mode()
         self._keyspace.is_propagating = (

@@ -63,6 +63,7 @@ class Session(Call, ABC):
         "created_ms",
         "debugs_scripts",
         "fd",
+        "has_silent_command",
         "id",
         "in_exec",
         "is_tls",
@@ -139,6 +140,8 @@ class Session(Call, ABC):
         self.last_entry: CommandEntry | None = None
         self.write_offset = 0
         """The replication offset after this client's last write, for WAIT."""
+        self.has_silent_command = False
+        """In durable mode: whether CLIENT REPLY suppressed the reply to its last command on the dataset."""
         self.in_exec = False
         """Whether a transaction is running. Its commands must not block."""
         self.time_us: int | None = None

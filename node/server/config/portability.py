@@ -35,6 +35,7 @@ NEWER_DIRECTIVES = frozenset(_NEWER.split())
 
 OWN_DIRECTIVES = frozenset(
     {
+        "cluster-durable-linearizable-reads",
         "cluster-durable-replicas",
         "cluster-fast-failover",
         "cluster-migrate-ahead",

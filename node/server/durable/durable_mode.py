@@ -61,8 +61,10 @@ class DurableMode:
             perform_effects()
 
     def mark_writes(self) -> None:
-        """Send the marker now, because the replication stream may freeze before the turn ends."""
+        """Send a marker if the commands so far need one. Call this before the replication stream freezes."""
         if self.confirmations is not None:
+            if not self._context.gates.awaits_command:  # see `request_marker`
+                self._stream.needs_marker = self._context.gates.awaits_command = True
             self.confirmations.send_marker(self.state)
 
     def sort_output(self) -> None:
@@ -85,7 +87,7 @@ class DurableMode:
                 self._replication.primary_link.keep_promise()
             return bool(context.effects)
         last, gates = self._stream.marker, context.gates
-        confirmations.send_marker(state)
+        self.mark_writes()
         if confirmations.confirm_if_unused(state):
             self._had_replicas_ms = context.keyspace.steady_ms
         is_troubled = gates.durability_problem or gates.lacks_durable_replicas or state.leading is None
@@ -136,6 +138,7 @@ class DurableMode:
     def step_down(self) -> None:
         """This node has become a replica, so nothing more will be confirmed."""
         if self.confirmations is not None:
+            self._stream.needs_marker |= not self._context.gates.awaits_command
             self._disconnect_waiting_clients()
             for session in self._blocked.waiting_for(BlockReason.SCRIPT):
                 self._context.drop(session)
@@ -155,6 +158,7 @@ class DurableMode:
 
     def _open_gates(self) -> None:
         self.confirmations = None
+        self._context.gates.awaits_command = False
         self._context.gates.durability_problem, self._context.gates.lacks_durable_replicas = "", False
 
     def info_fields(self) -> list[tuple[str, object]]:

@@ -90,6 +90,7 @@ class ClusterDirectives:
         False, alias="cluster-slave-no-failover", cluster_field="replica_no_failover"
     )
     cluster_durable_replicas = Integer(0, 0, 16, cluster_field="durable_replicas")
+    cluster_durable_linearizable_reads = YesNo(False)
     cluster_migration_barrier = Integer(1, cluster_field="migration_barrier")
     cluster_allow_replica_migration = YesNo(True, cluster_field="allow_replica_migration")
     cluster_allow_reads_when_down = YesNo(False, cluster_field="allow_reads_when_down")
