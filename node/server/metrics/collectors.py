@@ -86,7 +86,7 @@ def _cluster(server: Server) -> Iterator[Metric]:
     if server.cluster is not None:
         for line in cluster_info_text(server, server.cluster).decode().splitlines():
             field, _, value = line.partition(":")
-            if field.startswith("cluster_"):
+            if field.startswith("cluster_") and (value in _STATES or value.isdigit()):
                 name = names.RENAMED_CLUSTER_FIELDS.get(field, field)
                 yield _gauge(name, f"The CLUSTER INFO field {field}.").add(_number(value))
 

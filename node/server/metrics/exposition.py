@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import field
 from typing import Literal, Self
@@ -11,6 +12,7 @@ from shoal.lazy_dataclasses import dataclass
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 Kind = Literal["counter", "gauge", "histogram", "summary"]
+_NOT_IN_NAMES = re.compile("[^a-zA-Z0-9_]")
 
 
 @dataclass(slots=True)
@@ -30,14 +32,17 @@ class Metric:
 
 
 def encode(metrics: Iterable[Metric]) -> bytes:
-    """Leaves out metrics without series. Bytes that are not UTF-8 would fail the scrape, and become `?`."""
+    """Leaves out metrics without series. An invalid character in a name becomes `_`, as in redis_exporter."""
     lines = []
     for metric in metrics:
         if metric.series:
-            lines.append(f"# HELP {metric.name} {metric.description}\n# TYPE {metric.name} {metric.kind}\n")
-            lines += (f"{metric.name}{series} {value:.16g}\n" for series, value in metric.series.items())
-    return "".join(lines).encode("utf-8", "replace")
+            name = _NOT_IN_NAMES.sub("_", metric.name)
+            lines.append(f"# HELP {name} {metric.description}\n# TYPE {name} {metric.kind}\n")
+            lines += (f"{name}{series} {value:.16g}\n" for series, value in metric.series.items())
+    return "".join(lines).encode()
 
 
 def _escape(label: str) -> str:
-    return label.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    """Bytes that are not UTF-8 become `?` here, so that labels that differ only in them are one series."""
+    text = label.encode("utf-8", "replace").decode()
+    return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")

@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -44,6 +44,15 @@ def scrape(node: Node) -> str:
     status, text = get(metrics_port(node), "/metrics")
     assert status == 200, node.log_tail
     return text
+
+
+def assert_valid(text: str) -> None:
+    assert len(parse(text)) == len(re.findall("^[^#]", text, re.MULTILINE)), "a series appears twice"
+    done = subprocess.run(
+        [PROMTOOL, "check", "metrics"], input=text, capture_output=True, text=True, check=False
+    )
+    # Some of redis_exporter's names break the conventions. Any other complaint is ours.
+    assert [line for line in done.stderr.splitlines() if not re.match(r"redis_\w+ .* should ", line)] == []
 
 
 @contextmanager
@@ -121,12 +130,62 @@ def test_text_from_clients_cannot_break_the_format(tmp_path: Path) -> None:
         wait_until(lambda: node.info()["connected_slaves"] == "2", "both replicas are attached")
         text = scrape(node)
     assert 'slave_ip="a\\"\\n\\\\ÿ"' in text
-    assert len(parse(text)) == len(re.findall("^[^#]", text, re.MULTILINE)), "a series appears twice"
-    done = subprocess.run(
-        [PROMTOOL, "check", "metrics"], input=text, capture_output=True, text=True, check=False
-    )
-    # Some of redis_exporter's names break the conventions. Any other complaint is ours.
-    assert [line for line in done.stderr.splitlines() if not re.match(r"redis_\w+ .* should ", line)] == []
+    assert_valid(text)
+
+
+@needs(PROMTOOL)
+def test_odd_names_of_commands_errors_and_users_leave_the_page_valid(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent))
+    with running_node(
+        tmp_path,
+        "--load-commands",
+        "odd_commands",
+        "--metrics-port",
+        str(free_port()),
+    ) as node:
+        for name in ("A.B", "A-B", 'A"B'):
+            assert node.ask(name) == 1
+        for name in (b"A\xfe", b"A\xff", b"A\x00", b"A-B", b"A_B", b"", b"#", b"{"):
+            node.ask("ACL", "SETUSER", b"user" + name.strip(b"\x00"))
+            for command in (
+                (name,),
+                ("EVAL", "return {err = ARGV[1] .. ' text'}", 0, name),
+                ("AUTH", name, "x"),
+            ):
+                with suppress(hiredis.ReplyError, UnicodeDecodeError):
+                    node.ask(*command)
+        with pytest.raises(hiredis.ReplyError):
+            node.ask("EVAL", "error('a script fails')", 0)
+        node.ask("CONFIG", "SET", "latency-tracking-info-percentiles", "50 50.0 50.0000001 0.00001")
+        text = scrape(node)
+    found = parse(text)
+    assert found[series("redis_errors_total", err="A\ufffd")] == 2
+    assert found[series("redis_commands_total", cmd="a.b")] == 1
+    assert_valid(text)
+
+
+@needs(PROMTOOL)
+def test_the_page_is_valid_during_and_after_a_migration_and_a_failover(tmp_path: Path) -> None:
+    options = ("--cluster-enabled", "yes", "--metrics-port")
+    with ExitStack() as stack:
+        nodes = [
+            stack.enter_context(running_node(tmp_path / str(number), *options, str(free_port())))
+            for number in range(4)
+        ]
+        assert_valid(scrape(nodes[0]))
+        form_cluster(nodes, 2)
+        source, target, replica, _ = nodes
+        source.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", target.ask("CLUSTER", "MYID"))
+        pages = [scrape(source), scrape(target)]
+        wait_until(lambda: source.cluster_info()["cluster_slot_migration_active_tasks"] == "0", "it ends")
+        replica.ask("CLUSTER", "FAILOVER")
+        wait_until(lambda: replica.info()["role"] == "master", "the replica takes over")
+        pages += map(scrape, nodes)
+    assert any("redis_cluster_stats_messages_auth_req_sent " in page for page in pages)
+    for page in pages:
+        assert_valid(page)
 
 
 @needs(PROMETHEUS, EXPORTER_DASHBOARD)
