@@ -71,7 +71,8 @@ def main() -> None:
         answer = 0
     except OSError as error:
         answer = error.errno or -1
-    source.sendall(b"%d\n" % answer)
+    with suppress(ConnectionError):  # the node has died, or has cancelled the file
+        source.sendall(b"%d\n" % answer)
 
 
 if __name__ == "__main__":
