@@ -95,7 +95,7 @@ def pexpireat(call: Call, key: bytes, unix_milliseconds: bytes, *conditions: byt
 def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Reply:
     """Set the expiry, or delete the key if it is in the past. Propagates PEXPIREAT or DEL."""
     db, keyspace = call.db, call.keyspace
-    if db.peek(key) is None or (conditions and not _allowed(db.expiry(key), at_ms, conditions)):
+    if db.touch(key) is None or (conditions and not _allowed(db.expiry(key), at_ms, conditions)):
         return 0
     if at_ms <= keyspace.now_ms and has_passed(call, at_ms):
         db.delete(key)
@@ -137,7 +137,7 @@ def _allowed(current_ms: int | None, at_ms: int, conditions: Set[bytes]) -> bool
     arguments=(key_arg(),),
 )
 def persist(call: Call, key: bytes) -> Reply:
-    if call.db.peek(key) is None or call.db.expiry(key) is None:
+    if call.db.touch(key) is None or call.db.expiry(key) is None:
         return 0
     call.db.set_expiry(key, None)
     call.db.changed(key, "persist")

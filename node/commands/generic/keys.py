@@ -153,7 +153,7 @@ def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
     value = call.db.touch(key)
     if value is None:
         raise CommandError(NO_SUCH_KEY)
-    if call.db.peek(new_key) is not None:
+    if call.db.touch(new_key) is not None:
         return 0
     _rename(call.db, key, new_key, value)
     return 1
@@ -209,7 +209,7 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
     if target is call.db and source == destination:
         raise CommandError(SAME_OBJECT)
     value = call.db.read(source)
-    if value is None or (not replace and target.peek(destination) is not None):
+    if value is None or (not replace and target.touch(destination) is not None):
         return 0
     place(target, destination, copy_value(value), call.db.expiry(source))
     target.changed(destination, "copy_to")
@@ -235,7 +235,7 @@ def move(call: Call, key: bytes, database: bytes) -> Reply:
     if source is target:
         raise CommandError(SAME_OBJECT)
     value = source.touch(key)
-    if value is None or target.peek(key) is not None:
+    if value is None or target.touch(key) is not None:
         return 0
     expiry = source.expiry(key)
     source.delete(key)

@@ -78,6 +78,7 @@ cdef Outcome _expire(NativeCall call, int64_t scale, int64_t base_ms) except FAI
         write_bulk(&call.propagated, literal(b"PEXPIREAT"))
         write_bulk(&call.propagated, call.argv[1])
         write_bulk_integer(&call.propagated, at_ms)
+    call.touch()
     write_expiry(&call.store.table, &call.place, at_ms)
     call.changes += 1
     return DONE

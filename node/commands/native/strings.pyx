@@ -142,6 +142,7 @@ cdef inline Outcome _set(NativeCall call, Slice value, SetOptions options) excep
         return DECLINED
     cdef Entry* old = call.place.entry
     if (options.if_exists and old is NULL) or (options.if_missing and old is not NULL):
+        call.touch()
         write_null(&call.reply, call.resp)
         return DONE
     if call.argc > 3 and call.is_propagating:
@@ -187,6 +188,8 @@ cdef Outcome setnx(NativeCall call) except FAILED:
     write_integer(&call.reply, call.place.entry is NULL)
     if call.place.entry is NULL:
         call.store_string(call.argv[2], NO_EXPIRY)
+    else:
+        call.touch()
     return DONE
 
 

@@ -80,6 +80,7 @@ def srem(call: Call, key: bytes, *members: bytes) -> Reply:
 def smove(call: Call, source: bytes, destination: bytes, member: bytes) -> Reply:
     taken_from = call.db.change_as(source, SetValue)
     if taken_from is None:
+        call.db.touch(destination)
         return 0
     put_into = call.db.change_as(destination, SetValue)
     if taken_from is put_into:

@@ -13,6 +13,7 @@ from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.options import SYNTAX_ERROR, UNITS, absolute_expiry, expiration_args
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
+from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.algorithms.numbers import (
     INT64_MAX,
     INT64_MIN,
@@ -209,7 +210,7 @@ def increx(call: Call, key: bytes, *args: bytes) -> Reply:
             call.propagate(b"DEL", key)
         return request.answer(new, new - old)
     text = kind.formatted(new)
-    db.set(key, text, keep_expiry=True)
+    write_back(db, key, text)
     db.changed(key, kind.event)
     if expiry is not None:
         db.set_expiry(key, expiry)

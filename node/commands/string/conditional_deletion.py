@@ -82,7 +82,7 @@ def delifeq(call: Call, key: bytes, value: bytes) -> Reply:
 
 def _delete_if(call: Call, key: bytes, condition: Condition) -> int:
     """Delete a key that exists and meets the condition; replicas get a DEL. Returns 1 if it did, or 0."""
-    value = call.db.peek(key)
+    value = call.db.touch(key)
     if value is None or not condition.holds(value):
         return 0
     call.db.delete(key)

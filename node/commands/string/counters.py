@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key
+from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.algorithms.numbers import (
     INT64_MAX,
     INT64_MIN,
@@ -121,7 +122,7 @@ def incrbyfloat(call: Call, key: bytes, increment: bytes) -> Reply:
     if old is None or amount is None:
         raise CommandError(NOT_A_FLOAT)
     total = add_as_long_double(old, amount)
-    call.db.set(key, total, keep_expiry=True)
+    write_back(call.db, key, total)
     call.db.changed(key, "incrbyfloat")
     call.propagate(b"SET", key, total, b"KEEPTTL")
     return total

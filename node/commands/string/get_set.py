@@ -117,6 +117,8 @@ def set_(call: Call, key: bytes, value: bytes, *options: bytes) -> Reply:
     expiry = request.expiry(call.now_ms, "set")
     old = db.read_string(key) if request.get else None
     if request.condition is not None and not request.condition.holds(db.peek(key)):
+        if not request.get:
+            db.touch(key)
         return old
     if expiry is not None:
         set_until(call, key, value, expiry)
@@ -182,7 +184,7 @@ def psetex(call: Call, key: bytes, milliseconds: bytes, value: bytes) -> Reply:
     arguments=(key_arg(), VALUE),
 )
 def setnx(call: Call, key: bytes, value: bytes) -> Reply:
-    if call.db.peek(key) is not None:
+    if call.db.touch(key) is not None:
         return 0
     call.db.set(key, value)
     call.db.changed(key, "set")
@@ -323,7 +325,7 @@ def mset(call: Call, *args: bytes) -> Reply:
 )
 def msetnx(call: Call, *args: bytes) -> Reply:
     _require_pairs(args, "msetnx")
-    if any(call.db.peek(key) is not None for key in args[::2]):
+    if any(call.db.touch(key) is not None for key in args[::2]):
         return 0
     call.db.set_strings(args[::2], args[1::2])
     return 1

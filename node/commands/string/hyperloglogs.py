@@ -8,6 +8,7 @@ from collections.abc import Callable
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, key_arg, key_at, one_key
+from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.types import hyperloglog
 from shoal.node.dataset.types.hyperloglog_sparse import REGISTERS, CorruptSketchError, describe
 from shoal.node.dataset.types.values import StringValue
@@ -39,7 +40,7 @@ def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
         raise CommandError(CORRUPT) from None
     if changed:
         hyperloglog.invalidate(sketch)
-        call.db.set(key, sketch, keep_expiry=True)
+        write_back(call.db, key, sketch)
         call.db.changed(key, "pfadd", changed)
     return int(changed > 0)
 
@@ -65,10 +66,9 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
     cardinality = hyperloglog.known_cardinality(value)
     if cardinality is None:
         cardinality = hyperloglog.estimate(_ranks(value))
-        call.db.change_string(keys[0])
         sketch = bytearray(value)
         hyperloglog.note_cardinality(sketch, cardinality)
-        call.db.set(keys[0], sketch, keep_expiry=True)
+        write_back(call.db, keys[0], sketch)
         call.db.changed(keys[0], None)
     return cardinality
 
@@ -97,7 +97,7 @@ def pfmerge(call: Call, destination: bytes, *sources: bytes) -> Reply:
         places = ((register, rank) for register, rank in enumerate(ranks) if rank)
         hyperloglog.raise_registers(sketch, places, call.encoding_limits.hll_sparse_max_bytes)
     hyperloglog.invalidate(sketch)
-    call.db.set(destination, sketch, keep_expiry=True)
+    write_back(call.db, destination, sketch)
     call.db.changed(destination, "pfadd")
     return OK
 
@@ -164,7 +164,7 @@ def pfdebug(call: Call, subcommand: bytes, key: bytes) -> Reply:
 def _to_dense(call: Call, key: bytes, sketch: bytearray) -> Reply:
     changed = hyperloglog.make_dense(sketch)
     if changed:
-        call.db.set(key, sketch, keep_expiry=True)
+        write_back(call.db, key, sketch)
         call.db.changed(key, None)
     return int(changed)
 

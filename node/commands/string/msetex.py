@@ -42,6 +42,8 @@ def msetex(call: Call, numkeys: bytes, *args: bytes) -> Reply:
     expiry = request.expiry(call.now_ms, "msetex")
     db = call.db
     if request.condition is not None and not all(request.condition.holds(db.peek(key)) for key in keys):
+        for key in keys:
+            db.touch(key)
         return 0
     if expiry is not None:
         for key, value in zip(keys, values, strict=True):

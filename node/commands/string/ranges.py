@@ -10,6 +10,7 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key, token
+from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.algorithms.common_subsequence import Match, longest_common_subsequence
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.limits import MAX_BULK_BYTES
@@ -188,7 +189,7 @@ def to_mutable(call: Call, key: bytes, value: bytes | bytearray) -> bytearray:
     if type(value) is bytearray:
         return value
     mutable = bytearray(value)
-    call.db.set(key, mutable, keep_expiry=True)
+    write_back(call.db, key, mutable)
     return mutable
 
 
