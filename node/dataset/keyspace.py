@@ -24,6 +24,8 @@ class Keyspace(KeyspaceState):
         """The sources of the function libraries, which are saved and replicated with the data."""
         self.saves_for_valkey = False
         """Whether files and DUMP use Valkey's format for hashes with field expiry instead of Redis's."""
+        self.pads_listpacks = False
+        """Whether files and DUMP use the form of listpacks that Redis up to 8.2 reads."""
         self.restores_as_commands = False
         """Whether RESTORE of such a hash is propagated as plain commands, which both servers accept."""
         self.trusts_payloads = False
@@ -112,7 +114,7 @@ class Keyspace(KeyspaceState):
             watcher
             for database in (a, b)
             for key, watchers in list(database.watchers.items())
-            if a.peek(key) is not None or b.peek(key) is not None
+            if a is not b and (a.peek(key) is not None or b.peek(key) is not None)
             for watcher in watchers
         ]
         a.exchange_keys(b)

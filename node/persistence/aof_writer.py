@@ -24,7 +24,8 @@ _NO_DATABASE = -1
 class AofWriter:
     """Encodes keys as commands and buffers them until `take`. Used like `RdbWriter`."""
 
-    def __init__(self, annotation: bytes = b"") -> None:
+    def __init__(self, annotation: bytes = b"", *, pads_listpacks: bool = False) -> None:
+        self._pads_listpacks = pads_listpacks
         self._parts = [annotation]
         self._database = _NO_DATABASE
         self.held_bytes = 0
@@ -50,7 +51,7 @@ class AofWriter:
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
         """Write a key, one command per step. Commands for other keys may come in between."""
-        for argv in commands_for(key, value, expiry_ms):
+        for argv in commands_for(key, value, expiry_ms, pads_listpacks=self._pads_listpacks):
             yield self._write(database, argv)
 
     def _write(self, database: int, argv: tuple[bytes, ...]) -> int:
@@ -63,7 +64,9 @@ class AofWriter:
         return len(encoded)
 
 
-def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tuple[bytes, ...]]:
+def commands_for(
+    key: bytes, value: Value, expiry_ms: int | None, *, pads_listpacks: bool = False
+) -> Iterator[tuple[bytes, ...]]:
     """Yield the commands that create a key that does not exist."""
     if isinstance(value, bytes | bytearray):
         yield b"SET", key, bytes(value)
@@ -80,7 +83,7 @@ def commands_for(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tu
         pairs = ((format_float(score), member) for score, member in value)
         yield from _with_elements(b"ZADD", key, chain.from_iterable(pairs), 2)
     else:
-        yield b"RESTORE", key, b"0", dump(value)
+        yield b"RESTORE", key, b"0", dump(value, pads_listpacks=pads_listpacks)
     if expiry_ms is not None:
         yield b"PEXPIREAT", key, b"%d" % expiry_ms
 

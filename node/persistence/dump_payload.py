@@ -23,12 +23,13 @@ INVALID_TTL = "ERR Invalid TTL value, must be >= 0"
 _FOOTER_BYTES = 10
 
 
-def dump(value: Value, *, for_valkey: bool = False) -> bytes:
+def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False) -> bytes:
     """Serialize a value for Redis 7.0 and later, Valkey and Shoal.
 
     A hash with expiring fields needs Redis 8, or with `for_valkey`, Valkey 9. Shoal reads both formats.
+    `pads_listpacks` selects the form of a stream that Redis up to 8.2 and Valkey 8 read.
     """
-    kind, body = encode_value(value, for_valkey=for_valkey)
+    kind, body = encode_value(value, for_valkey=for_valkey, pads_listpacks=pads_listpacks)
     if not has_deadlines(value):
         return seal(kind + body)
     later = rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS if for_valkey else rdb.RDB_VERSION_OF_EXPIRING_FIELDS

@@ -11,7 +11,7 @@ from __future__ import annotations
 from itertools import pairwise
 from struct import unpack_from
 
-from shoal.node.dataset.structures.listpack import COUNT_UNKNOWN, back_length
+from shoal.node.dataset.structures.listpack import COUNT_UNKNOWN, PADDED_BACK_LENGTHS, back_length
 from shoal.node.persistence.errors import RdbError
 
 _END = 0xFF
@@ -34,8 +34,10 @@ def listpack(blob: bytes) -> list[bytes]:
         element, size = _listpack_element(blob, position)
         position += size
         back = back_length(size)
-        if blob[position : position + len(back)] != back:
-            raise RdbError("listpack: an entry's two lengths differ")
+        if not blob.startswith(back, position):
+            back = PADDED_BACK_LENGTHS.get(size, back)
+            if not blob.startswith(back, position):
+                raise RdbError("listpack: an entry's two lengths differ")
         position += len(back)
         elements.append(element)
     if position != end:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
 from shoal.node.dataset.algorithms.numbers import as_int64
+from shoal.node.dataset.structures.listpack import padded
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_groups import Consumer, ConsumerGroup
 from shoal.node.dataset.types.stream_ids import ID_BYTES, SEQUENCE_BITS, SEQUENCE_MAX, make_id
@@ -40,13 +41,16 @@ Reading = Generator[Primitive, Any, Stream]
 # --- writing -------------------------------------------------------------------------------------------
 
 
-def encode_stream(stream: Stream, string: StringEncoder = encode_string) -> Iterator[bytes]:
-    """Encode a stream, one node or pending entry per step."""
+def encode_stream(
+    stream: Stream, string: StringEncoder = encode_string, *, pads_listpacks: bool = False
+) -> Iterator[bytes]:
+    """Encode a stream, one node or pending entry per step. `listpack.py` explains padding."""
     # A trim can leave a node with only deleted entries, and Redis 8.8 refuses data with such a node.
     nodes = [node for node in stream.nodes.values() if len(node)]
     yield encode_length(len(nodes))
     for node in nodes:
-        yield encode_string(_encode_id(node.first_id)) + string(node.listpack())
+        blob = padded(node.listpack()) if pads_listpacks else node.listpack()
+        yield encode_string(_encode_id(node.first_id)) + string(blob)
     yield encode_length(stream.length)
     for entry_id in (stream.last_id, stream.first_id, stream.max_deleted_id):
         yield _encode_two_lengths(entry_id)

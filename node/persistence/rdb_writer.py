@@ -1,6 +1,7 @@
 """Writes RDB data, using the plain object types that every version loads.
 
-The exception is a hash with expiring fields: Redis 8 and Valkey 9 each read only their own encoding.
+There are two exceptions. Redis 8 and Valkey 9 each read only their own encoding of a hash with expiring
+fields. And the listpacks of a stream have two forms (`structures/listpack.py`).
 
 Source: RDB version 10 as written by Redis 7.0. An entry is an optional expiry, a type byte, the key and the
 value. A length is 6 bits in one byte, 14 bits in two, or a marker and 32 or 64 bits, all big-endian.
@@ -49,10 +50,19 @@ class RdbWriter:
 
     Call `header`, then `function` and `add` as needed, then `end`. Without `checksum`, the data ends in
     zeros, which readers treat as "not computed". That suits a transport with its own checks. `compress` uses
-    LZF if it is available. `for_valkey` selects Valkey's encoding of expiring fields.
+    LZF if it is available. `for_valkey` selects Valkey's encoding of expiring fields, and `pads_listpacks`
+    the older form of listpacks.
     """
 
-    def __init__(self, *, checksum: bool = True, compress: bool = False, for_valkey: bool = False) -> None:
+    def __init__(
+        self,
+        *,
+        checksum: bool = True,
+        compress: bool = False,
+        for_valkey: bool = False,
+        pads_listpacks: bool = False,
+    ) -> None:
+        self._pads_listpacks = pads_listpacks
         self._with_checksum = checksum
         self._for_valkey = for_valkey
         self._compress = compress and CAN_COMPRESS
@@ -99,7 +109,9 @@ class RdbWriter:
 
         The size measures work, so a compressed string counts in full.
         """
-        kind, body = encode_value(value, self._string, for_valkey=self._for_valkey)
+        kind, body = encode_value(
+            value, self._string, for_valkey=self._for_valkey, pads_listpacks=self._pads_listpacks
+        )
         entry = self._head(database, key, kind, expiry_ms, access) + body
         self._keep(entry)
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
@@ -117,7 +129,9 @@ class RdbWriter:
         The value must not change before the last step; keys added meanwhile come after it.
         """
         assert self._deferred is None, "one key at a time is written in pieces"
-        kind, elements = _encoded_elements(value, self._string, for_valkey=self._for_valkey)
+        kind, elements = _encoded_elements(
+            value, self._string, for_valkey=self._for_valkey, pads_listpacks=self._pads_listpacks
+        )
         elements_at_once = _PIECE_NODES if isinstance(value, Stream) else _PIECE_ELEMENTS
         head = self._head(database, key, kind, expiry_ms, access)
         self._parts.append(head)
@@ -191,17 +205,21 @@ def has_expiring_fields(keyspace: Keyspace) -> bool:
 
 
 def encode_value(
-    value: Value, string: StringEncoder = encode_string, *, for_valkey: bool = False
+    value: Value,
+    string: StringEncoder = encode_string,
+    *,
+    for_valkey: bool = False,
+    pads_listpacks: bool = False,
 ) -> tuple[bytes, bytes]:
     """Return a value's type byte and RDB encoding."""
     if isinstance(value, bytes | bytearray):
         return _STRING, string(value)
-    kind, elements = _encoded_elements(value, string, for_valkey=for_valkey)
+    kind, elements = _encoded_elements(value, string, for_valkey=for_valkey, pads_listpacks=pads_listpacks)
     return kind, b"".join(elements)
 
 
 def _encoded_elements(
-    value: Value, string: StringEncoder, *, for_valkey: bool
+    value: Value, string: StringEncoder, *, for_valkey: bool, pads_listpacks: bool
 ) -> tuple[bytes, Iterator[bytes]]:
     """Return a container's type byte and its encoding in small pieces.
 
@@ -211,7 +229,7 @@ def _encoded_elements(
     elements: Iterator[bytes]
     match value:
         case Stream():
-            return _STREAM, encode_stream(value, string)
+            return _STREAM, encode_stream(value, string, pads_listpacks=pads_listpacks)
         case ListValue():
             kind, elements = _LIST, _encode_each(string, value)
         case SetValue():

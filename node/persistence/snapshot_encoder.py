@@ -44,18 +44,23 @@ class SnapshotEncoder:
         checksum: bool = True,
         compress: bool = False,
         for_valkey: bool | None = None,
+        pads_listpacks: bool | None = None,
         slots: Iterable[int] | None = None,
         with_functions: bool = True,
         end_mark: bytes = b"",
     ) -> SnapshotEncoder:
         """Start a snapshot in RDB format, with `auxiliary` fields such as redis-ver in its header.
 
-        `for_valkey` defaults to the keyspace's setting. A diskless full sync uses the remaining options:
-        it may leave out keys or functions, and it appends `end_mark`.
+        `for_valkey` and `pads_listpacks` default to the keyspace's settings. A diskless full sync uses the
+        remaining options: it may leave out keys or functions, and it appends `end_mark`.
         """
         if for_valkey is None:
             for_valkey = keyspace.saves_for_valkey
-        writer = RdbWriter(checksum=checksum, compress=compress, for_valkey=for_valkey)
+        if pads_listpacks is None:
+            pads_listpacks = keyspace.pads_listpacks
+        writer = RdbWriter(
+            checksum=checksum, compress=compress, for_valkey=for_valkey, pads_listpacks=pads_listpacks
+        )
         writer.header(auxiliary, lowest_version(keyspace, for_valkey=for_valkey))
         return cls(keyspace, writer, slots=slots, with_functions=with_functions, end_mark=end_mark)
 

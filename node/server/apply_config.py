@@ -64,7 +64,7 @@ def register_data_hooks(
         (_ENCODINGS, lambda: _apply_encodings(context)),
         (["stream-node-max-bytes", "stream-node-max-entries"], lambda: _apply_stream_nodes(context)),
         (["maxmemory", "maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], eviction.apply_config),
-        (["rdb-field-expiry-format"], lambda: _apply_field_expiry_format(context)),
+        (["rdb-field-expiry-format", "rdb-listpack-format"], lambda: _apply_rdb_formats(context)),
         (["appendfsync"], lambda: _apply_appendfsync(context, aof)),
     ]
     _register(context, hooks)
@@ -124,8 +124,11 @@ def _apply_input_limits(context: ServerContext) -> None:
         session.limit_input()
 
 
-def _apply_field_expiry_format(context: ServerContext) -> None:
-    context.keyspace.saves_for_valkey = context.config.rdb_field_expiry_format == "valkey"
+def _apply_rdb_formats(context: ServerContext) -> None:
+    """Data for Valkey 9 is never padded, because Valkey 9.1 refuses that form."""
+    keyspace, config = context.keyspace, context.config
+    keyspace.saves_for_valkey = config.rdb_field_expiry_format == "valkey"
+    keyspace.pads_listpacks = config.rdb_listpack_format == "padded" and not keyspace.saves_for_valkey
 
 
 def _apply_appendfsync(context: ServerContext, aof: AofState) -> None:

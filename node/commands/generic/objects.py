@@ -127,7 +127,12 @@ def object_freq(call: Call, key: bytes) -> Reply:
 )
 def dump(call: Call, key: bytes) -> Reply:
     value = call.db.read(key)
-    return None if value is None else dump_payload.dump(value, for_valkey=call.keyspace.saves_for_valkey)
+    if value is None:
+        return None
+    keyspace = call.keyspace
+    return dump_payload.dump(
+        value, for_valkey=keyspace.saves_for_valkey, pads_listpacks=keyspace.pads_listpacks
+    )
 
 
 RESTORE_ARGS = (
@@ -162,7 +167,7 @@ RESTORE_HISTORY = (
 def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) -> Reply:
     db = call.db
     options = _parse_restore_options(args)
-    if not options.replace and db.peek(key) is not None:
+    if not options.replace and db.touch(key) is not None:
         raise CommandError(dump_payload.BUSY_KEY)
     ttl_ms = require_integer(ttl)
     if ttl_ms < 0:

@@ -3,6 +3,11 @@
 An element is an integer or a string, followed by its own length for backward traversal. A string that spells
 a 64-bit integer is stored as that integer. Untrusted bytes are validated first, in
 `persistence/rdb_encodings.py`. Source: Redis's documentation of the listpack format.
+
+The trailing length has two forms where it fills two or more bytes exactly, as 16,383 does. Redis up to 8.2
+and Valkey 8 *pad* it with a leading zero. Redis 8.8 and Valkey 9.1 use the *minimal* form. Each server
+computes the size of that field and compares its value, so no bytes satisfy both kinds. None of them looks at
+the RDB version. Shoal keeps the minimal form in memory, reads both, and pads on request.
 """
 
 from __future__ import annotations
@@ -67,7 +72,31 @@ def back_length(size: int) -> bytes:
     return bytes(reversed(backwards))
 
 
-def text_at(data: bytearray, position: int) -> tuple[bytes, int]:
+PADDED_BACK_LENGTHS = {(1 << 7 * width) - 1: b"\x00" + b"\xff" * width for width in (2, 3, 4)}
+"""The element sizes whose trailing length has two forms, with the padded one."""
+_LONG_TEXT_HEADER_BYTES = 5
+_HEADERS_OF_PADDED = [
+    b"\xf0" + (size - _LONG_TEXT_HEADER_BYTES).to_bytes(4, "little") for size in PADDED_BACK_LENGTHS
+]
+
+
+def padded(listpack: bytes) -> bytes:
+    """Convert a listpack from the minimal form to the padded one. Most are the same in both."""
+    if len(listpack) < min(PADDED_BACK_LENGTHS) or not any(map(listpack.__contains__, _HEADERS_OF_PADDED)):
+        return listpack
+    elements, position = [], HEADER_BYTES
+    while position < len(listpack) - len(END):
+        text, following = text_at(listpack, position)
+        size = _LONG_TEXT_HEADER_BYTES + len(text)
+        if size in PADDED_BACK_LENGTHS:
+            elements.append(listpack[position : position + size] + PADDED_BACK_LENGTHS[size])
+        else:
+            elements.append(listpack[position:following])
+        position = following
+    return assemble(len(elements), b"".join(elements))
+
+
+def text_at(data: bytes | bytearray, position: int) -> tuple[bytes, int]:
     """The element at `position` as a string, and where the next one begins."""
     first = data[position]
     if 0x80 <= first < 0xC0:
@@ -85,7 +114,7 @@ def text_at(data: bytearray, position: int) -> tuple[bytes, int]:
     return bytes(data[start:end]), end + len(back_length(end - position))
 
 
-def integer_at(data: bytearray, position: int) -> tuple[int, int]:
+def integer_at(data: bytes | bytearray, position: int) -> tuple[int, int]:
     """The number at `position`, and where the next element begins."""
     first = data[position]
     if first < 0x80:

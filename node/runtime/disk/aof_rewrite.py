@@ -98,9 +98,8 @@ class AofRewrite:
         marker = self._server.replication.stream.marker
         if not config.aof_use_rdb_preamble:
             annotation = timestamp(keyspace.now_ms // 1000) if config.aof_timestamp_enabled else b""
-            return SnapshotEncoder(
-                keyspace, AofWriter(annotation + (marker_command(marker) if marker else b""))
-            )
+            annotation += marker_command(marker) if marker else b""
+            return SnapshotEncoder(keyspace, AofWriter(annotation, pads_listpacks=keyspace.pads_listpacks))
         auxiliary = {**basic_fields(keyspace), **marker_fields(marker), b"aof-base": b"1"}
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression

@@ -45,6 +45,7 @@ OWN_DIRECTIVES = frozenset(
         "metrics-bind",
         "metrics-port",
         "rdb-field-expiry-format",
+        "rdb-listpack-format",
     }
 )
 """Names that no other server has."""

@@ -53,6 +53,7 @@ class SnapshotOptions(NamedTuple):
     with_data: bool
     with_functions: bool
     for_valkey: bool
+    pads_listpacks: bool
 
 
 class DisklessTransfer:
@@ -69,6 +70,7 @@ class DisklessTransfer:
             snapshot_fields(context, stream),
             checksum=False,
             for_valkey=options.for_valkey,
+            pads_listpacks=options.pads_listpacks,
             slots=None if options.with_data else (),
             with_functions=options.with_functions,
             end_mark=end_mark,

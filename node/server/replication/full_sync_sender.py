@@ -71,6 +71,15 @@ class FullSyncSender:
             return self._context.keyspace.saves_for_valkey
         return replica.needs_valkey_form
 
+    def _needs_padding(self, replica: Replica) -> bool:
+        """Redis announces no version, so it gets the form of this node's own files, as backup tools do.
+
+        Every version of Shoal reads minimal listpacks.
+        """
+        if replica.wants_snapshot_only or not (replica.valkey_version or replica.reads_redis_8):
+            return self._context.keyspace.pads_listpacks
+        return not replica.reads_redis_8 and not replica.needs_valkey_form
+
     def tick(self, steady_ms: int) -> None:
         """Start the snapshots that are due, and send keep-alives to waiting replicas."""
         if self.wants_save:
@@ -103,7 +112,10 @@ class FullSyncSender:
 
     def _request_diskless(self, replica: Replica, steady_ms: int) -> None:
         options = SnapshotOptions(
-            replica.wants_data, replica.wants_functions, self._needs_valkey_form(replica)
+            replica.wants_data,
+            replica.wants_functions,
+            self._needs_valkey_form(replica),
+            self._needs_padding(replica),
         )
         for transfer in self.diskless:
             if transfer.can_be_joined and transfer.options == options:

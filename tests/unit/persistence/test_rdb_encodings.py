@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from shoal.node.dataset.structures.listpack import assemble, encode_text, padded
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_encodings import intset, listpack, ziplist, zipmap
 
@@ -160,3 +161,28 @@ def test_mutants_are_refused_or_decoded_within_their_bounds(seed, changes):
         mutant[at % len(mutant)] = byte
     with suppress(RdbError):
         assert sum(map(len, decode(bytes(mutant)))) <= 20 * len(mutant)
+
+
+@pytest.mark.parametrize(
+    ("length", "minimal", "with_padding"),
+    [(16378, b"\x7f\xff", b"\x00\xff\xff"), (2097146, b"\x7f\xff\xff", b"\x00\xff\xff\xff")],
+)
+def test_both_forms_of_a_trailing_length_are_read_and_written(
+    length: int, minimal: bytes, with_padding: bytes
+) -> None:
+    text = b"x" * length
+    element = b"\xf0" + length.to_bytes(4, "little") + text
+    short, long = (assemble(3, b"\x07\x01" + (element + back) * 2) for back in (minimal, with_padding))
+    assert listpack(short) == listpack(long) == [b"7", text, text]
+    assert padded(short) == long
+
+
+def test_only_the_lengths_that_redis_pads_may_be_padded() -> None:
+    element = b"\xf0" + (16377).to_bytes(4, "little") + b"x" * 16377
+    with pytest.raises(RdbError, match="two lengths differ"):
+        listpack(assemble(1, element + b"\x00\xff\xfe"))
+
+
+def test_text_that_looks_like_an_element_is_not_padded() -> None:
+    blob = assemble(1, encode_text(encode_text(b"x" * 16378)))
+    assert padded(blob) == blob
