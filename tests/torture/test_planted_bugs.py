@@ -23,16 +23,17 @@ def broken_server(directory, bug):
 
 
 @pytest.mark.parametrize(
-    ("bug", "fault"),
+    ("bug", "fault", "replicas"),
     [
-        ("replies-do-not-wait", "lagging-replica"),
-        ("any-node-wins-a-term", "empty-primary"),
-        ("a-restarted-node-is-complete", "stale-replica"),
+        ("replies-do-not-wait", "lagging-replica", 1),
+        ("any-node-wins-a-term", "lagging-replica", 2),
+        ("a-restarted-node-is-complete", "stale-replica", 1),
     ],
 )
-def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault):
+def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault, replicas):
     server = broken_server(tmp_path, bug)
-    status, output = torture(tmp_path, f"{SHORT} --seconds 1 --faults {fault} --server {server}")
+    options = f"--seconds 1 --faults {fault} --replicas {replicas} --server {server}"
+    status, output = torture(tmp_path, f"{SHORT} {options}")
     assert status == 1
     assert json.loads(output)["counts"]["lost"] > 0, output
 
