@@ -1,12 +1,16 @@
 """Deletes expired keys and hash fields in the background.
 
-An access detects an expired key by itself. This cycle is for keys that nobody accesses. It deletes a bounded
-number per turn, so that a million keys with the same expiry do not stall clients. The cycle also frees
+An access detects an expired key by itself. This cycle is for keys that nobody accesses. It deletes a small
+batch per turn, so that a million keys with the same expiry do not stall clients. The cycle also frees
 discarded keys (`lazy_free.py`).
+
+One turn of pipelining clients can set thousands of expiries. So while the cycle is behind, a batch grows by
+what the last turn added. The backlog then cannot grow, and a batch stays in proportion to the clients' work.
 """
 
 from __future__ import annotations
 
+from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.server.context import ServerContext
@@ -17,6 +21,9 @@ from shoal.node.server.propagation import Propagation
 EXPIRE_EVERY_MS = 20
 
 EXPIRED_KEYS_PER_TURN = 100
+
+MAX_COUNTED_CHANGES = 20_000
+"""Limits the batch after a command such as FLUSHDB, which counts many changes for little work."""
 
 
 class ActiveExpiry:
@@ -31,6 +38,11 @@ class ActiveExpiry:
         """Whether any key or field had an expiry in the last cycle."""
         self.is_on = True
         """Tests turn it off with DEBUG SET-ACTIVE-EXPIRE."""
+        self._changes = 0
+        """`Keyspace.changes` at the last cycle."""
+        self._expiries_left: dict[int, int] = {}
+        """For each database that still had expired keys after the last cycle, its number of expiries."""
+        self._has_fields_left = False
 
     @property
     def is_behind(self) -> bool:
@@ -43,24 +55,42 @@ class ActiveExpiry:
         keyspace = self._context.keyspace
         if keyspace.discarded and free_discarded(keyspace, self._timer.clock_ns):
             self.next_ms = steady_ms
+        changes = min(max(keyspace.changes - self._changes, 0), MAX_COUNTED_CHANGES)
+        self._changes = keyspace.changes
+        expiries_left, self._expiries_left = self._expiries_left, {}
+        had_fields_left, self._has_fields_left = self._has_fields_left, False
         if not self.is_on:
             return
         if keyspace.local_expiries and not self._context.gates.is_primary:
-            keyspace.expire_local_keys(EXPIRED_KEYS_PER_TURN)
+            keyspace.expire_local_keys(_batch_size(changes))
             self._propagation.propagate_each()
         if keyspace.expiry_mode is not ExpiryMode.DELETE:
             return
         began_ns = self._timer.clock_ns()
         self.saw_expiries = False
         for database in keyspace.databases:
-            if database.store.expiry_count:
-                self._record_batch(database.expire_due(EXPIRED_KEYS_PER_TURN), steady_ms)
+            if count := database.store.expiry_count:
+                self._expire_keys(database, added=count - expiries_left.get(database.index, count))
             if database.expiring_hashes.count:
-                self._record_batch(expire_due_fields(database, EXPIRED_KEYS_PER_TURN), steady_ms)
+                # Fields with an expiry are not counted, so every change may have added one.
+                self._expire_fields(database, added=changes if had_fields_left else 0)
+        if self._expiries_left or self._has_fields_left:
+            self.next_ms = steady_ms
         self._propagation.propagate_each()
         self._timer.record_spike("expire-cycle", began_ns)
 
-    def _record_batch(self, deleted: int, steady_ms: int) -> None:
+    def _expire_keys(self, database: Database, added: int) -> None:
         self.saw_expiries = True
-        if deleted >= EXPIRED_KEYS_PER_TURN:
-            self.next_ms = steady_ms
+        limit = _batch_size(added)
+        if database.expire_due(limit) == limit:
+            self._expiries_left[database.index] = database.store.expiry_count
+
+    def _expire_fields(self, database: Database, added: int) -> None:
+        self.saw_expiries = True
+        limit = _batch_size(added)
+        self._has_fields_left |= expire_due_fields(database, limit) == limit
+
+
+def _batch_size(added: int) -> int:
+    """A quarter more than what was added, so that a backlog shrinks under any load."""
+    return EXPIRED_KEYS_PER_TURN + max(added, 0) * 5 // 4

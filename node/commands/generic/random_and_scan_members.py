@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_random_count, require_signed_count
+from shoal.node.commands.hash_reads import read_fields
 from shoal.node.commands.options import SCAN_ARGS, SYNTAX_ERROR, ScanOptions, parse_cursor, parse_scan_options
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, token
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.dataset.algorithms.numbers import format_float
+from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.structures.table import Table
 from shoal.node.dataset.types.hashes import HashValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -64,10 +66,12 @@ def srandmember(call: Call, key: bytes, *count: bytes) -> Reply:
 )
 def hrandfield(call: Call, key: bytes, *options: bytes) -> Reply:
     if not options:
-        value = call.db.read_hash(key)
+        value = read_fields(call.db, key)
+        if isinstance(value, LiveFields):
+            return next(iter(value.random_picks(call.rng, 1)), None)
         return None if value is None else value.random_key(call.rng)
     count, with_values = parse_random_count(options, b"WITHVALUES")
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     if value is None:
         return []
     fields = _sample(call, value, count)
@@ -102,7 +106,7 @@ def zrandmember(call: Call, key: bytes, *options: bytes) -> Reply:
     return list(members)
 
 
-def _sample(call: Call, table: Table[float] | HashValue | SetValue, count: int) -> list[bytes]:
+def _sample(call: Call, table: Table[float] | HashValue | LiveFields | SetValue, count: int) -> list[bytes]:
     """Sample keys, unless the reply would exceed the client's output limit and disconnect it."""
     return table.random_picks(call.rng, count) if call.may_answer_with(-count) else []
 
@@ -145,7 +149,7 @@ def sscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
 )
 def hscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     position = parse_cursor(cursor)
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     if value is None:
         return [b"0", []]
     options = parse_scan_options(args, of_hash=True)
@@ -179,7 +183,7 @@ def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
 
 
 def _scan(
-    table: Table[float] | HashValue | SetValue, position: int, options: ScanOptions
+    table: Table[float] | HashValue | LiveFields | SetValue, position: int, options: ScanOptions
 ) -> tuple[int, list[bytes]]:
     """Scan one batch. Returns the next cursor and the keys that match the pattern."""
     position, keys = table.scan(position, options.count)

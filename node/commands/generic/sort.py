@@ -24,7 +24,7 @@ from shoal.node.commands.spec import (
 )
 from shoal.node.dataset.algorithms.numbers import parse_float, require_integer
 from shoal.node.dataset.database import WRONG_TYPE
-from shoal.node.dataset.expiry.field_expiry import for_reading
+from shoal.node.dataset.expiry.field_expiry import live_fields
 from shoal.node.dataset.structures import long_calls
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
@@ -253,7 +253,8 @@ def _look_up(call: Call, pattern: bytes, element: bytes) -> bytes | None:
     key = before + element + key_suffix
     fields = call.db.read(key)
     if isinstance(fields, ExpiringHash):
-        fields = for_reading(call.db, key, fields)
+        live = live_fields(call.db, key, fields)
+        return None if live is None else live.get(name)
     return fields.get(name) if isinstance(fields, HashValue) else None
 
 

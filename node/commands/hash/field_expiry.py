@@ -7,9 +7,11 @@ from collections.abc import Sequence
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.hash.options import FIELDS, fields_of, parse_expiry
+from shoal.node.commands.hash_reads import read_fields
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
 from shoal.node.dataset.expiry.field_expiry import watch_fields
+from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.resp.replies import Reply
 
@@ -137,9 +139,9 @@ def _allows(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
     return True
 
 
-def field_expiry(value: HashValue, field: bytes) -> int | None:
+def field_expiry(value: HashValue | LiveFields, field: bytes) -> int | None:
     """Return a field's expiry in Unix milliseconds, or None if it has none."""
-    return value.expiries.at.get(field) if isinstance(value, ExpiringHash) else None
+    return value.expiries.at.get(field) if isinstance(value, ExpiringHash | LiveFields) else None
 
 
 def expiries_changed(call: Call, key: bytes, value: HashValue, event: str, count: int) -> None:
@@ -193,7 +195,7 @@ def _rounded_up(milliseconds: int) -> int:
 def _read_expiries(
     call: Call, key: bytes, args: Sequence[bytes], *, since_ms: int, in_seconds: bool
 ) -> list[Reply]:
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     fields = fields_of(args)
     if value is None:
         return [NO_FIELD] * len(fields)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from fractions import Fraction
 
 from shoal.node.commands.call import Call
+from shoal.node.commands.hash_reads import read_fields
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key
 from shoal.node.dataset.algorithms.numbers import (
@@ -196,7 +197,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
     arguments=(key_arg(), Arg("field")),
 )
 def hget(call: Call, key: bytes, field: bytes) -> Reply:
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     return None if value is None else value.get(field)
 
 
@@ -212,7 +213,7 @@ def hget(call: Call, key: bytes, field: bytes) -> Reply:
     arguments=(key_arg(), Arg("field", multiple=True)),
 )
 def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     if value is None:
         return [None] * len(fields)
     return [value.get(field) for field in fields]
@@ -281,7 +282,7 @@ def hvals(call: Call, key: bytes) -> Reply:
     arguments=(key_arg(),),
 )
 def hlen(call: Call, key: bytes) -> Reply:
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     return 0 if value is None else len(value)
 
 
@@ -297,7 +298,7 @@ def hlen(call: Call, key: bytes) -> Reply:
     arguments=(key_arg(), Arg("field")),
 )
 def hexists(call: Call, key: bytes, field: bytes) -> Reply:
-    value = call.db.read_hash(key)
+    value = read_fields(call.db, key)
     return int(value is not None and field in value)
 
 
@@ -313,5 +314,5 @@ def hexists(call: Call, key: bytes, field: bytes) -> Reply:
     arguments=(key_arg(), Arg("field")),
 )
 def hstrlen(call: Call, key: bytes, field: bytes) -> Reply:
-    value = call.db.read_hash(key)
-    return 0 if value is None else len(value.get(field, b""))
+    value = read_fields(call.db, key)
+    return 0 if value is None else len(value.get(field) or b"")

@@ -2,6 +2,7 @@
 
 - `key_expiry.py`: the index of keys by expiry. Start here.
 - `field_expiry.py`: deletes or hides the expired fields of a hash.
+- `live_fields.py`: the view that hides them.
 
 `Database` uses both on access, and `node/server/active_expiry.py` drives expiry in the background.
 

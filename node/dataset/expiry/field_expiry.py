@@ -4,15 +4,18 @@ Fields expire as keys do. A primary deletes an expired field, on access or in th
 an HDEL. A replica only hides it. Commands from the replication stream ignore expiry. Each database indexes
 its hashes by their earliest field expiry, so finding expired fields needs no scan.
 
-Commands do not deal with this: `read_hash` and `change_hash` return a hash without its expired fields.
+Commands do not deal with this: `read_hash` and `change_hash` return a hash without its expired fields. On a
+replica, `read_hash` needs a copy for that. So commands that read only a part of a hash use `live_fields`.
 """
 
 from __future__ import annotations
 
+from math import inf
 from typing import Protocol
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
+from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
@@ -42,6 +45,13 @@ def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
         database.expiring_hashes.set(slot, key, next_ms)
 
 
+def live_fields(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | LiveFields | None:
+    """`for_reading`, with a view in place of a copy."""
+    if database.keyspace.expiry_mode is ExpiryMode.HIDE:
+        return LiveFields(value, database.keyspace.now_ms)
+    return for_changing(database, key, value)
+
+
 def for_reading(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | None:
     """Return the hash without its expired fields, or None if no field is left."""
     now_ms = database.keyspace.now_ms
@@ -61,7 +71,7 @@ def for_changing(database: HashStore, key: bytes, value: ExpiringHash) -> HashVa
 
 
 def expire_due_fields(database: HashStore, limit: int) -> int:
-    """Delete up to about `limit` expired fields and return how many. Only a primary calls this."""
+    """Delete up to `limit` expired fields and return how many. Only a primary calls this."""
     now_ms, expired = database.keyspace.now_ms, 0
     while expired < limit:
         key = database.expiring_hashes.pop_due(now_ms)
@@ -69,15 +79,17 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
             break
         value = database.stored(key)
         if isinstance(value, ExpiringHash):
-            value, count = _expire_fields(database, key, value)
+            value, count = _expire_fields(database, key, value, limit - expired)
             expired += count
             if value:
                 watch_fields(database, key, value)
     return expired
 
 
-def _expire_fields(database: HashStore, key: bytes, value: ExpiringHash) -> tuple[ExpiringHash, int]:
-    """Delete a hash's expired fields, and the key if none is left.
+def _expire_fields(
+    database: HashStore, key: bytes, value: ExpiringHash, limit: float = inf
+) -> tuple[ExpiringHash, int]:
+    """Delete up to `limit` of a hash's expired fields, and the key if none is left.
 
     Returns the hash, which may be a copy, and the number of deleted fields.
     """
@@ -86,7 +98,7 @@ def _expire_fields(database: HashStore, key: bytes, value: ExpiringHash) -> tupl
     if next_ms is None or next_ms > keyspace.now_ms:
         return value, 0
     value = database.writable(key, value)
-    fields = value.take_due(keyspace.now_ms)
+    fields = value.take_due(keyspace.now_ms, limit)
     keyspace.expired_fields += len(fields)
     database.announce(key, "hexpired", by_command=False)
     if not value:

@@ -9,6 +9,8 @@ from shoal.node.dataset.native.table_mapping cimport (
     KEYS_AND_VALUES, VALUES, iterate, put_object, share_interpreter
 )
 
+from math import inf
+
 from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
@@ -99,9 +101,9 @@ cdef class ExpiringHash(HashValue):
     def __reduce__(self):
         return type(self), (self.copy(),), (None, {"expiries": self.expiries.copy()})
 
-    def take_due(self, now_ms):
+    def take_due(self, now_ms, limit=inf):
         expired = []
-        while (field := self.expiries.pop_due(now_ms)) is not None:
+        while len(expired) < limit and (field := self.expiries.pop_due(now_ms)) is not None:
             TableMapping.discard(self, field)
             expired.append(field)
         return expired

@@ -60,6 +60,20 @@ class ExpiryHeap:
         del self.at[found[1]]
         return found[1]
 
+    def count_due(self, now_ms: int) -> int:
+        """Count the expired names. Visits only the top of the heap, where they are."""
+        heap, at = self._heap, self.at
+        due: set[bytes] = set()  # a name can have several entries with the same time
+        positions = [0]
+        while positions:
+            position = positions.pop()
+            if position < len(heap) and heap[position][0] <= now_ms:
+                at_ms, name = heap[position]
+                if at.get(name) == at_ms:
+                    due.add(name)
+                positions += (2 * position + 1, 2 * position + 2)
+        return len(due)
+
     def random_names(self, rng: Random, count: int) -> list[bytes]:
         """Sample up to `count` names, possibly with repeats. Fast, but not quite uniform.
 

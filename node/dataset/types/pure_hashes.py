@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
+from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from shoal.node.dataset.structures.aliases import attribute_alias
@@ -101,10 +102,10 @@ class ExpiringHash(HashValue):
     def expiring(self) -> ExpiringHash:
         return self
 
-    def take_due(self, now_ms: int) -> list[bytes]:
-        """Remove and return the expired fields, earliest first."""
-        expired = []
-        while (field := self.expiries.pop_due(now_ms)) is not None:
+    def take_due(self, now_ms: int, limit: float = inf) -> list[bytes]:
+        """Remove and return up to `limit` expired fields, earliest first."""
+        expired: list[bytes] = []
+        while len(expired) < limit and (field := self.expiries.pop_due(now_ms)) is not None:
             super().discard(field)
             expired.append(field)
         return expired

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from shoal.node.server.active_expiry import EXPIRED_KEYS_PER_TURN
 from tests.unit.server.client import World
 
@@ -21,3 +23,44 @@ def test_a_turn_deletes_its_share_and_wants_another_while_keys_are_due() -> None
     assert len(world.server.keyspace) == 1
     world.pass_time(0)
     assert not world.server.wants_turn
+
+
+@pytest.mark.parametrize(
+    ("write", "counter"),
+    [("SET {} v PX 1", "expired"), ("HSETEX h{} PX 1 FIELDS 1 f v", "expired_fields")],
+)
+def test_expiry_keeps_up_with_turns_that_write_more_than_a_batch(write: str, counter: str) -> None:
+    world = World()
+    client = world.client()
+    per_turn, turns = 4 * EXPIRED_KEYS_PER_TURN, 6
+    for turn in range(turns):
+        for key in range(per_turn):
+            client(*write.format(turn * per_turn + key).split())
+        world.pass_time(20)
+    assert getattr(world.server.keyspace, counter) >= (turns - 1) * per_turn
+
+
+def test_writes_without_an_expiry_do_not_enlarge_a_batch() -> None:
+    world = World()
+    client = world.client()
+    keys = range(5 * EXPIRED_KEYS_PER_TURN)
+    for key in keys:
+        client("SET", key, "v", "PX", 1)
+    world.pass_time(20)
+    for key in keys:
+        client("SET", f"plain{key}", "v")
+    before = world.server.keyspace.expired
+    world.pass_time(0)
+    assert world.server.keyspace.expired - before == EXPIRED_KEYS_PER_TURN
+
+
+def test_the_fields_of_one_hash_expire_in_batches() -> None:
+    world = World()
+    count = 3 * EXPIRED_KEYS_PER_TURN
+    world.client()(
+        "HSETEX", "h", "PX", 50, "FIELDS", count, *(word for n in range(count) for word in (n, "v"))
+    )
+    for batches, milliseconds in enumerate((100, 0, 0), 1):
+        world.pass_time(milliseconds)
+        assert world.server.keyspace.expired_fields == batches * EXPIRED_KEYS_PER_TURN
+    assert len(world.server.keyspace) == 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 import pytest
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
@@ -161,6 +163,47 @@ def test_a_replica_hides_expired_fields_and_keeps_them(world: World, client: Cli
     assert len(world.server.keyspace.databases[0].stored(b"h")) == 2  # type: ignore[arg-type]
     world.server.keyspace.expiry_mode = ExpiryMode.IGNORE
     assert client("HGET", "h", "a") == "1"
+
+
+def hide_fields(world: World, client: Client, count: int, expired: int) -> None:
+    """Give the hash `count` numbered fields with a TTL, of which a replica hides the first `expired`."""
+    client("HSETEX", "h", "PXAT", LATER, "FIELDS", count, *(word for n in range(count) for word in (n, "v")))
+    for _ in range(2):  # the heap then has each of them twice
+        client("HPEXPIRE", "h", 5, "FIELDS", expired, *range(expired))
+    world.server.keyspace.expiry_mode = ExpiryMode.HIDE
+    world.pass_time(10)
+
+
+@pytest.mark.parametrize("expired", [1, 100, 199, 200])
+def test_each_read_of_a_replica_sees_only_the_live_fields(world: World, client: Client, expired: int) -> None:
+    hide_fields(world, client, 200, expired)
+    live = {str(field) for field in range(expired, 200)}
+    assert client("HLEN", "h") == len(live)
+    assert client("HMGET", "h", 0, 199, "none") == [None, "v" if live else None, None]
+    assert [client(name, "h", 0) for name in ("HEXISTS", "HSTRLEN")] == [0, 0]
+    assert client("HPEXPIRETIME", "h", "FIELDS", 2, 0, 199) == [-2, LATER if live else -2]
+    assert set(client("HSCAN", "h", 0, "COUNT", 1000, "NOVALUES")[1]) == live
+    assert client("HRANDFIELD", "h") in (live or {None})
+    for count in (0, 50, 300):
+        different, repeated = client("HRANDFIELD", "h", count), client("HRANDFIELD", "h", -count)
+        assert len(different) == len(set(different)) == min(count, len(live))
+        assert len(repeated) == (count if live else 0)
+        assert {*different, *repeated} <= live
+
+
+@pytest.mark.parametrize(
+    "line", ["HGET h 7", "HMGET h 7", "HLEN h", "HTTL h FIELDS 1 7", "HSCAN h 0", "HRANDFIELD h 3"]
+)
+def test_a_replica_does_not_copy_a_hash_to_read_a_part(world: World, client: Client, line: str) -> None:
+    hide_fields(world, client, 5000, expired=1)
+    client(*line.split())  # a table may build its index on the first use
+    tracemalloc.start()
+    try:
+        client(*line.split())
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 20_000
 
 
 def test_an_expired_field_fails_a_watch_on_its_hash(world: World, client: Client) -> None:

@@ -1,0 +1,58 @@
+"""A view of a hash that hides its expired fields, for a node that must not delete them."""
+
+from __future__ import annotations
+
+from random import Random
+
+from shoal.node.dataset.types.hashes import ExpiringHash
+
+_DRAWS_PER_PICK = 16
+
+
+class LiveFields:
+    """The methods of a hash that read a part of it, without a copy. Valid until the hash changes."""
+
+    __slots__ = ("_now_ms", "_value", "expiries")
+
+    def __init__(self, value: ExpiringHash, now_ms: int) -> None:
+        self._value = value
+        self._now_ms = now_ms
+        self.expiries = value.expiries
+
+    def __contains__(self, field: bytes) -> bool:
+        at_ms = self.expiries.at.get(field)
+        return field in self._value if at_ms is None else at_ms > self._now_ms
+
+    def __getitem__(self, field: bytes) -> bytes:
+        if field not in self:
+            raise KeyError(field)
+        return self._value[field]
+
+    def get(self, field: bytes) -> bytes | None:
+        return self._value[field] if field in self else None
+
+    def __len__(self) -> int:
+        """Takes O(N) for N expired fields."""
+        return len(self._value) - self.expiries.count_due(self._now_ms)
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        cursor, fields = self._value.scan(cursor, count)
+        return cursor, [field for field in fields if field in self]
+
+    def random_picks(self, rng: Random, count: int) -> list[bytes]:
+        """Draw until enough live fields are found. Copy them only if they are rare, or most are wanted."""
+        wanted = abs(count)
+        if 2 * wanted <= len(self._value):
+            draws = (self._value.random_key(rng) for _ in range(_DRAWS_PER_PICK * wanted))
+            picks: list[bytes] = []
+            seen: set[bytes] = set()
+            for field in draws:
+                if field in self and (count < 0 or field not in seen):
+                    picks.append(field)
+                    seen.add(field)
+                    if len(picks) == wanted:
+                        break
+            if len(picks) == wanted:
+                return picks
+        live = self._value.at_time(self._now_ms)
+        return live.random_picks(rng, count) if live else []
