@@ -17,7 +17,7 @@ from typing import Any
 from shoal.node.dataset.algorithms.numbers import as_int64
 from shoal.node.dataset.structures.listpack import padded
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
-from shoal.node.dataset.types.stream_groups import Consumer, ConsumerGroup
+from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import ID_BYTES, SEQUENCE_BITS, SEQUENCE_MAX, make_id
 from shoal.node.dataset.types.stream_nodes import DELETED, SAME_FIELDS, StreamNode
 from shoal.node.dataset.types.streams import Stream
@@ -37,6 +37,8 @@ _DAMAGED = "Stream listpack integrity check failed"
 
 Primitive = Callable[[RdbSource], Any]
 Reading = Generator[Primitive, Any, Stream]
+Unassigned = dict[int, tuple[int, int]]
+"""The delivery time and count of each pending entry whose consumer has not been read yet."""
 
 # --- writing -------------------------------------------------------------------------------------------
 
@@ -166,12 +168,12 @@ def _skip_producers() -> Generator[Primitive, Any, None]:
 
 def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, None]:
     """Read a group's pending entries and consumers. Each entry must belong to exactly one consumer."""
-    unassigned = Consumer(b"", 0)
+    unassigned: Unassigned = {}
     for _ in range((yield RdbSource.length)):
         entry_id, delivered_ms, deliveries = yield _pending_entry
-        if entry_id in group.pending:
+        if entry_id in unassigned:
             raise RdbError("an entry is pending twice in one group")
-        group.assign(entry_id, unassigned, delivered_ms).deliveries = deliveries
+        unassigned[entry_id] = delivered_ms, deliveries
     for _ in range((yield RdbSource.length)):
         name = yield RdbSource.string
         if name in group.consumers:
@@ -182,25 +184,28 @@ def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, 
         consumer.active_ms = active_ms if active_ms >= 0 else None
         for _ in range((yield RdbSource.length)):
             entry_id = yield _id
-            if entry_id not in unassigned.pending:
+            if entry_id not in unassigned:
                 raise RdbError("an entry is pending for two consumers, or not in its group")
-            group.assign(entry_id, consumer, 0)
+            delivered_ms, deliveries = unassigned.pop(entry_id)
+            group.assign(entry_id, consumer, delivered_ms).deliveries = deliveries
     if kind >= rdb.STREAM_5:
         yield from _read_released(group, unassigned)
-    if unassigned.pending:
+    if unassigned:
         raise RdbError("an entry is pending for no consumer")
 
 
-def _read_released(group: ConsumerGroup, unassigned: Consumer) -> Generator[Primitive, Any, None]:
+def _read_released(group: ConsumerGroup, unassigned: Unassigned) -> Generator[Primitive, Any, None]:
     """Read the entries released by XNACK.
 
     They are assigned to a consumer with an empty name, so XCLAIM and XAUTOCLAIM can still claim them.
     """
     for _ in range((yield RdbSource.length)):
         entry_id = yield _id
-        if entry_id not in unassigned.pending:
+        if entry_id not in unassigned:
             raise RdbError("an entry is released and pending for a consumer, or not in its group")
-        group.assign(entry_id, group.consumers.get(b"") or group.add_consumer(b"", 0), 0)
+        consumer = group.consumers.get(b"") or group.add_consumer(b"", 0)
+        delivered_ms, deliveries = unassigned.pop(entry_id)
+        group.assign(entry_id, consumer, delivered_ms).deliveries = deliveries
 
 
 def _node(first_id: int, blob: bytes) -> StreamNode:

@@ -226,20 +226,17 @@ def xautoclaim(
     claimed: list[Reply] = []
     deleted: list[Reply] = []
     attempts = count * LOOKED_AT_PER_CLAIM
-    position = group.pending.bisect_left(first)
-    while position < len(group.pending) and attempts and len(claimed) + len(deleted) < count:
+    entry_id = next(group.pending.irange(first), None)
+    while entry_id is not None and attempts and len(claimed) + len(deleted) < count:
         attempts -= 1
-        entry_id = group.pending.peekitem(position)[0]
         if not stream.has(entry_id):
             claim.forget(entry_id)
             deleted.append(format_id(entry_id))
-            continue
-        position += 1
-        if claim.is_idle(entry_id):
+        elif claim.is_idle(entry_id):
             claimed.append(claim.take(entry_id))
+        entry_id = next(group.pending.irange(entry_id + 1), None)
     claim.finish()
-    following = group.pending.peekitem(position)[0] if position < len(group.pending) else 0
-    return [format_id(following), claimed, deleted]
+    return [format_id(entry_id or 0), claimed, deleted]
 
 
 def _parse_autoclaim_options(args: tuple[bytes, ...]) -> tuple[int, bool]:

@@ -99,7 +99,7 @@ def _parse_filters(args: tuple[bytes, ...]) -> _Filters:
 def _summary(group: ConsumerGroup) -> Reply:
     if not group.pending:
         return [0, None, None, NULL_ARRAY]
-    first, last = group.pending.peekitem(0)[0], group.pending.peekitem(-1)[0]
+    first, last = next(iter(group.pending)), group.pending.last_key
     consumers: Reply = [
         [consumer.name, b"%d" % len(consumer.pending)] for consumer in group.by_name() if consumer.pending
     ]

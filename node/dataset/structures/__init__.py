@@ -2,6 +2,7 @@
 
 - `table.py`, `extendible_hashing.py`, `table_algebra.py`: a dict with cursors and sampling. Start here.
 - `score_index.py`: the order of a sorted set.
+- `chunked_map.py`: a sorted mapping that is cheap to copy, for pending stream entries.
 - `expiry_heap.py`, `lfu.py`: names by expiry, and access counters.
 - `listpack.py`: Redis's compact encoding of elements.
 - `invariants.py`, `long_calls.py`, `aliases.py`: small utilities.

@@ -1,28 +1,34 @@
 """Consumer groups: the read position in a stream, and the delivered but unacknowledged entries.
 
-Both the group and the consumer index a pending entry by its id.
+Both the group and the consumer index a pending entry by its id. Copies of a group share the chunks of these
+indexes and the entries in them. So a change replaces an entry: only the one that `assign` or `deliver` has
+just returned may be modified.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterator
-
-from sortedcontainers import SortedDict
+from itertools import starmap
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
+from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.structures.invariants import ensure
 
 
 class PendingEntry:
-    """An unacknowledged entry: its consumer, last delivery time and delivery count."""
+    """An unacknowledged entry: its consumer, last delivery time and delivery count.
 
-    __slots__ = ("consumer", "delivered_ms", "deliveries")
+    `consumer` may belong to another copy of the group. Its name finds the consumer in this one.
+    """
 
-    def __init__(self, consumer: Consumer, delivered_ms: int, deliveries: int = 1) -> None:
+    __slots__ = ("consumer", "delivered_ms", "deliveries", "serial")
+
+    def __init__(self, consumer: Consumer, delivered_ms: int, deliveries: int = 1, serial: int = 0) -> None:
         self.consumer = consumer
         self.delivered_ms = delivered_ms
         self.deliveries = deliveries
+        self.serial = serial
+        """Orders the deliveries of one millisecond."""
 
     @property
     def next_count(self) -> int:
@@ -43,7 +49,7 @@ class Consumer:
         self.name = name
         self.seen_ms = seen_ms
         self.active_ms: int | None = None
-        self.pending: SortedDict[int, PendingEntry] = SortedDict()
+        self.pending: ChunkedMap[int, PendingEntry] = ChunkedMap()
 
 
 class ConsumerGroup:
@@ -52,15 +58,17 @@ class ConsumerGroup:
     `entries_read` counts all entries ever added up to that id, or is None if that is unknown.
     """
 
-    __slots__ = ("_by_delivery", "consumers", "entries_read", "last_id", "pending")
+    __slots__ = ("_by_delivery", "_serial", "consumers", "entries_read", "last_id", "pending")
 
     def __init__(self, last_id: int, entries_read: int | None) -> None:
         self.last_id = last_id
         self.entries_read = entries_read
-        self.pending: SortedDict[int, PendingEntry] = SortedDict()
+        self.pending: ChunkedMap[int, PendingEntry] = ChunkedMap()
         self.consumers: dict[bytes, Consumer] = {}
-        self._by_delivery: SortedDict[int, OrderedDict[int, None]] | None = None
-        """Pending ids by the time of their last delivery. Only groups that are read with CLAIM have it."""
+        self._by_delivery: ChunkedMap[tuple[int, int, int], None] | None = None
+        """The `_delivery_key` of each pending entry. Only groups that are read with CLAIM have it."""
+        self._serial = 0
+        """Counts the deliveries since `_by_delivery` was built."""
 
     def __del__(self) -> None:
         # Consumers and their pending entries refer to each other, and a node does not collect old cycles.
@@ -75,22 +83,17 @@ class ConsumerGroup:
     def by_delivery(self, until_ms: int | None = None) -> Iterator[int]:
         """The ids of pending entries that were last delivered up to this time, the earliest first."""
         if self._by_delivery is None:
-            self._by_delivery = SortedDict()
-            for entry_id, pending in self.pending.items():
-                self._index(entry_id, pending)
-        for at_ms in self._by_delivery.irange(maximum=until_ms):
-            yield from self._by_delivery[at_ms]
-
-    def _index(self, entry_id: int, pending: PendingEntry) -> None:
-        if self._by_delivery is not None:
-            self._by_delivery.setdefault(pending.delivered_ms, OrderedDict())[entry_id] = None
+            self._by_delivery = ChunkedMap()
+            for key in sorted(starmap(_delivery_key, self.pending.items())):
+                self._by_delivery[key] = None
+        for at_ms, _, entry_id in self._by_delivery:
+            if until_ms is not None and at_ms > until_ms:
+                return
+            yield entry_id
 
     def _unindex(self, entry_id: int, pending: PendingEntry) -> None:
         if self._by_delivery is not None:
-            ids = self._by_delivery[pending.delivered_ms]
-            del ids[entry_id]
-            if not ids:
-                del self._by_delivery[pending.delivered_ms]
+            del self._by_delivery[_delivery_key(entry_id, pending)]
 
     def by_name(self) -> Iterator[Consumer]:
         """The consumers in the order of their names."""
@@ -112,31 +115,37 @@ class ConsumerGroup:
 
     def assign(self, entry_id: int, consumer: Consumer, now_ms: int) -> PendingEntry:
         """Make an entry pending for this consumer, taking it from any other. A new one has one delivery."""
-        pending: PendingEntry | None = self.pending.get(entry_id)
-        if pending is None:
-            pending = self.pending[entry_id] = PendingEntry(consumer, now_ms)
-            self._index(entry_id, pending)
-        elif pending.consumer is not consumer:
-            del pending.consumer.pending[entry_id]
-            pending.consumer = consumer
-        consumer.pending[entry_id] = pending
-        return pending
+        old = self.pending.get(entry_id)
+        if old is None:
+            return self._put(entry_id, None, PendingEntry(consumer, now_ms, 1, self._next_serial()))
+        return self._put(entry_id, old, PendingEntry(consumer, old.delivered_ms, old.deliveries, old.serial))
 
     def deliver(self, entry_id: int, consumer: Consumer, at_ms: int) -> PendingEntry:
         """`assign`, and set the time of the last delivery."""
-        pending = self.pending.get(entry_id)
-        if pending is not None:
-            self._unindex(entry_id, pending)
-            pending.delivered_ms = at_ms
-            self._index(entry_id, pending)
-        return self.assign(entry_id, consumer, at_ms)
+        old = self.pending.get(entry_id)
+        deliveries = 1 if old is None else old.deliveries
+        return self._put(entry_id, old, PendingEntry(consumer, at_ms, deliveries, self._next_serial()))
+
+    def _next_serial(self) -> int:
+        self._serial += self._by_delivery is not None
+        return self._serial
+
+    def _put(self, entry_id: int, old: PendingEntry | None, new: PendingEntry) -> PendingEntry:
+        if old is not None:
+            self._unindex(entry_id, old)
+            if old.consumer.name != new.consumer.name:
+                del self.consumers[old.consumer.name].pending[entry_id]
+        self.pending[entry_id] = new.consumer.pending[entry_id] = new
+        if self._by_delivery is not None:
+            self._by_delivery[_delivery_key(entry_id, new)] = None
+        return new
 
     def forget(self, entry_id: int) -> bool:
         """Remove an acknowledged or deleted entry from the pending lists. False if it was not pending."""
-        pending: PendingEntry | None = self.pending.pop(entry_id, None)
+        pending = self.pending.pop(entry_id, None)
         if pending is None:
             return False
-        del pending.consumer.pending[entry_id]
+        del self.consumers[pending.consumer.name].pending[entry_id]
         self._unindex(entry_id, pending)
         return True
 
@@ -148,24 +157,27 @@ class ConsumerGroup:
         )
         of_consumers = sum(len(consumer.pending) for _, consumer in consumers)
         ensure(of_consumers == len(self.pending), "each pending entry is one consumer's")
+        for index in (self.pending, *(consumer.pending for _, consumer in consumers)):
+            index.check()
         for entry_id, pending in self.pending.items():
-            consumer = pending.consumer
-            is_here = self.consumers.get(consumer.name) is consumer
-            ensure(is_here, "the consumer of a pending entry is one of the group")
-            ensure(consumer.pending.get(entry_id) is pending, "a pending entry is known to its consumer")
+            name = pending.consumer.name
+            ensure(name in self.consumers, "the consumer of a pending entry is one of the group")
+            is_known = self.consumers[name].pending.get(entry_id) is pending
+            ensure(is_known, "a pending entry is known to its consumer")
         if self._by_delivery is not None:
-            indexed = sorted(
-                (entry_id, at_ms) for at_ms, ids in self._by_delivery.items() for entry_id in ids
-            )
-            expected = [(entry_id, pending.delivered_ms) for entry_id, pending in self.pending.items()]
-            ensure(indexed == expected, "each pending entry is indexed by the time of its last delivery")
+            is_indexed = list(self._by_delivery) == sorted(starmap(_delivery_key, self.pending.items()))
+            ensure(is_indexed, "each pending entry is indexed by the time of its last delivery")
 
     def copy(self) -> ConsumerGroup:
-        """Return an independent copy."""
+        """Return an independent copy. Takes O(1) for each consumer and each chunk of pending entries."""
         other = ConsumerGroup(self.last_id, self.entries_read)
+        other.pending, other._serial = self.pending.copy(), self._serial
+        other._by_delivery = None if self._by_delivery is None else self._by_delivery.copy()
         for consumer in self.consumers.values():
-            other.add_consumer(consumer.name, consumer.seen_ms).active_ms = consumer.active_ms
-        for entry_id, pending in self.pending.items():
-            mine = other.assign(entry_id, other.consumers[pending.consumer.name], pending.delivered_ms)
-            mine.deliveries = pending.deliveries
+            copied = other.add_consumer(consumer.name, consumer.seen_ms)
+            copied.active_ms, copied.pending = consumer.active_ms, consumer.pending.copy()
         return other
+
+
+def _delivery_key(entry_id: int, pending: PendingEntry) -> tuple[int, int, int]:
+    return pending.delivered_ms, pending.serial, entry_id

@@ -1,0 +1,34 @@
+"""A chunked map and its copies behave as independent sorted dicts."""
+
+from random import Random
+
+import pytest
+
+from shoal.node.dataset.structures import chunked_map
+from shoal.node.dataset.structures.chunked_map import ChunkedMap
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_copies_that_change_at_random_match_their_models(monkeypatch, seed):
+    monkeypatch.setattr(chunked_map, "MAX_CHUNK_KEYS", 4)
+    random = Random(seed)
+    maps = [(ChunkedMap(), {})]
+    for step in range(600):
+        mapping, model = random.choice(maps)
+        key, action = random.randrange(10 + step // 10), random.random()
+        if action < 0.05:
+            maps = [*maps[-2:], (mapping.copy(), model.copy())]
+        elif action < 0.6:
+            mapping[key] = model[key] = step
+        elif key in model:
+            del mapping[key], model[key]
+        else:
+            with pytest.raises(KeyError):
+                del mapping[key]
+        low, high = random.randrange(70), random.randrange(70)
+        for mapping, model in maps:
+            mapping.check()
+            assert list(mapping.items()) == sorted(model.items())
+            assert mapping.get(low) == model.get(low)
+            assert list(mapping.irange(low, high)) == [key for key in sorted(model) if low <= key <= high]
+            assert not model or mapping.last_key == max(model)
