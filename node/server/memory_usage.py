@@ -83,15 +83,10 @@ class MemoryUsage:
 
         If they counted, the DELs and copies of an eviction would cause more evictions.
         """
-        attached = self._replication.attached
-        longest = max(
-            (output_bytes(replica.session) for replica in attached), default=0
-        )  # the chunks are shared
-        longest = max(longest, self.backlog_bytes)
-        counted = self._context.config.repl_backlog_size
-        return (
-            max(longest - counted, 0) + self._aof.unwritten_bytes + self._context.keyspace.copies.held_bytes
-        )
+        outputs = [output_bytes(each.session) for each in self._replication.attached if each.is_online]
+        longest = max([self.backlog_bytes, *outputs])  # the chunks are shared
+        for_replicas = max(longest - self._context.config.repl_backlog_size, 0)
+        return for_replicas + self._aof.unwritten_bytes + self._context.keyspace.copies.held_bytes
 
     @property
     def backlog_bytes(self) -> int:

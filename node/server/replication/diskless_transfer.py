@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
+from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
@@ -80,6 +81,13 @@ class DisklessTransfer:
         self._paced_until_us: int | None = None
         self._keys_allowed = 0
         """With `rdb-key-save-delay`, the number of keys that may be written by `_paced_until_us`."""
+        context.keyspace.copies.add(self)
+
+    @property
+    def held_bytes(self) -> int:
+        """The memory of the parts that wait for the replicas, here and in their output, which they share."""
+        in_output = max((replica.session.out_bytes for replica in self.replicas), default=0)
+        return in_output + self._unsent_bytes + PART_BYTES * len(self._unsent)
 
     @property
     def can_advance(self) -> bool:

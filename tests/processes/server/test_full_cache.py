@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 from contextlib import contextmanager
 from random import Random
 
@@ -10,6 +11,7 @@ import pytest
 import redis
 
 from shoal.cluster.slots import key_slot
+from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.process.heap import heap_meter
 from tests.processes.nodes import HOST, running_node, wait_until
 
@@ -18,7 +20,7 @@ pytestmark = pytest.mark.skipif(heap_meter() is None, reason="needs the allocato
 MEGABYTE = 1 << 20
 VALUE = Random(1).randbytes(8000)
 CACHE = ("--save", "", "--maxmemory-policy", "allkeys-lru", "--repl-backlog-size", "64kb")
-WRITES = 300
+WRITES = 500
 
 
 def write(client, keys, value=VALUE):
@@ -49,6 +51,21 @@ def stopped(pid):
         yield
     finally:
         os.kill(pid, signal.SIGCONT)
+
+
+def test_a_replica_that_stalls_in_its_full_sync_causes_no_eviction(tmp_path):
+    with (
+        running_node(tmp_path, *CACHE, "--repl-diskless-sync-delay", "0") as node,
+        redis.Redis(HOST, node.port) as client,
+        socket.create_connection((HOST, node.port)) as replica,
+    ):
+        fill(client)
+        replica.sendall(encode_command([b"REPLCONF", b"capa", b"eof"]))
+        assert replica.recv(100) == b"+OK\r\n"
+        replica.sendall(encode_command([b"PSYNC", b"?", b"-1"]))
+        wait_until(lambda: client.info("persistence")["rdb_bgsave_in_progress"], "the sync starts")
+        assert 0.8 * WRITES < evicted_by_writes(client) < 1.2 * WRITES
+        assert client.info("persistence")["rdb_bgsave_in_progress"]
 
 
 @pytest.mark.parametrize(
