@@ -399,6 +399,8 @@ class Database(StoredKeys):
 
     def save_for_snapshots(self, key: bytes, slot: int | None = None) -> None:
         """Let snapshots save a key that is about to change. Plug-ins may pass `slot`, which is not needed."""
+        if self.keyspace.changing_keys is not None:
+            self.keyspace.changing_keys[self.index, key] = None
         if self.store.preserve(key):
             for snapshot in self.keyspace.snapshots:
                 snapshot.write_early()

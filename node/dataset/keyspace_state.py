@@ -51,6 +51,8 @@ class KeyspaceState:
 
         self.snapshots: list[Snapshot] = []
         """The snapshots in progress."""
+        self.changing_keys: dict[tuple[int, bytes], None] | None = None
+        """While a plug-in runs, an ordered set of the (database, key) that it has begun to change."""
         self.held_values: dict[int, int] = {}
         """The `id` of each value that must not be modified, with the number of snapshots that hold it."""
         self.copies = Copies()

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from typing import cast
 
 import trio
 
@@ -50,6 +51,7 @@ from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsClients
 from shoal.node.runtime.process import systemd
 from shoal.node.runtime.process.clock import steady_ms
+from shoal.node.runtime.process.fatal_errors import GuardedNursery
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.trimming import Trimmer
@@ -129,8 +131,8 @@ class NodeRuntime:
 
             exit_with_owner()
         self.server.begin_loading()
-        async with trio.open_nursery() as nursery:
-            self.nursery = nursery
+        async with trio.open_nursery() as unguarded:
+            self.nursery = nursery = cast(trio.Nursery, GuardedNursery(unguarded, self.server.context.stop))
             self.reactor = Reactor(self.server, self, nursery)
             self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)

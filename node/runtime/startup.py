@@ -33,6 +33,7 @@ from shoal.node.runtime.process import plug_ins, systemd, title
 from shoal.node.runtime.process.clock import unix_ms, unix_us
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
+from shoal.node.runtime.process.fatal_errors import FatalErrors, run_main_task
 from shoal.node.runtime.process.file_limit import allow_clients
 from shoal.node.runtime.process.garbage_collector import tune_collector
 from shoal.node.runtime.process.log import Log
@@ -123,9 +124,12 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     tune_collector()
     append_only = AppendOnlyFile(server, log, disk)
     node = NodeRuntime(server, log, nodes_file, append_only)
-    status = 1
+    stop = server.context.stop = FatalErrors(log, append_only.appender.write_postponed).stop
+    status, main = 1, partial(node.run, sockets, certificates, saved)
     try:
-        status = trio.run(partial(node.run, sockets, certificates, saved), strict_exception_groups=True)
+        status = trio.run(run_main_task, stop, main, strict_exception_groups=True)
+    except* (MemoryError, trio.TrioInternalError) as failures:
+        stop("the event loop", failures.exceptions[0].__cause__ or failures)
     except* CannotPersist:
         pass  # already logged; the writes that failed were never acknowledged
     except* (LoadingFailed, RdbError) as failures:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from random import Random
+from typing import NoReturn
 
 from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.history import Kind, Note
@@ -24,8 +25,16 @@ from shoal.node.server.session import Session
 STRANGER_LOG_INTERVAL_MS = 10_000
 
 
+class NodeStopped(BaseException):
+    """Ends a server that has no process of its own, as in simulations. No handler of `Exception` sees it."""
+
+
+def _raise_stopped(place: str, error: BaseException) -> NoReturn:
+    raise NodeStopped(f"{error!r} in {place}") from error
+
+
 class ServerContext:
-    """Configuration, dataset, clients and pending effects. Only `host` and `cluster` are ever replaced."""
+    """Configuration, dataset, clients and pending effects. Only `host`, `stop` and `cluster` are replaced."""
 
     def __init__(self, config: Config, rng: Random, clock_ns: Callable[[], int], now_ms: int) -> None:
         self.config = config
@@ -33,6 +42,8 @@ class ServerContext:
         self.clock_ns = clock_ns
         """Measures durations. The time of the current turn is in the keyspace."""
         self.host: Host = NoHost()
+        self.stop: Callable[[str, BaseException], NoReturn] = _raise_stopped
+        """Ends the node at once, given where an error arose. See `failed_writes.py`."""
         self.keyspace = Keyspace(1 if config.cluster_enabled else config.databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
         self.encoding_limits = EncodingLimits()

@@ -65,6 +65,7 @@ class Dispatcher:
         self._suspension = suspension
         self._native, self._native_scripts, self._tries = native, native_scripts, COMPILED_TRIES
         self._share_began_ns = 0
+        runner.plug_ins.guard(table.all_entries)
 
     @property
     def all_entries(self) -> list[CommandEntry]:

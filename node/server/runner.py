@@ -13,7 +13,9 @@ The fast path in `dispatch.py` has an inlined copy. `tests/unit/server/test_runn
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from traceback import format_exc
+from typing import NoReturn
 
 from shoal.cluster.effects import Level
 from shoal.node.commands.spec import Flag
@@ -25,6 +27,7 @@ from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.transaction import keys_of
 from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.context import ServerContext
+from shoal.node.server.failed_writes import INTERNAL_ERROR, PlugInCalls, is_fatal
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.meter import MeteredCall
 from shoal.node.server.monitoring.monitor import Monitors
@@ -53,6 +56,7 @@ class CommandRunner:
         self._keyspace, self._blocked = context.keyspace, blocked_on_keys.clients
         self._tracking, self._pubsub = replies.tracking, replies.pubsub
         self.ready_keys = blocked_on_keys.ready
+        self.plug_ins = PlugInCalls(context, propagation)
         self._metered: list[MeteredCall] = []
         """The calls that the next reply answers: one command, or those of a transaction."""
 
@@ -103,6 +107,8 @@ class CommandRunner:
         timer.flush()
         changes = self._keyspace.changes
         self._tracking.running = session
+        if entry.spec.plug_in is not None:
+            attempt = partial(self.plug_ins.call, session, attempt)
         try:
             reply = attempt()
         except Exception as error:
@@ -117,9 +123,11 @@ class CommandRunner:
         return True
 
     def failed(self, entry: CommandEntry, error: Exception) -> CommandError:
-        """Count a failed call and return its reply. An unexpected exception is logged, and is not fatal."""
+        """Count a failed call and return its reply. An unexpected exception is logged, or stops the node."""
+        if is_fatal(entry, error):
+            self.stop(entry, error)
         if not isinstance(error, CommandError):
-            internal = CommandError(f"ERR internal error in '{entry.spec.full_name}' command, see the log")
+            internal = CommandError(f"{INTERNAL_ERROR} '{entry.spec.full_name}' command, see the log")
             self._context.log(Level.WARNING, f"{internal}\n{format_exc()}")
             error = internal
         if isinstance(error.__cause__, RdbError):
@@ -129,6 +137,10 @@ class CommandRunner:
         if not error.counted:
             self._context.statistics.count_error(error)
         return error
+
+    def stop(self, entry: CommandEntry, error: Exception) -> NoReturn:
+        """Stop the node, because a command may have changed more than it has recorded."""
+        self._context.stop(entry.spec.name, error)
 
     # --- what follows a command --------------------------------------------------------------------
 

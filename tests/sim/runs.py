@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 
+from shoal.node.server.context import NodeStopped
 from tests.sim.checkers import Violation
 from tests.sim.options import DEFAULT_SECONDS, draw_options
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted
@@ -74,10 +75,10 @@ class Settings:
                 world.simulate()
         except Violation as violation:
             problem = str(violation)
-        except Exception as error:  # a node that crashes or cannot start is a finding too
+        except (Exception, NodeStopped) as error:  # a node that crashes or cannot start is a finding too
             problem = repr(error)
             world.log.append(traceback.format_exc())
-        # A node survives an exception in a command, even a checker's. It is the cause of whatever follows.
+        # A node survives an exception in a read, even a checker's. It is the cause of whatever follows.
         problem = next(
             (entry.splitlines()[-1] for entry in world.log if "ERR internal error" in entry), problem
         )

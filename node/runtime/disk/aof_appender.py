@@ -150,18 +150,22 @@ class AofAppender:
             return
         if state.flush_sleep_seconds:
             time.sleep(state.flush_sleep_seconds)
-        started = self._clock()
+        started, self._postponed_since = self._clock(), None
         kept, error = increment.append(data)
         self._record_latency("aof-write", started)
         state.current_size += kept
         self._unwritten = data[kept:]
         state.unwritten_bytes = len(self._unwritten)
-        self._postponed_since = None
         if error is not None:
             self._write_failed(error, kept)
         elif state.write_error is not None:
             state.write_error = None
             self._recovered()
+
+    def write_postponed(self) -> None:
+        """Before a sudden exit, write what a late fsync has held back. It is acknowledged already."""
+        if self._postponed_since is not None:
+            self.flush(force=True)
 
     def _is_postponed(self) -> bool:
         """Whether to keep the buffer in memory while an fsync is running.

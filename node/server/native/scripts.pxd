@@ -57,4 +57,5 @@ cdef class NativeScripts:
     cdef object _execute(self)
     cdef bint _may_call(self, Command command, int slot) noexcept
     cdef int _finish(self) except -1
+    cdef int _hand_over(self, caller) except -1
     cdef void _forget(self) noexcept

@@ -219,8 +219,11 @@ cdef class NativeScripts:
             return None
         cdef Py_ssize_t recorded = self._writes.size
         cdef Slice reply
-        if not dispatcher.run_nested(self._script_session, request, &reply, &self._writes):
-            return None
+        try:
+            if not dispatcher.run_nested(self._script_session, request, &reply, &self._writes):
+                return None
+        except Exception as error:  # the script could catch it, and go on without the write's record
+            self._runner.stop((<Command>request.command).entry, error)
         self._write_count += self._writes.size > recorded
         if (<Command>request.command).gate == WRITES_OPEN:
             self._wrote = True
@@ -264,9 +267,15 @@ cdef class NativeScripts:
         return None if self._caller is None else self._started_ns
 
     def hand_over(self):
-        caller = self._caller
-        if caller is None:
+        if self._caller is None:
             return
+        entry = self._command.entry
+        try:
+            self._hand_over(self._caller)
+        except Exception as error:  # the script could catch it, and go on without its earlier writes
+            self._runner.stop(entry, error)
+
+    cdef int _hand_over(self, caller) except -1:
         self._dispatcher.end_client()
         self._dispatcher.end()
         self._handed_over = self._command.entry, self._argv, self._started_ns

@@ -17,6 +17,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.context import ServerContext
+from shoal.node.server.failed_writes import INTERNAL_ERROR
 from shoal.node.server.persistence.replay_cursor import ReplayCursor
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication.replication_stream import ReplicationStream
@@ -98,6 +99,11 @@ class ReplicationApplier:
                 if any(str(error) == SYNTAX_ERROR for error in errors):
                     cursor.committed = committed  # the offset must not include this command
                     self._refuse_unknown(f"'{_name(argv)}' with an option")
+                    return
+                if any(str(error).startswith(INTERNAL_ERROR) for error in errors):
+                    cursor.committed = committed
+                    self._end_batch()
+                    self._link.force_full_sync("A command of the primary has failed here. Syncing anew.")
                     return
             if self.cursor is not cursor:
                 return  # the command changed this node's role

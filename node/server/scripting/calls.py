@@ -107,7 +107,10 @@ class ScriptCalls:
                 reply = handler(session, *argv[1:])
         except Exception as error:
             reply = self._runner.failed(entry, error)
-        self._runner.after_call(session, entry, argv, changes, began_ns)
+        try:
+            self._runner.after_call(session, entry, argv, changes, began_ns)
+        except Exception as error:  # the script could catch it, and go on without the write's record
+            self._runner.stop(entry, error)
         return reply
 
     def may_run(self, argv: Sequence[bytes]) -> bool | bytes:
@@ -140,7 +143,10 @@ class ScriptCalls:
             self.charge(entry, argv)
         before, timer = len(self._runner.propagation.operations), self._runner.timer
         began_ns = timer.started_ns
-        reply = self._runner.run(self.session, entry, argv)
+        try:
+            reply = self._runner.run(self.session, entry, argv)
+        except Exception as error:  # as in `call`
+            self._runner.stop(entry, error)
         timer.started_ns = began_ns  # a script's time includes that of its commands
         if run.caller.tracker is not None:
             self._tracking.command_ran(run.caller.tracker, entry, argv)

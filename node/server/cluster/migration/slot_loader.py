@@ -13,8 +13,10 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.migration.job import MigrationError
+from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
+from shoal.node.server.failed_writes import is_fatal
 from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
 
@@ -34,7 +36,7 @@ class SlotLoader:
         slots: int,
     ) -> None:
         self._keyspace, self._table, self._propagation = context.keyspace, table, propagation
-        self._slots = slots
+        self._context, self._slots = context, slots
         self._session = replay.new_session(0, "", lambda reply: None)
         self._session.is_primary_link = False  # these writes are not in the replication stream yet
         self._session.in_exec = True  # they must not block
@@ -76,13 +78,24 @@ class SlotLoader:
                 or not self._slots >> entry.slot(argv) & 1
             ):
                 raise CommandError("it is not a write to the migrating slots of database 0")
-            self._unobserved(lambda: entry.handler(session, *argv[entry.skip :]))
-        except Exception as error:  # as for a client, a bug in a handler is not fatal
+            self._unobserved(lambda: self._call(entry, argv))
+        except MemoryError as error:
+            self._context.stop("an import", error)
+        except Exception as error:
+            self._propagation.propagate_each()  # what a plug-in has left behind
             name = argv[0][:64].decode("utf-8", "replace")
             raise MigrationError(f"Failed to process {name!r} during slot migration: {error}") from None
         if self._keyspace.changes != changes or session.propagated is not None:
             self._propagation.record(session, argv)
             self._propagation.propagate_each()
+
+    def _call(self, entry: CommandEntry, argv: Arguments) -> None:
+        try:
+            entry.handler(self._session, *argv[entry.skip :])
+        except Exception as error:
+            if is_fatal(entry, error):
+                self._context.stop(entry.spec.name, error)
+            raise
 
     def _unobserved(self, write: Callable[[], object]) -> None:
         """Write without keyspace events and without expiry: the keys existed when the source wrote them."""

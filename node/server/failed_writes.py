@@ -1,0 +1,99 @@
+"""What happens when a write fails half way.
+
+How it arises: an allocation fails, or a handler has a bug, after a part of the command's changes.
+What goes wrong without the rule: replicas and the AOF get either nothing or the whole command. They differ
+from the node for good, while WAIT confirms later writes.
+The rule: the node stops at once (`ServerContext.stop`). Nothing of the running turn is acknowledged,
+propagated or saved, as after a kill. An exception in a plug-in only fails its command, because the dataset's
+structures are intact. The keys that it has touched are then propagated as they are, in place of the command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sized
+from functools import partial
+from operator import is_
+
+from shoal.node.dataset.database import Database
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.persistence.aof_writer import restoring
+from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.context import ServerContext
+from shoal.node.server.propagation import Propagation
+from shoal.node.server.session import Session
+
+INTERNAL_ERROR = "ERR internal error in"
+"""How the reply to a command begins whose handler has raised an unexpected exception."""
+
+
+def is_fatal(entry: CommandEntry, error: Exception) -> bool:
+    """Whether an exception from a command's handler must stop the node."""
+    if type(error) is MemoryError:  # Lua raises a subclass at its own limit
+        return True
+    return entry.changes_data and not isinstance(error, CommandError) and entry.spec.plug_in is None
+
+
+class ChangingKeys:
+    """Stands among the snapshots during a call, so that each write announces its key before it begins."""
+
+    total = keys_written = copied = 0
+
+    def write_early(self) -> None:
+        return
+
+
+class PlugInCalls:
+    """Calls the code of plug-ins, and propagates what a failed call leaves behind."""
+
+    def __init__(self, context: ServerContext, propagation: Propagation) -> None:
+        self._context, self._keyspace, self._propagation = context, context.keyspace, propagation
+
+    def guard(self, entries: Iterable[CommandEntry]) -> None:
+        """Route the handlers of plug-ins through `call`. Built-in commands pay nothing for it."""
+        for entry in entries:
+            if entry.spec.plug_in is not None:
+                entry.handler = partial(self._call_handler, entry.handler)
+
+    def _call_handler(self, handler: Callable[..., Reply], session: Session, *arguments: bytes) -> Reply:
+        return self.call(session, partial(handler, session, *arguments))
+
+    def call(self, session: Session, work: Callable[[], Reply]) -> Reply:
+        """Return or raise what `work` does."""
+        keyspace, marker = self._keyspace, ChangingKeys()
+        changes, stores = keyspace.changes, [database.store for database in keyspace.databases]
+        touched: dict[tuple[int, bytes], None] = {}
+        outer, keyspace.changing_keys = keyspace.changing_keys, touched
+        keyspace.snapshots.append(marker)
+        try:
+            return work()
+        except MemoryError as error:
+            self._context.stop("a plug-in's command", error)
+        except Exception as error:
+            if isinstance(error, CommandError) and keyspace.changes == changes:
+                raise
+            if not all(map(is_, stores, (database.store for database in keyspace.databases))):
+                self._context.stop("a plug-in's command that flushed or swapped a database", error)
+            self._record_keys(session, list(touched))
+            raise
+        finally:
+            keyspace.snapshots.remove(marker)
+            keyspace.changing_keys = outer
+
+    def _record_keys(self, session: Session, keys: list[tuple[int, bytes]]) -> None:
+        session.propagated = []
+        try:
+            for index, key in keys:
+                self._record_key(self._keyspace.databases[index], key)
+        except Exception as error:
+            self._context.stop("the propagation of a plug-in's failed command", error)
+
+    def _record_key(self, database: Database, key: bytes) -> None:
+        value = database.stored(key)
+        if isinstance(value, Sized) and not value and not isinstance(value, bytes | bytearray | Stream):
+            database.delete_hidden(key)  # no command can create an empty container
+            value = None
+        database.changed(key, None)
+        if self._propagation.is_wanted:
+            commands = [(b"DEL", key)] if value is None else restoring(key, value, database.expiry(key))
+            self._propagation.operations += [(database.index, argv) for argv in commands]
