@@ -12,7 +12,7 @@ from shoal.node.dataset.native.table_mapping cimport (
 from math import inf
 
 from shoal.node.dataset.structures.aliases import attribute_alias
-from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
+from shoal.node.dataset.structures.field_expiries import FieldExpiries
 from shoal.node.dataset.structures.invariants import ensure
 
 cdef extern from "Python.h":
@@ -63,7 +63,7 @@ cdef class HashValue(TableMapping):
 
     def expiring(self):
         if type(self) is HashValue:
-            self.expiries = ExpiryHeap()
+            self.expiries = FieldExpiries()
             # Extension types forbid assigning to `__class__`. These two have the same layout, so it is safe.
             Py_INCREF(ExpiringHash)
             Py_SET_TYPE(self, <PyTypeObject*>ExpiringHash)
@@ -77,7 +77,7 @@ cdef class HashValue(TableMapping):
 @cython.no_gc
 cdef class ExpiringHash(HashValue):
     def __cinit__(self):
-        self.expiries = ExpiryHeap()
+        self.expiries = FieldExpiries()
 
     def put(self, key, value):
         is_new = put_object(self, key, value, 0)
@@ -90,7 +90,7 @@ cdef class ExpiringHash(HashValue):
         return existed
 
     def clear(self):
-        self.expiries = ExpiryHeap()
+        self.expiries = FieldExpiries()
         TableMapping.clear(self)
 
     def copied(self):

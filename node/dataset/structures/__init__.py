@@ -4,6 +4,7 @@
 - `score_index.py`: the order of a sorted set.
 - `chunked_map.py`: a sorted mapping that is cheap to copy, for pending stream entries.
 - `expiry_heap.py`, `lfu.py`: names by expiry, and access counters.
+- `field_expiries.py`: the expiries of a hash, in one heap or many.
 - `listpack.py`: Redis's compact encoding of elements.
 - `invariants.py`, `long_calls.py`, `aliases.py`: small utilities.
 

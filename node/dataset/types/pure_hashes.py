@@ -16,7 +16,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from shoal.node.dataset.structures.aliases import attribute_alias
-from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
+from shoal.node.dataset.structures.field_expiries import FieldExpiries
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.table import Table, WideTable
 from shoal.node.dataset.types.hash_shapes import NO_FIELDS, Fields, Shape, shape_of
@@ -68,7 +68,7 @@ class HashValue(Table[bytes]):
         """Turn this hash into an `ExpiringHash` in place, in O(1), and return it."""
         self.__class__ = self.with_expiries
         assert isinstance(self, ExpiringHash)
-        self.expiries = ExpiryHeap()
+        self.expiries = FieldExpiries()
         return self
 
     # Aliases for plug-ins.
@@ -80,7 +80,7 @@ class ExpiringHash(HashValue):
     """A hash with field expiry. It is a separate class so that other hashes pay nothing for the feature."""
 
     __slots__ = ()
-    expiries: ExpiryHeap
+    expiries: FieldExpiries
 
     def put(self, key: bytes, value: bytes) -> bool:
         """Add or replace a field and remove its expiry."""

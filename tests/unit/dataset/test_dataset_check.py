@@ -90,7 +90,10 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
         "each pending entry is one consumer's",
     ),
     "small set": (lambda value: value.clear(), "only strings and streams may be empty"),
-    "expiring": (lambda value: value.expiries._heap.clear(), "the heap holds the moment of every name"),
+    "expiring": (
+        lambda value: value.expiries._parts[0]._heap.clear(),
+        "the heap holds the moment of every name",
+    ),
     "expiring ": (
         lambda value: value.expiries.set(b"g", 1),
         "it is known when the next field of a hash expires",

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import tracemalloc
+from typing import NoReturn
 
 import pytest
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
+from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.persistence.aof_writer import commands_for
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader
@@ -194,15 +196,25 @@ def test_each_read_of_a_replica_sees_only_the_live_fields(world: World, client: 
 @pytest.mark.parametrize(
     "line", ["HGET h 7", "HMGET h 7", "HLEN h", "HTTL h FIELDS 1 7", "HSCAN h 0", "HRANDFIELD h 3"]
 )
-def test_a_replica_does_not_copy_a_hash_to_read_a_part(world: World, client: Client, line: str) -> None:
-    hide_fields(world, client, 5000, expired=1)
-    client(*line.split())  # a table may build its index on the first use
+def test_a_replica_reads_a_part_of_a_hash_without_a_walk_or_a_copy(
+    world: World, client: Client, line: str
+) -> None:
+    class Unwalkable(dict[bytes, int]):
+        def items(self) -> NoReturn:
+            raise AssertionError("all expiries were walked")
+
+    hide_fields(world, client, 2000, expired=1)
+    expected = client(*line.split())  # a table may build its index on the first use
+    value = world.server.keyspace.databases[0].stored(b"h")
+    assert isinstance(value, ExpiringHash)
+    value.expiries.at = Unwalkable(value.expiries.at)
     tracemalloc.start()
     try:
-        client(*line.split())
+        reply = client(*line.split())
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
+    assert type(reply) is type(expected)
     assert peak < 20_000
 
 

@@ -1,0 +1,169 @@
+"""The expiries of one hash's fields.
+
+A dict resizes, and a heap is compacted or copied, all at once. So a hash with many expiries spreads them over
+small heaps by a checksum of the field. Copies share these parts until one of them changes a part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from itertools import chain
+from typing import Any
+from zlib import crc32
+
+from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
+from shoal.node.dataset.structures.invariants import ensure
+
+MAX_FIELDS_IN_ONE_HEAP = 4096
+PARTS = 256
+"""With ten million fields, a part has 40,000, and is resized or copied in about a millisecond."""
+
+
+class FieldExpiries:
+    """Has the methods of `ExpiryHeap` that a hash needs. Starts as a single heap."""
+
+    __slots__ = ("_earliest", "_is_shared", "_parts", "at")
+
+    def __init__(self) -> None:
+        self._parts = [ExpiryHeap()]
+        self.at: Mapping[bytes, int] = self._parts[0].at
+        """Each field's expiry in Unix milliseconds. Valid until the next change."""
+        self._earliest: ExpiryHeap | None = None
+        """With several parts: the number of each, as one byte, with a time no later than its first expiry."""
+        self._is_shared = 0
+        """One bit for each part that a copy may share."""
+
+    def set(self, field: bytes, at_ms: int) -> None:
+        if self._earliest is None:
+            self._parts[0].set(field, at_ms)
+            if len(self.at) > MAX_FIELDS_IN_ONE_HEAP:
+                self._split()
+            return
+        number = _part_of(field)
+        if self._unshared(number).set(field, at_ms):
+            self._earliest.set(bytes([number]), at_ms)
+
+    def discard(self, field: bytes) -> bool:
+        """Remove a field's expiry. Returns False if it had none."""
+        if self._earliest is None:
+            return self._parts[0].discard(field)
+        return field in self.at and self._unshared(_part_of(field)).discard(field)
+
+    def next_ms(self) -> int | None:
+        """Return the earliest expiry."""
+        found = self.next()
+        return None if found is None else found[0]
+
+    def pop_due(self, now_ms: int) -> bytes | None:
+        """Remove and return the earliest field, if it has expired."""
+        found = self.next()
+        if found is None or found[0] > now_ms:
+            return None
+        self.discard(found[1])
+        return found[1]
+
+    def count_due(self, now_ms: int) -> int:
+        """Count the expired fields."""
+        if self._earliest is None:
+            return self._parts[0].count_due(now_ms)
+        due = (name[0] for name, at_ms in self._earliest.at.items() if at_ms <= now_ms)
+        return sum(self._parts[number].count_due(now_ms) for number in due)
+
+    def next(self) -> tuple[int, bytes] | None:
+        """Return the earliest expiry and its field. Corrects the times of parts that are too early."""
+        if self._earliest is None:
+            return self._parts[0].next()
+        while (known := self._earliest.next()) is not None:
+            known_ms, name = known
+            found = self._parts[name[0]].next()
+            if found is None:
+                self._earliest.discard(name)
+            elif found[0] == known_ms:
+                return found
+            else:
+                self._earliest.set(name, found[0])
+        return None
+
+    def _split(self) -> None:
+        expiries = self.at
+        self._parts = [ExpiryHeap() for _ in range(PARTS)]
+        self._earliest, self.at = ExpiryHeap(), _AllParts(self._parts)
+        for field, at_ms in expiries.items():
+            self.set(field, at_ms)
+
+    def _unshared(self, number: int) -> ExpiryHeap:
+        if self._is_shared >> number & 1:
+            self._is_shared ^= 1 << number
+            self._parts[number] = self._parts[number].copy()
+        return self._parts[number]
+
+    def copy(self) -> FieldExpiries:
+        other = FieldExpiries()
+        if self._earliest is None:
+            other._parts = [self._parts[0].copy()]
+            other.at = other._parts[0].at
+        else:
+            other._parts, other._earliest = self._parts.copy(), self._earliest.copy()
+            other.at = _AllParts(other._parts)
+            other._is_shared = self._is_shared = (1 << PARTS) - 1
+        return other
+
+    def check(self) -> None:
+        """Check each heap, and that the earliest expiry can be found."""
+        for number, part in enumerate(self._parts):
+            part.check()
+            if self._earliest is not None and part.at:
+                known_ms = self._earliest.at.get(bytes([number]))
+                is_known = known_ms is not None and known_ms <= min(part.at.values())
+                ensure(is_known, "each part is known no later than its first expiry")
+
+
+def _part_of(field: bytes) -> int:
+    return crc32(field) % PARTS
+
+
+class _AllParts(Mapping[bytes, int]):
+    """A read-only view of the expiries in all parts."""
+
+    __slots__ = ("parts",)
+
+    def __init__(self, parts: list[ExpiryHeap]) -> None:
+        self.parts = parts
+
+    def __getitem__(self, field: bytes) -> int:
+        return self.parts[_part_of(field)].at[field]
+
+    def get(self, field: bytes, default: Any = None, /) -> Any:
+        return self.parts[_part_of(field)].at.get(field, default)
+
+    def __contains__(self, field: object) -> bool:
+        return isinstance(field, bytes) and field in self.parts[_part_of(field)].at
+
+    def __bool__(self) -> bool:
+        return any(part.at for part in self.parts)
+
+    def __len__(self) -> int:
+        return sum(len(part.at) for part in self.parts)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(part.at for part in self.parts)
+
+    def items(self) -> ItemsView[bytes, int]:
+        return _Items(self)
+
+    def values(self) -> ValuesView[int]:
+        return _Values(self)
+
+
+class _Items(ItemsView[bytes, int]):
+    _mapping: _AllParts
+
+    def __iter__(self) -> Iterator[tuple[bytes, int]]:
+        return chain.from_iterable(part.at.items() for part in self._mapping.parts)
+
+
+class _Values(ValuesView[int]):
+    _mapping: _AllParts
+
+    def __iter__(self) -> Iterator[int]:
+        return chain.from_iterable(part.at.values() for part in self._mapping.parts)

@@ -1,0 +1,53 @@
+"""The expiries of a hash, in one heap and in parts."""
+
+import tracemalloc
+from random import Random
+
+import pytest
+
+from shoal.node.dataset.structures import field_expiries
+from shoal.node.dataset.structures.field_expiries import FieldExpiries
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_copies_that_change_at_random_match_their_models(monkeypatch, seed):
+    monkeypatch.setattr(field_expiries, "MAX_FIELDS_IN_ONE_HEAP", 8)
+    monkeypatch.setattr(field_expiries, "PARTS", 4)
+    random = Random(seed)
+    copies = [(FieldExpiries(), {})]
+    for _ in range(800):
+        expiries, model = random.choice(copies)
+        field, at_ms, action = b"%d" % random.randrange(30), random.randrange(40), random.random()
+        if action < 0.05:
+            copies = [*copies[-2:], (expiries.copy(), model.copy())]
+        elif action < 0.55:
+            expiries.set(field, at_ms)
+            model[field] = at_ms
+        elif action < 0.75:
+            assert expiries.discard(field) == (model.pop(field, None) is not None)
+        elif action < 0.85:
+            assert expiries.next_ms() == min(model.values(), default=None)
+        elif (earliest := min(model.values(), default=at_ms + 1)) <= at_ms:
+            assert model.pop(expiries.pop_due(at_ms)) == earliest
+        else:
+            assert expiries.pop_due(at_ms) is None
+        for expiries, model in copies:
+            expiries.check()
+            at = expiries.at
+            assert (dict(at.items()), sorted(at.values())) == (model, sorted(model.values()))
+            assert (len(at), bool(at), sorted(at)) == (len(model), bool(model), sorted(model))
+            assert (at.get(field), field in at) == (model.get(field), field in model)
+            assert expiries.count_due(at_ms) == sum(each <= at_ms for each in model.values())
+
+
+def test_a_copy_of_many_expiries_and_its_first_change_allocate_little():
+    expiries = FieldExpiries()
+    for number in range(20_000):
+        expiries.set(b"%d" % number, number)
+    tracemalloc.start()
+    try:
+        expiries.copy().set(b"new", 5)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 50_000
