@@ -20,7 +20,7 @@ def update_state(context: Context) -> None:
     that restarts with slots waits for the same reason.
     """
     view = context.view
-    if context.awaits_majority:
+    if context.awaits_majority or _may_seem_exited(context):
         _wait_for_majority(context)
     ok = _is_ok(context)
     if ok == view.state_ok:
@@ -63,7 +63,7 @@ def _is_ok(context: Context) -> bool:
         if view.size:
             context.minority_seen_ms = context.now_ms
         return False
-    if view.awaiting_failover:
+    if view.awaiting_failover or context.awaits_majority:
         return False
     if not context.settings.require_full_coverage:
         return True
@@ -74,14 +74,37 @@ def delay_start(context: Context) -> None:
     """At startup: make a primary with slots wait before it serves, in case it was replaced."""
     if context.myself.votes and len(context.view.nodes) > 1:
         context.not_writable_until_ms = context.now_ms + START_DELAY_MS
-        context.awaits_majority = context.settings.fast_failover and bool(context.myself.replicas)
+        context.awaits_majority = _has_quick_successor(context)
+
+
+def _has_quick_successor(context: Context) -> bool:
+    return context.settings.fast_failover != "no" and bool(context.myself.replicas)
+
+
+def _may_seem_exited(context: Context) -> bool:
+    """Whether this primary has lost its links to a replica and to enough voters to elect it.
+
+    How it arises: a proxy in front of this node restarts, or a firewall resets its connections. To the other
+    nodes, that looks like a process that has exited, and a replica takes over at once.
+    Why it matters: clients may reach us again before the bus does. Their writes would be lost.
+    The rule: the others do not wait for the node timeout, so neither do we. We stop serving, as at startup.
+    """
+    view, me = context.view, context.myself
+    if not (me.votes and _has_quick_successor(context)) or all(map(view.is_in_touch, me.replicas)):
+        return False
+    return view.size - _voters_in_touch(context) >= view.quorum
+
+
+def _voters_in_touch(context: Context) -> int:
+    view = context.view
+    return sum(node.votes and view.is_in_touch(node) for node in view.nodes.values())
 
 
 def _wait_for_majority(context: Context) -> None:
-    """Extend the wait at startup until a majority has had the time to correct our view.
+    """Wait until a majority has had the time to correct our view.
 
     When a cluster stops node by node, a replica replaces the first primary. If that primary is also the first
     to start, no node can tell it so, and any write that it accepted would be lost.
     """
-    context.awaits_majority = context.myself.votes and not context.view.has_heard_from_majority()
+    context.awaits_majority = context.myself.votes and _voters_in_touch(context) < context.view.quorum
     context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)

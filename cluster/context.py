@@ -153,7 +153,7 @@ class Context:
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0
         self.awaits_majority = False
-        """Whether this primary has restarted and not yet heard from a majority."""
+        """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
         self.awaiting_failover_until_ms = 0
         self.probing = False
         """Whether this node is silent and a MEET has made it look for its replicas (see probes.py)."""
@@ -242,6 +242,8 @@ class Context:
         primary = me.shard_primary
         if self.manual.offset_is_final and me.is_primary:
             message_flags |= MessageFlag.PAUSED
+        if settings.allows_early_replacement:
+            message_flags |= MessageFlag.REPLACE_EARLY
         return Header(
             sender=me.id,
             current_epoch=self.view.current_epoch,

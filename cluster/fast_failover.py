@@ -10,10 +10,15 @@ The rule:
   be a replica that can take over now and misses no write that it knows of.
 - An early flag does not count for the cluster state or for replica migration, and it is not saved. So if no
   replica takes over, the node still has the whole node timeout to restart.
+- A primary with an AOF may have writes that no replica has, and brings them back when it restarts. So with
+  `cluster-fast-failover auto`, a primary is suspected early only if its own headers have allowed that. It
+  allows it without an AOF, and in durable mode, where a replica has every acknowledged write.
+- A proxy can refuse for a node that runs on. That node has lost its links too, and stops serving (see
+  cluster_state.py).
 Why it ends: the node timeout runs all the while, and then the rules of failure_detection.py apply.
 
 The packets are ordinary gossip and FAIL messages. Redis and Valkey nodes vote in the election, but they send
-no early reports.
+no early reports. Their headers allow nothing, so with `auto` they get the whole node timeout.
 """
 
 from __future__ import annotations
@@ -69,11 +74,17 @@ def _has_exited(context: Context, node: Node) -> bool:
     """
     return (
         node.refused_ms > 0
-        and context.settings.fast_failover
+        and _may_skip_timeout(context, node)
         and node.inbound_link not in context.view.links
         and not (node is context.myself.primary and context.primary_link_up)
         and not context.view.awaiting_failover
     )
+
+
+def _may_skip_timeout(context: Context, node: Node) -> bool:
+    if context.settings.fast_failover == "auto":
+        return node.is_replica or node.allows_early_replacement
+    return context.settings.fast_failover == "yes"
 
 
 def _can_replace(context: Context, primary: Node) -> bool:

@@ -67,6 +67,8 @@ class MessageFlag(IntFlag):
     PAUSED = 1
     FORCE_ACK = 2
     EXT_DATA = 4
+    REPLACE_EARLY = 128
+    """Shoal's own: if the sender exits as a primary, nothing is gained by waiting for its restart."""
 
 
 class Header(NamedTuple):

@@ -48,6 +48,7 @@ def receive(context: Context, event: MessageReceived) -> None:
     if kind is not None:
         context.view.messages_received[kind] += 1
     link = _link_of(context, event.link)
+    link.has_input = True
     header = message.header
     if header is None:
         _receive_light(context, event, link)
@@ -180,6 +181,7 @@ def _record_sender(context: Context, sender: Node, header: Header) -> None:
     sender.data_received_ms = context.now_ms
     sender.replication_offset = header.replication_offset
     sender.nofailover = NodeFlag.NOFAILOVER in header.flags
+    sender.allows_early_replacement = MessageFlag.REPLACE_EARLY in header.message_flags
     sender.light_header_publish = NodeFlag.LIGHT_HEADER_PUBLISH in header.flags
     sender.extensions_supported |= MessageFlag.EXT_DATA in header.message_flags
     epochs.observe_header(context, sender, header)

@@ -18,7 +18,8 @@ class ClusterSettings:
     require_full_coverage: bool = True
     replica_validity_factor: int = 10
     replica_no_failover: bool = False
-    fast_failover: bool = True
+    fast_failover: str = "auto"
+    has_aof: bool = False
     durable_replicas: int = 0
     migration_barrier: int = 1
     allow_replica_migration: bool = True
@@ -38,6 +39,13 @@ class ClusterSettings:
     bus_port: int = 0
     tls_cluster: bool = False
     tls_replication: bool = False
+
+    @property
+    def allows_early_replacement(self) -> bool:
+        """Whether a replica may replace this node as soon as it has exited (see fast_failover.py)."""
+        if self.fast_failover == "auto":
+            return not self.has_aof or self.durable_replicas > 0
+        return self.fast_failover == "yes"
 
 
 class Dataset(Protocol):

@@ -42,6 +42,7 @@ class Link:
     connected: bool = False
     sender_id: str = ""
     is_identified: bool = False
+    has_input: bool = False
     pinged_ms: int = 0
 
     @property
@@ -64,6 +65,7 @@ class Node:
     - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
       first refused connection since its last PONG.
     - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
+    - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
     - `has_lost_primary` is set while this replica reports its primary as failing.
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     """
@@ -94,6 +96,7 @@ class Node:
     light_header_publish: bool = False
     was_connected: bool = False
     is_early: bool = False
+    allows_early_replacement: bool = False
     has_lost_primary: bool = False
 
     primary: Node | None = None
@@ -263,6 +266,10 @@ class ClusterView:
         """Whether a majority of the voters has sent a packet since this node started."""
         heard = [node for node in self.nodes.values() if node.is_myself or node.data_received_ms]
         return sum(node.votes for node in heard) >= self.quorum
+
+    def is_in_touch(self, node: Node) -> bool:
+        """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
+        return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
     def count_voters(self) -> None:
         """Recompute `size`, the number of primaries with slots."""

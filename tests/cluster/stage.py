@@ -147,7 +147,7 @@ class Stage:
             secondary_port=0,
             flags=mine.flags,
             cluster_ok=True,
-            message_flags=MessageFlag.EXT_DATA,
+            message_flags=MessageFlag.EXT_DATA | MessageFlag.REPLACE_EARLY,
         )
         return header._replace(**changes)  # type: ignore[arg-type]
 

@@ -308,7 +308,7 @@ def test_a_replica_of_a_primary_without_slots_starts_no_election() -> None:
 
 def test_without_fast_failover_a_killed_primary_is_replaced_just_after_the_node_timeout() -> None:
     world = ClusterWorld()
-    hosts = world.cluster(3, 1, fast_failover=False)
+    hosts = world.cluster(3, 1, fast_failover="no")
     world.run(3000)
     world.crash(hosts[0])
     took = world.until(lambda: hosts[3].view.myself.is_primary and hosts[3].view.state_ok)
@@ -335,7 +335,7 @@ def test_of_two_replicas_the_one_with_more_data_is_promoted() -> None:
 def test_two_primaries_that_fail_together_are_replaced_without_a_retry() -> None:
     for seed in range(5):
         world = ClusterWorld(seed=seed)
-        hosts = world.cluster(5, 1, fast_failover=False)
+        hosts = world.cluster(5, 1, fast_failover="no")
         world.run(2000)
         world.crash(hosts[0])
         world.crash(hosts[1])

@@ -12,6 +12,7 @@ from shoal.cluster.messages import (
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
+    MessageFlag,
     MessageType,
     NodeFlag,
     Ping,
@@ -106,6 +107,63 @@ def test_a_node_is_alive_while_its_own_link_is_open() -> None:
     assert stage.view.nodes[A].pfail
 
 
+# The primary's AOF
+
+
+@pytest.mark.parametrize(
+    ("settings", "allows"),
+    [
+        ({}, True),
+        ({"has_aof": True}, False),
+        ({"has_aof": True, "durable_replicas": 1}, True),
+        ({"has_aof": True, "fast_failover": "yes"}, True),
+        ({"fast_failover": "no"}, False),
+    ],
+)
+def test_a_primary_tells_whether_to_wait_for_its_restart(settings: dict[str, object], allows: bool) -> None:
+    assert (MessageFlag.REPLACE_EARLY in Stage(A, **settings).machine.header().message_flags) == allows
+
+
+@pytest.mark.parametrize("me", [B, D], ids=["voter", "replica"])
+@pytest.mark.parametrize("setting", ["auto", "yes"])
+def test_only_yes_suspects_a_primary_that_has_not_allowed_it(me: str, setting: str) -> None:
+    """The primary has an AOF, or is another server. A voter's silence also holds back an older replica."""
+    stage = Stage(me, fast_failover=setting)
+    stage.receive(A, stage.ping(A, MessageType.PONG, message_flags=MessageFlag.EXT_DATA))
+    fail_to_reconnect(stage, A)
+    assert stage.view.nodes[A].pfail == (setting == "yes")
+
+
+# A primary that only seems to have exited
+
+
+def serving_primary_loses_links(*nodes: str) -> Stage:
+    stage = Stage(A, node_timeout_ms=TIMEOUT_MS)
+    stage.wait(2100)
+    assert stage.view.state_ok
+    for node in nodes:
+        stage.step(ev.LinkClosed(stage.view.nodes[node].link.id))
+        stage.step(ev.LinkConnected(stage.view.nodes[node].link.id))  # a proxy accepts
+    return stage
+
+
+def test_a_primary_that_loses_its_links_serves_only_after_a_majority_has_answered() -> None:
+    stage = serving_primary_loses_links(B, C, D)
+    assert not stage.view.state_ok
+    stage.pongs(D)
+    stage.wait(2000)
+    assert not stage.view.state_ok
+    stage.pongs(B)
+    assert not stage.view.state_ok
+    stage.wait(600)
+    assert stage.view.state_ok
+
+
+@pytest.mark.parametrize("lost", [(B, C), (B, D, E)], ids=["no replica", "no majority"])
+def test_a_primary_that_cannot_be_replaced_early_keeps_serving(lost: tuple[str, ...]) -> None:
+    assert serving_primary_loses_links(*lost).view.state_ok
+
+
 # The replica
 
 
@@ -130,7 +188,8 @@ def test_a_replica_first_reads_the_replication_stream_to_its_end() -> None:
 
 @pytest.mark.parametrize("obstacle", ["behind", "disconnected", "shutting down", "no failover", "turned off"])
 def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -> None:
-    stage = replica(replica_no_failover=obstacle == "no failover", fast_failover=obstacle != "turned off")
+    setting = "no" if obstacle == "turned off" else "auto"
+    stage = replica(replica_no_failover=obstacle == "no failover", fast_failover=setting)
     stage.receive(A, stage.ping(A, replication_offset=OFFSET + (obstacle == "behind")))
     last_seen_ms = stage.now_ms
     if obstacle == "disconnected":

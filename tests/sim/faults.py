@@ -182,6 +182,26 @@ class Faults:
             if self._rng.random() < 0.5:
                 socket.reset()
 
+    def proxy_restart(self, node: Node) -> None:
+        """The node runs on but seems to have exited. If that gets it replaced, it must not serve again."""
+
+        def start_proxy() -> None:
+            self._network.start_proxy(node.host)
+            is_replaced = any(
+                each.node is not node and each.lineage == lineages.of(node)
+                for each in lineages.tenures[tenures:]
+            )
+            if is_replaced and node.is_responsive and _risks_early_failover(node):
+                raise Violation(f"{node} was replaced behind its proxy and still serves")
+
+        if not self._network.has_proxy(node.host):
+            return
+        self._record("proxy_restart", node)
+        lineages = self._world.lineages
+        tenures = len(lineages.tenures)
+        self._network.stop_proxy(node.host)
+        self._repair_later(start_proxy)
+
     def slow_network(self, node: Node) -> None:
         self._record("slow_network")
         usual_ms = self._world.options.max_delay_ms
@@ -223,3 +243,9 @@ class Faults:
 
 def _serves_with_others(node: Node) -> bool:
     return node.server.gates.cluster_ok and node.view.size > 1
+
+
+def _risks_early_failover(node: Node) -> bool:
+    me, server = node.view.myself, node.server
+    is_replaceable = me.votes and bool(me.replicas) and node.view.size > 2
+    return server.gates.cluster_ok and is_replaceable and server.config.cluster_fast_failover != "no"

@@ -26,6 +26,7 @@ FAULTS = (
     "one_way_cut",
     "stalled_replication",
     "connection_reset",
+    "proxy_restart",
     "slow_network",
     "full_disk",
     "slow_disk",
@@ -98,7 +99,7 @@ def _draw_directives(rng: Random, timeout_ms: int, durable_replicas: int) -> dic
     timeout_s = max(timeout_ms // 1000, 1)
     return {
         "cluster_durable_replicas": durable_replicas,
-        "cluster_fast_failover": rng.random() < 0.7,
+        "cluster_fast_failover": rng.choices(["auto", "yes", "no"], [5, 2, 3])[0],
         "cluster_node_timeout": timeout_ms,
         "cluster_ping_interval": rng.choice(
             [0, timeout_ms, timeout_ms, timeout_ms]

@@ -21,6 +21,7 @@ from shoal.cluster import (
     voting,
 )
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.unsaved import Unsaved
 from shoal.cluster.view import ClusterView
@@ -199,9 +200,22 @@ def keep_shard_id_after_a_reset(patch: MonkeyPatch) -> None:
     patch.setattr(admin, "_reset", reset)
 
 
-@bug("wipes its replica", fault="kill", appendonly=False, cluster_fast_failover=False)
+@bug("wipes its replica", fault="kill", appendonly=False, cluster_fast_failover="no")
 def serve_after_an_empty_restart(patch: MonkeyPatch) -> None:
     patch.setattr(empty_restart, "start_silence_if_empty", _do_nothing)
+
+
+# Fast failover
+
+
+@bug("has not waited for", fault="kill", appendonly=True, cluster_fast_failover="auto")
+def replace_a_primary_with_an_aof_early(patch: MonkeyPatch) -> None:
+    patch.setattr(ClusterSettings, "allows_early_replacement", True)
+
+
+@bug("replaced behind its proxy", fault="proxy_restart", appendonly=False, cluster_fast_failover="auto")
+def serve_without_links(patch: MonkeyPatch) -> None:
+    patch.setattr(cluster_state, "_may_seem_exited", _do_nothing)
 
 
 # Open slots

@@ -173,7 +173,7 @@ def test_a_replica_that_restarted_does_not_vouch_for_another():
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_a_primary_that_restarts_with_old_data_is_replaced(has_snapshot, replicas):
-    cluster, primary, *_ = durable_cluster(replicas, cluster_fast_failover=False)
+    cluster, primary, *_ = durable_cluster(replicas, cluster_fast_failover="no")
     cluster.ask(primary, "SET", KEY, "old")
     if has_snapshot:
         cluster.ask(primary, "SAVE")

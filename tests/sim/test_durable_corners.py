@@ -103,7 +103,7 @@ def test_a_replica_that_was_down_while_the_mode_was_off_is_behind(restarts):
 
 
 def test_a_snapshot_from_an_earlier_period_of_the_mode_is_behind():
-    cluster, primary, replica = durable_cluster(1, cluster_fast_failover=False)
+    cluster, primary, replica = durable_cluster(1, cluster_fast_failover="no")
     for _ in range(20):
         cluster.ask(primary, "SET", KEY, "old")
     cluster.ask(primary, "SAVE")
@@ -116,7 +116,7 @@ def test_a_snapshot_from_an_earlier_period_of_the_mode_is_behind():
 
 
 def test_a_primary_that_restarts_empty_to_turn_the_mode_on_is_replaced():
-    cluster, primary, replica = durable_cluster(1, needed=0, cluster_fast_failover=False)
+    cluster, primary, replica = durable_cluster(1, needed=0, cluster_fast_failover="no")
     cluster.ask(primary, "SET", KEY, "unmarked")
     set_mode(cluster, 1, replica)
     cluster.run(500)

@@ -22,6 +22,7 @@ from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.convergence import check_structures, disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch
 from tests.sim.checkers.epochs import EpochsNeverDecrease
+from tests.sim.checkers.fast_failover import PrimariesWithAnAofAreAwaited
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
@@ -71,6 +72,7 @@ class World(Cluster):
             OneVotePerEpoch(self),
             EpochsNeverDecrease(self),
             ManualFailoverLosesNothing(self),
+            PrimariesWithAnAofAreAwaited(self),
             ViewsAreConsistent(self),
             CandidatesHaveTheData(self),
             MigrationsFollowTheData(self),

@@ -93,5 +93,5 @@ class Heartbeat:
 
 def _heartbeat(header: Header) -> Update:
     """Build a heartbeat without the PAUSED flag, because the pause may have ended since."""
-    header = header._replace(message_flags=MessageFlag.EXT_DATA)
+    header = header._replace(message_flags=header.message_flags & ~MessageFlag.PAUSED)
     return Update(header, 0, header.sender, NO_SLOTS)

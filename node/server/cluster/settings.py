@@ -11,6 +11,7 @@ BUS_PORT_OFFSET = 10000
 _FIELDS = {directive: directive.cluster_field for directive in DIRECTIVES.values() if directive.cluster_field}
 
 CLUSTER_DIRECTIVES = (
+    "appendonly",
     "tls-port",
     "cluster-announce-port",
     "cluster-announce-tls-port",
@@ -44,6 +45,7 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     """Update `settings` and return it. Announced ports take precedence over listening ports."""
     for directive, field in _FIELDS.items():
         setattr(settings, field, config.value(directive))
+    settings.has_aof = config.appendonly
     tcp_port, tls_port = config.cluster_announce_port, config.cluster_announce_tls_port
     if config.tls_port and not (config.port or tls_port):  # cluster-announce-port can only mean the TLS port
         tcp_port, tls_port = 0, tcp_port

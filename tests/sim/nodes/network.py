@@ -94,7 +94,7 @@ class Socket:
             self.on_open()
         elif item is not _CONNECT:
             self.on_data(item)
-        elif accept := self.network.listeners.get((self.host, self.port)):
+        elif accept := self.network.listener_for(self):
             self.network.sockets[self] = None
             self.send(_ACCEPT)
             accept(self)
@@ -119,6 +119,7 @@ class Network:
         self._cuts: list[set[Path]] = []
         self._blocked: set[Path] = set()
         self._without_power: set[str] = set()
+        self._without_proxy: set[str] = set()
 
     def connect(self, host: str, address: Address) -> Socket:
         near, far = Socket(self, host, address[1]), Socket(self, *address)
@@ -126,6 +127,11 @@ class Network:
         self.sockets[near] = None
         near.send(_CONNECT)
         return near
+
+    def listener_for(self, socket: Socket) -> Callable[[Socket], None] | None:
+        if self._without_proxy.isdisjoint((socket.host, socket.peer.host)):
+            return self.listeners.get((socket.host, socket.port))
+        return None
 
     def delay_ms(self) -> int:
         return 1 + int(self.rng.random() * self.max_delay_ms)
@@ -168,6 +174,18 @@ class Network:
     def power_on(self, host: str) -> None:
         self._without_power.discard(host)
         self._release()
+
+    def stop_proxy(self, host: str) -> None:
+        """End the proxy that carries all of a host's traffic. Connections break, and new ones are refused."""
+        self._without_proxy.add(host)
+        for socket in self.sockets_of(host):
+            socket.reset()
+
+    def start_proxy(self, host: str) -> None:
+        self._without_proxy.discard(host)
+
+    def has_proxy(self, host: str) -> bool:
+        return host not in self._without_proxy
 
     def _release(self) -> None:
         held, self.held = self.held, {}

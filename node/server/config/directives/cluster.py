@@ -72,7 +72,7 @@ class ClusterDirectives:
     cluster_announce_tls_port = Integer(0, 0, 65535)
     cluster_announce_bus_port = Integer(0, 0, 65535)
     cluster_announce_hostname = Text("", _hostname, cluster_field="announce_hostname")
-    cluster_fast_failover = YesNo(True, cluster_field="fast_failover")
+    cluster_fast_failover = Choice("auto", ("auto", "yes", "no"), cluster_field="fast_failover")
     cluster_resolve_hostnames = YesNo(False, cluster_field="resolve_hostnames")
     cluster_announce_human_nodename = Text("", _human_name, cluster_field="announce_human_name")
     cluster_announce_client_ipv4 = Text(caveat=_ONE_ADDRESS)

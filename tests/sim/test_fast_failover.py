@@ -1,0 +1,59 @@
+"""A fast failover loses no write that waiting would have kept."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT, PORT
+
+KEY = f"{tag_of(0)}key"
+TIMEOUT_MS = 5000
+
+
+def cluster_with_a_key(**directives):
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=TIMEOUT_MS, **directives)
+    primary, replica = cluster.shards[0]
+    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
+    return cluster, primary, replica
+
+
+@pytest.mark.parametrize(("setting", "survivor"), [("auto", "new"), ("no", "new"), ("yes", "old")])
+def test_a_primary_with_an_aof_restarts_with_the_writes_that_its_replica_lacks(setting, survivor):
+    cluster, primary, replica = cluster_with_a_key(appendonly=True, cluster_fast_failover=setting)
+    cluster.ask(replica, "CONFIG", "SET", "appendonly", "no")  # only the primary's counts
+    cluster.network.cut([primary.host], [replica.host], PORT)
+    cluster.ask(primary, "SET", KEY, "new")
+    for socket in cluster.network.sockets_of(primary.host):
+        if socket.port == PORT:
+            socket.reset()
+    primary.kill()
+    cluster.network.heal()
+    cluster.run(1000)
+    primary.start()
+    cluster.run_until(cluster.is_settled, "the shard has one primary")
+    assert cluster.ask(cluster.owner_of(0), "GET", KEY) == survivor
+
+
+@pytest.mark.parametrize("has_aof", [True, False])
+def test_config_set_appendonly_decides_about_the_next_failover(has_aof):
+    cluster, primary, replica = cluster_with_a_key(appendonly=not has_aof)
+    cluster.ask(primary, "CONFIG", "SET", "appendonly", "yes" if has_aof else "no")
+    cluster.run(200)
+    primary.kill()
+    cluster.run(1000)
+    assert replica.server.is_primary != has_aof
+    cluster.run_until(lambda: replica.server.is_primary, "the node timeout has passed")
+
+
+def test_a_primary_that_was_replaced_behind_its_proxy_accepts_no_write():
+    cluster, primary, replica = cluster_with_a_key()
+    cluster.network.stop_proxy(primary.host)
+    cluster.run(1500)
+    assert replica.server.is_primary
+    cluster.network.cut([primary.host], [node.host for node in cluster.nodes], BUS_PORT)
+    cluster.network.start_proxy(primary.host)
+    assert str(*cluster.ask_all(primary, [("SET", KEY, "lost")])).startswith("CLUSTERDOWN")
+    cluster.network.heal()
+    cluster.run_until(cluster.is_settled, "the primary follows its successor")
+    assert cluster.owner_of(0) is replica
