@@ -60,6 +60,10 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
             return OK
         case protocol.OUTCOME:
             sender, name, slots = _parse(args)
+            if migrations.is_saving(name):
+                return Status(
+                    protocol.CANNOT_SAVE if migrations.jobs[name].disk_obstacle else protocol.SAVING
+                )
             source = view.nodes.get(sender)
             is_refused = source is not None and migrations.refuse(name, slots, source)
             return Status(

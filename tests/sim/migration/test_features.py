@@ -415,13 +415,6 @@ def test_a_damaged_record_in_nodes_conf_is_not_ignored():
             parse_config(damaged)
 
 
-def test_without_an_aof_both_sides_save_a_snapshot_afterwards():
-    move = Move(save=((3600, 1),))
-    move.start()
-    move.finish()
-    assert [node.server.rdb.save_scheduled for node in move.nodes] == [True, True, False]
-
-
 @pytest.mark.parametrize(("written_bytes", "rests"), [(1, True), (HURRY_ABOVE_BYTES, False)])
 def test_a_large_container_moves_with_rests_unless_writes_pile_up(written_bytes, rests):
     move, sent_ms = Move(), []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 
 import hiredis
@@ -15,10 +15,12 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.node.server.cluster.migration import protocol, valkey_outcome
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.peer_links import PeerLinks
+from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks
+from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.context import ServerContext
 from shoal.node.server.propagation import Propagation
 
+TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
 ASK_EVERY_MS = 200
 KEYS_PER_DELETION = 512
 SLICE_NS = 2_000_000
@@ -29,10 +31,15 @@ class Completion:
     """Does the work of each stage until the record is gone."""
 
     def __init__(
-        self, context: ServerContext, journal: Journal, links: PeerLinks, propagation: Propagation
+        self,
+        context: ServerContext,
+        journal: Journal,
+        snapshots: Snapshots,
+        links: PeerLinks,
+        propagation: Propagation,
     ) -> None:
         self._context, self._journal, self._view = context, journal, journal.view
-        self._links, self._propagation = links, propagation
+        self._snapshots, self._links, self._propagation = snapshots, links, propagation
 
     def steps(self, job: Job) -> Steps:
         """A packet on the cluster bus can change the record. That interrupts the work for its old stage."""
@@ -43,6 +50,8 @@ class Completion:
                     yield delay_ms
                     if records.get(job.name) is not record:
                         break
+        if job.state is State.GRANTED and not job.is_export:
+            yield from self._snapshots.save(job)
 
     def _work(self, job: Job, record: Handoff) -> Steps:
         now_ms = self._context.keyspace.now_ms
@@ -61,7 +70,7 @@ class Completion:
                 else:
                     job.decide(State.FAILED, "A restart or failover occurred during slot import")
                 job.enter(State.CLEANING_UP, now_ms)
-                yield from self._delete_copy(record)
+                yield from self._delete_copy(job, record)
 
     def _claim(self, record: Handoff) -> Steps:
         if record.slots & ~self._view.myself.slot_bits:
@@ -70,10 +79,12 @@ class Completion:
                 self._journal.claim(record.slots)
         yield WAIT if self._journal.records.get(record.name) is record else AT_ONCE
 
-    def _delete_copy(self, record: Handoff) -> Steps:
+    def _delete_copy(self, job: Job, record: Handoff) -> Steps:
         """Delete the hidden keys. The record stays until no restart or failover can bring them back."""
         context, database = self._context, self._context.keyspace.databases[0]
         yield from self._journal.confirm_records()
+        if record.is_export and self._snapshots.are_needed:
+            yield from self._wait_for_snapshot_of_target(job, record)
         until_ns = context.clock_ns() + SLICE_NS
         hidden = hidden_slots(self._view)
         for slot in slots_of(record.slots):
@@ -83,7 +94,34 @@ class Completion:
                     yield AT_ONCE
                     until_ns, hidden = context.clock_ns() + SLICE_NS, hidden_slots(self._view)
         yield from self._journal.confirm_data()
+        yield from self._snapshots.save(job)
         self._journal.drop(record.name)
+
+    def _wait_for_snapshot_of_target(self, job: Job, record: Handoff) -> Steps:
+        """Wait while the target says that it has yet to save the last writes. It saved the rest earlier.
+
+        A target that is down would not take our copy when it returns, so we do not wait for it.
+        """
+        with suppress(MigrationError):
+            while (target := peer_shard(self._view, record).primary) and not target.is_myself:
+                with self._links.open(target) as link:
+                    reply = yield from self._request_outcome(link, job, record)
+                if reply not in (protocol.SAVING, protocol.CANNOT_SAVE):
+                    break
+                job.disk_obstacle = TARGET_CANNOT_SAVE if reply == protocol.CANNOT_SAVE else ""
+                yield from self._wait(WAIT)
+        job.disk_obstacle = ""
+
+    def _request_outcome(self, link: PeerLink, job: Job, record: Handoff) -> Generator[int, None, object]:
+        yield from link.log_in(job.credentials)
+        me = self._view.myself
+        return (yield from link.call(protocol.request(protocol.OUTCOME, me.id, record.name, record.slots)))
+
+    def _wait(self, duration_ms: int) -> Steps:
+        keyspace = self._context.keyspace
+        due_ms = keyspace.steady_ms + duration_ms
+        while keyspace.steady_ms < due_ms:
+            yield WAIT
 
     def _delete_some(self, slot: int) -> int:
         """Returns the number of deleted keys. Listing them costs more than deleting them."""
@@ -103,10 +141,7 @@ class Completion:
 
     def _resume_if_refused(self, job: Job, record: Handoff) -> Steps:
         """Ask the target once. Usually its claim arrives first and makes the question unnecessary."""
-        keyspace = self._context.keyspace
-        due_ms = keyspace.steady_ms + ASK_EVERY_MS
-        while keyspace.steady_ms < due_ms:
-            yield WAIT
+        yield from self._wait(ASK_EVERY_MS)
         try:
             is_refused = yield from self._ask(job, record)
         except MigrationError as error:
@@ -132,8 +167,7 @@ class Completion:
         if target is None or target is me:
             return True  # an operator has removed the target, or made it our replica
         with self._links.open(target) as link:
-            yield from link.log_in(job.credentials)
-            reply = yield from link.call(protocol.request(protocol.OUTCOME, me.id, record.name, record.slots))
+            reply = yield from self._request_outcome(link, job, record)
             if not isinstance(reply, hiredis.ReplyError):
                 return reply == protocol.reply_from(target.id, protocol.REFUSED)
             if not str(reply).startswith("ERR"):

@@ -14,6 +14,7 @@ from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, S
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
+from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.context import ServerContext
@@ -31,13 +32,14 @@ class Importer(Transfer):
         self,
         context: ServerContext,
         journal: Journal,
+        snapshots: Snapshots,
         links: PeerLinks,
         job: Job,
         source: Node,
         loader: SlotLoader,
     ) -> None:
         super().__init__(context, journal, job, source)
-        self._links, self._loader = links, loader
+        self._snapshots, self._links, self._loader = snapshots, links, loader
         self._session: Session | None = None
         self._messages: deque[Arguments] = deque()
         self._has_input = False
@@ -57,6 +59,7 @@ class Importer(Transfer):
         yield from self._expect(protocol.SNAPSHOT_EOF)
         self._loader.end_snapshot()
         self._enter(State.CATCHING_UP)
+        yield from self._snapshots.save_or_fail()
         while self._messages.popleft()[0] != protocol.PAUSED:
             yield from self._journal.confirm_data()
             self._send(protocol.REQUEST_PAUSE)

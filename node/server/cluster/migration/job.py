@@ -54,6 +54,7 @@ class Job:
     message: str = ""
     obstacle: str = ""
     """What keeps the job from ending, if that needs an operator's attention."""
+    disk_obstacle: str = ""
     started_ms: int = -1
     updated_ms: int = 0
     acked_ms: int = 0
@@ -86,7 +87,7 @@ class Job:
 
     @property
     def _explanation(self) -> bytes:
-        return ". ".join(filter(None, (self.message, self.obstacle))).encode()
+        return ". ".join(filter(None, (self.message, self.obstacle, self.disk_obstacle))).encode()
 
     def valkey_status(self) -> Reply:
         """An entry of CLUSTER GETSLOTMIGRATIONS. The last three fields are Shoal's."""

@@ -40,6 +40,8 @@ class Journal:
         self._published = published
         self._position = ("", 0, 0)
         """The replication ID, offset and marker after the last change."""
+        self.on_primary_finished: Callable[[], None] = lambda: None
+        """Called on a replica when its primary has dropped a record."""
 
     # --- writing -----------------------------------------------------------------------------------
 
@@ -90,6 +92,8 @@ class Journal:
             return
         self._published = text
         if not self.is_published and self.view.myself.is_replica:
+            if self.records.keys() - {record.name for record in records}:
+                self.on_primary_finished()
             self._cluster.step(HandoffsCopied(records))
             self._cluster.update_gates()
 

@@ -37,6 +37,8 @@ OUTCOME = b"OUTCOME"
 The target appends its id to REFUSED. Any other node that has taken over its address would refuse too.
 """
 REFUSED, PENDING = b"REFUSED", b"PENDING"
+SAVING, CANNOT_SAVE = b"SAVING", b"CANNOT-SAVE"
+"""These replace PENDING while the target has yet to save its last snapshot of the migration."""
 
 ACK_EVERY_MS = 1000
 

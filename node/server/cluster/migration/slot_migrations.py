@@ -30,6 +30,7 @@ from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, S
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
+from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.command_table import CommandTable
 from shoal.node.server.context import ServerContext
@@ -62,12 +63,13 @@ class SlotMigrations:
         eviction: Eviction,
     ) -> None:
         self._context, self._cluster, self._view = context, cluster, cluster.view
-        self._table, self._propagation, self._rdb = table, propagation, rdb
+        self._table, self._propagation = table, propagation
+        self._snapshots = Snapshots(context, rdb)
         self._blocked_on_keys, self._blocked = blocked_on_keys, blocked_on_keys.clients
         self._eviction = eviction
         self.journal = journal
         self.links = PeerLinks(context)
-        self._completion = Completion(context, journal, self.links, propagation)
+        self._completion = Completion(context, journal, self._snapshots, self.links, propagation)
         self._new_loader = partial(SlotLoader, context, table, replay, propagation)
         self.jobs: dict[str, Job] = {}
         """By name, oldest first."""
@@ -77,6 +79,7 @@ class SlotMigrations:
         self._paused_since: dict[Job, int] = {}
         self._lacks_replica_since: dict[Job, int] = {}
         cluster.on_topology_changed = self.wake
+        journal.on_primary_finished = self._snapshots.schedule
         self._discard_unsaved_imports()
         self.wake()
 
@@ -102,7 +105,8 @@ class SlotMigrations:
     def start_import(self, slots: int, source: Node, name: str = "") -> Job:
         """Create an import. Unless `establish` follows at once, it asks the source to connect."""
         job = self._add_job(name, slots, source.id, is_export=False)
-        importer = Importer(self._context, self.journal, self.links, job, source, self._new_loader(slots))
+        loader = self._new_loader(slots)
+        importer = Importer(self._context, self.journal, self._snapshots, self.links, job, source, loader)
         self._importers[job] = importer
         self._run(job, self._migrate(importer))
         return job
@@ -142,6 +146,12 @@ class SlotMigrations:
             and not slots & ~Shard.of(self._view, source).slots
             and self.journal.is_confirmed()
         )
+
+    def is_saving(self, name: str) -> bool:
+        """Whether an import has its grant, and will end only after a snapshot."""
+        job = self.jobs.get(name)
+        is_granted = job is not None and job in self.running and job.state is State.GRANTED
+        return is_granted and self._snapshots.are_needed
 
     def _add_job(self, name: str, slots: int, peer: str, *, is_export: bool) -> Job:
         context, me = self._context, self._view.myself.id
@@ -264,15 +274,13 @@ class SlotMigrations:
             job.decide(State.SUCCESS)
         job.decide(State.FAILED, reason_if_not_moved)
         assert job.outcome is not None
-        job.ended_ms, job.obstacle = context.keyspace.now_ms, ""
+        job.ended_ms = context.keyspace.now_ms
+        job.obstacle = job.disk_obstacle = ""
         job.enter(job.outcome, job.ended_ms)
         level = Level.WARNING if job.state is State.FAILED else Level.NOTICE
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
         if job.state is not State.SUCCESS:  # a success is recorded as a move of slots
             context.record(Kind.MIGRATION, f"gave up a migration: {job.message}", job.slots)
-        has_changed_data = job.state is State.SUCCESS or not job.is_export
-        if has_changed_data and context.config.save and not context.config.appendonly:
-            self._rdb.save_scheduled = True  # the last snapshot may have the wrong slots
         finished = [each.name for each in self.jobs.values() if each not in self.running]
         for name in finished[: max(len(finished) - context.config.cluster_slot_migration_log_max_len, 0)]:
             del self.jobs[name]

@@ -1,0 +1,57 @@
+"""Makes a migration safe on a node whose only files are snapshots.
+
+How it arises: the source's next snapshot replaces the last file that has the moved keys.
+Why it matters: if the target then crashes, old and saved keys are lost. If the source crashes before that
+snapshot, they return and exist twice.
+The rule: the target saves its copy before it asks for the pause, and the writes that followed after it has
+the slots. The source waits for that, deletes its copy, and keeps its record until it has saved too.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, Steps
+from shoal.node.server.context import ServerContext
+from shoal.node.server.persistence.rdb_state import RdbState
+
+CANNOT_SAVE = "Waiting for a snapshot, but the last one has failed"
+
+
+class Snapshots:
+    """Requests background saves, and waits for them."""
+
+    def __init__(self, context: ServerContext, rdb: RdbState) -> None:
+        self._context, self._rdb = context, rdb
+
+    @property
+    def are_needed(self) -> bool:
+        config = self._context.config
+        return bool(config.save) and not config.appendonly
+
+    def schedule(self) -> None:
+        if self.are_needed:
+            self._rdb.save_scheduled = True
+
+    def save_or_fail(self) -> Steps:
+        """Wait until a snapshot has all changes so far. Raises MigrationError if a save fails."""
+        for delay_ms in self._save():
+            if not self._context.gates.last_save_ok:
+                raise MigrationError("The target cannot write to its disk")
+            yield delay_ms
+
+    def save(self, job: Job) -> Steps:
+        """The same for a job that cannot roll back. It reports a failure, and keeps trying."""
+        for delay_ms in self._save():
+            if not self._context.gates.last_save_ok and not job.disk_obstacle:
+                job.disk_obstacle = CANNOT_SAVE
+                self._context.log(Level.WARNING, f"{job}: {CANNOT_SAVE}")
+            yield delay_ms
+        job.disk_obstacle = ""
+
+    def _save(self) -> Steps:
+        """A save that is running may have begun too early. The next one is requested when it has ended."""
+        rdb, changes = self._rdb, self._context.keyspace.changes
+        while self.are_needed and rdb.changes_saved < changes:
+            if rdb.in_progress_since is None:
+                rdb.save_scheduled = True
+            yield WAIT
