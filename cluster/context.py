@@ -267,6 +267,7 @@ class Context:
         kind = message_type(message)
         if kind is not None:
             self.view.messages_sent[kind] += 1
+        link.pings += kind in (MessageType.PING, MessageType.MEET)
         self.effects.append(Send(link.id, message))
 
     def broadcast(self, message: Message) -> None:

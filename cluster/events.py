@@ -161,10 +161,11 @@ class SetSlotStable:
 
 @dataclass(frozen=True, slots=True)
 class SetSlotNode:
-    """CLUSTER SETSLOT slot NODE node."""
+    """CLUSTER SETSLOT slot NODE node. In a transaction, it cannot wait for that node (see releases.py)."""
 
     slot: int
     node: str
+    may_wait: bool = True
 
 
 SetSlot = SetSlotMigrating | SetSlotImporting | SetSlotStable | SetSlotNode

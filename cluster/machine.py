@@ -37,6 +37,7 @@ from shoal.cluster import (
     open_slots,
     ownership,
     packets,
+    releases,
     replica_migration,
     setslot,
     terms,
@@ -219,6 +220,8 @@ class ClusterMachine:
         """Apply the rules that any event can trigger."""
         context = self._context
         fast_failover.advance(context)
+        if context.view.releases:
+            releases.advance(context)
         if context.myself.is_replica:
             ownership.follow_grandparent(context)
             election.advance(context)

@@ -113,10 +113,10 @@ def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed:
     won = open_slots.adjust_for_migration(context, claimant, contested, won)
     won = handoffs.adjust_claim(context, claimant, config_epoch, contested, won)
     if won:
-        _reassign_slots(context, claimant, won)
+        reassign_slots(context, claimant, won)
 
 
-def _reassign_slots(context: Context, claimant: Node, won: int) -> None:
+def reassign_slots(context: Context, claimant: Node, won: int) -> None:
     """Give slots to `claimant`, and change our role if our primary lost its last slot.
 
     A primary that loses its last slot was failed over or drained, so it and its replicas follow the new

@@ -107,6 +107,7 @@ def _on_ping(
     if message.kind is not MessageType.PONG:
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
+        link.pongs += 1
         if context.view.awaiting_failover:
             probes.receive_reply(context, link.node, sender, message)
             return

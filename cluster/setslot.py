@@ -6,7 +6,7 @@ then sends NODE to the target and to the source. Only NODE changes the owner.
 
 from __future__ import annotations
 
-from shoal.cluster import cluster_state, epochs, handoffs, open_slots
+from shoal.cluster import cluster_state, epochs, handoffs, open_slots, ownership, releases
 from shoal.cluster.context import AdminError, Context
 from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
 from shoal.cluster.view import Node
@@ -24,6 +24,7 @@ def set_slot(context: Context, request: SetSlot) -> None:
     if _changes_nothing(context, request):
         return
     handoffs.refuse_if_recorded(context, 1 << request.slot)
+    context.view.releases.pop(request.slot, None)
     match request:
         case SetSlotMigrating(slot, node_id):
             _set_migrating(context, slot, node_id)
@@ -31,8 +32,8 @@ def set_slot(context: Context, request: SetSlot) -> None:
             _set_importing(context, slot, node_id)
         case SetSlotStable(slot):
             context.view.close_slot(slot)
-        case SetSlotNode(slot, node_id):
-            _set_node(context, slot, node_id)
+        case SetSlotNode():
+            _set_node(context, request)
     context.changed()
     context.persist()
 
@@ -71,20 +72,17 @@ def _set_importing(context: Context, slot: int, node_id: str) -> None:
     context.view.mark_importing(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
 
 
-def _set_node(context: Context, slot: int, node_id: str) -> None:
+def _set_node(context: Context, request: SetSlotNode) -> None:
     """Assign a slot as the operator requests, first on the target and then on the source.
 
     When the target finishes the import, it takes an epoch above all others. Its claim must beat the source's,
     and no election has raised its epoch.
-
-    The source keeps the slot until it receives that claim, which usually arrives before the operator's
-    command. If it released the slot at once and the target died before announcing its claim, the slot would
-    have no owner: the target's replicas do not yet know that it is theirs.
     """
+    slot, node_id = request.slot, request.node
     view, me = context.view, context.myself
     node = _primary(context, node_id, f"Unknown node {node_id}")
     if view.slot_owner[slot] is me and node is not me:
-        _give_away(context, slot, node)
+        _give_away(context, slot, node, may_wait=request.may_wait)
         return
     view.assign(1 << slot, node)
     if node is me and slot in view.importing:
@@ -94,13 +92,17 @@ def _set_node(context: Context, slot: int, node_id: str) -> None:
     context.changed(announce=node is me)
 
 
-def _give_away(context: Context, slot: int, node: Node) -> None:
+def _give_away(context: Context, slot: int, node: Node, *, may_wait: bool) -> None:
     if context.dataset.count_keys_in_slot(slot):
         raise AdminError(
             f"Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
         )
     context.view.mark_migrating(slot, node)
     open_slots.unprotect_import(context, slot)
+    if may_wait:
+        releases.begin(context, slot, node)
+    else:
+        ownership.reassign_slots(context, node, 1 << slot)
 
 
 def _primary(context: Context, node_id: str, unknown: str) -> Node:

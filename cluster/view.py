@@ -44,6 +44,9 @@ class Link:
     is_identified: bool = False
     has_input: bool = False
     pinged_ms: int = 0
+    pings: int = 0
+    pongs: int = 0
+    """How many of the `pings` on an outbound link have been answered. A MEET counts as a ping."""
 
     @property
     def is_outbound(self) -> bool:
@@ -183,6 +186,16 @@ class Node:
         return ranges_of(self.slot_bits)
 
 
+@dataclass(slots=True)
+class Release:
+    """A slot that waits for the answer to ping number `ping` on `link` (see releases.py)."""
+
+    target: Node
+    until_ms: int
+    link: Link | None = None
+    ping: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class SavedNode:
     """One line of nodes.conf. `primary` is an id; `slots` are inclusive ranges."""
@@ -237,6 +250,7 @@ class ClusterView:
     importing: dict[int, Node] = field(default_factory=dict)
     migrating_bits: int = 0
     importing_bits: int = 0
+    releases: dict[int, Release] = field(default_factory=dict)
     changed_marks: set[int] = field(default_factory=set)
     handoffs: dict[str, Handoff] = field(default_factory=dict)
     """This shard's atomic slot migrations, by name (see handoffs.py)."""

@@ -215,6 +215,18 @@ def test_the_source_keeps_a_slot_until_the_target_claims_it() -> None:
     assert not stage.view.migrating
 
 
+def test_a_source_that_is_told_first_releases_the_slot_when_the_target_answers() -> None:
+    stage = Stage(B, keys={})
+    stage.wait(600)
+    earlier = stage.view.nodes[C].link.pings - stage.view.nodes[C].link.pongs
+    assert earlier and stage.ask(ev.SetSlotNode(5461, C)) == "OK"
+    stage.pongs(*[C] * earlier)
+    assert stage.view.slot_owner[5461] is stage.view.myself
+    stage.pongs(C)
+    assert stage.view.slot_owner[5461] is stage.view.nodes[C]
+    assert not stage.view.migrating
+
+
 def test_the_rest_of_the_cluster_learns_of_a_moved_slot_from_the_target_alone() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1)

@@ -62,7 +62,8 @@ def test_an_isolated_target_that_took_the_slot_follows_its_successor(seed, bumps
         cluster.run(200)
         assert cluster.ask(node, "CLUSTER", "BUMPEPOCH").startswith("BUMPED")
     for node in [target, source] + [replica] * informs_successor:
-        cluster.ask(node, "CLUSTER", "SETSLOT", 0, "NODE", target.id)
+        (reply,) = cluster.ask_all(node, [("CLUSTER", "SETSLOT", 0, "NODE", target.id)])
+        assert (reply == "OK") == (node is not source)
     cluster.network.heal()
     cluster.run(3000)
     assert not target.server.is_primary
@@ -78,3 +79,41 @@ def test_a_transaction_is_redirected_only_when_all_its_keys_have_left():
         move_key(cluster, source, target, *options)
         replies = [str(reply).split()[0] for reply in cluster.ask_all(source, transaction)]
         assert replies == ["OK", "QUEUED", "QUEUED", last_reply]
+
+
+@pytest.mark.parametrize("order", ["target first", "source first", "in a transaction"])
+def test_setslot_node_has_taken_effect_when_the_source_answers(order):
+    cluster, source, target, _ = open_slot()
+    move_key(cluster, source, target)
+    assign = ("CLUSTER", "SETSLOT", 0, "NODE", target.id)
+    if order == "target first":  # the change before it delays the announcement of the claim
+        cluster.ask_all(target, [("CONFIG", "SET", "cluster-announce-hostname", "target"), assign])
+    commands = [("MULTI",), assign, ("EXEC",)] if order == "in a transaction" else [assign]
+    *_, done, redirect, nodes = cluster.ask_all(source, [*commands, ("GET", KEY), ("CLUSTER", "NODES")])
+    assert done in ("OK", ["OK"])
+    assert str(redirect) == f"MOVED 0 {target.host}:6379"
+    assert "->-" not in nodes
+    cluster.ask(target, *assign)
+    cluster.run_until(cluster.is_settled, "the nodes agree")
+    assert cluster.ask(target, "GET", KEY) == "value"
+
+
+def test_a_source_that_gives_away_its_last_slot_answers_ok():
+    cluster = Cluster(0, (0, 0), (1, 16383))
+    source, target = cluster.nodes
+    assert cluster.ask(source, "CLUSTER", "SETSLOT", 0, "NODE", target.id) == "OK"
+    assert cluster.ask(source, "ROLE")[0] == "slave"
+
+
+def test_a_slot_keeps_its_owner_if_the_target_dies_before_it_announces_its_claim():
+    cluster, source, target, replica = open_slot()
+    move_key(cluster, source, target)
+    assign = ("CLUSTER", "SETSLOT", 0, "NODE", target.id)
+    cluster.network.cut([target.host], [node.host for node in cluster.nodes])
+    cluster.ask(target, *assign)
+    target.kill(loses_power=True)
+    cluster.network.heal()
+    assert str(*cluster.ask_all(source, [assign])).startswith("ERR Slot 0 was not reassigned")
+    cluster.run_until(cluster.is_settled, "the replica takes over")
+    assert str(*cluster.ask_all(source, [("GET", KEY)])) == f"ASK 0 {replica.host}:6379"
+    assert cluster.ask_all(replica, [("ASKING",), ("GET", KEY)]) == ["OK", "value"]

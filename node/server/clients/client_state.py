@@ -34,6 +34,7 @@ class BlockReason(Enum):
     PAUSE = "pause"
     WAIT = "wait"
     MIGRATE = "migrate"
+    SETSLOT = "setslot"
     RUNTIME = "runtime"
     KEYS = "keys"
     SCRIPT = "script"

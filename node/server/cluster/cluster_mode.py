@@ -55,6 +55,7 @@ from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
+from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.context import ServerContext
 from shoal.node.server.effects import ServerEffect
 from shoal.node.server.propagation import Propagation
@@ -116,6 +117,7 @@ class ClusterMode:
         """The ID of this node's primary."""
         assert context.gates.served is not None
         self._served_slots = ServedSlots(context.gates.served)
+        self.releases = SlotReleases(machine.view, blocked_on_keys.clients)
         self.hidden_slots = 0
         """The slot set whose keys are only the copy of a migration."""
         self.on_topology_changed: Callable[[], None] = lambda: None
@@ -224,6 +226,7 @@ class ClusterMode:
                 self.update_gates()
                 self._blocked_on_keys.redirect_clients()
                 self._pubsub.leave_slots(self._is_ours)
+                self.releases.end_waits()
                 self.on_topology_changed()
             case BecomePrimary():
                 self._followed = None

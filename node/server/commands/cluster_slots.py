@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from shoal.cluster.events import (
     AddSlots,
@@ -128,15 +129,20 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
         argv = [b"CLUSTER", b"SETSLOT", slot, action, *rest]
         session.server.blocked.block(session, Blocked(BlockReason.MIGRATE, now_ms + _RETRY_MS, argv))
         return NO_REPLY
+    elif isinstance(request, SetSlotNode) and session.in_exec:
+        cluster.request(replace(request, may_wait=False))
     else:
         cluster.request(request)
     if request.slot not in cluster.view.importing:
         session.server.imported_keys.slot_closed(request.slot)
+    if request.slot in cluster.view.releases and not session.is_primary_link:
+        cluster.releases.block(session, request.slot)
+        return NO_REPLY
     return OK
 
 
 def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
-    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored, because SETSLOT never waits here."""
+    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored, because we wait for no replica."""
     if len(rest) >= 2 and rest[-2].lower() == b"timeout":
         require_integer(rest[-1])
         rest = rest[:-2]

@@ -188,7 +188,6 @@ def test_clients_are_unsubscribed_when_their_slot_moves(primary: Member) -> None
     primary.topology_changes()
     assert admin("SPUBLISH", leaving, "m") == 2
     assert both.received() + one.received() == 2 * [["smessage", leaving, "m"]]
-    assert admin("CLUSTER", "SETSLOT", slot, "NODE", B) == "OK"
     view = primary.cluster.view
     view.assign(1 << slot, view.nodes[B])  # as if B had claimed it on the bus
     view.close_slot(slot)

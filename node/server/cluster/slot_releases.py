@@ -1,0 +1,40 @@
+"""Delays the reply to SETSLOT NODE on a slot's owner until the slot has moved (see `cluster/releases.py`)."""
+
+from __future__ import annotations
+
+from shoal.cluster.view import ClusterView, Node
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.client_state import Blocked, BlockReason
+from shoal.node.server.session import Session
+
+
+@dataclass(slots=True)
+class _WaitsForRelease(Blocked):
+    slot: int = 0
+    target: Node | None = None
+
+
+class SlotReleases:
+    """The clients that wait for such a reply."""
+
+    def __init__(self, view: ClusterView, blocked: BlockedClients) -> None:
+        self._view, self._blocked = view, blocked
+
+    def block(self, session: Session, slot: int) -> None:
+        release = self._view.releases[slot]
+        wait = _WaitsForRelease(BlockReason.SETSLOT, release.until_ms, slot=slot, target=release.target)
+        wait.on_timeout = lambda: self._reply(slot, release.target)
+        self._blocked.block(session, wait)
+
+    def end_waits(self) -> None:
+        for session in self._blocked.waiting_for(BlockReason.SETSLOT):
+            wait = session.blocked
+            if isinstance(wait, _WaitsForRelease) and wait.slot not in self._view.releases:
+                self._blocked.end_wait_soon(session, self._reply(wait.slot, wait.target))
+
+    def _reply(self, slot: int, target: Node | None) -> Reply:
+        if self._view.slot_owner[slot] is target:
+            return OK
+        return CommandError(f"ERR Slot {slot} was not reassigned: the new owner has not confirmed it")
