@@ -183,8 +183,6 @@ class MigrateKeys:
     database: int
     timeout_ms: int
     keys: tuple[MovingKey, ...]
-    along: tuple[MovingKey, ...] = ()
-    """Extra keys to send if the target accepts them. See `cluster/migrate_ahead.py`."""
     copy: bool = False
     replace: bool = False
     credentials: tuple[bytes, ...] = ()
@@ -193,8 +191,7 @@ class MigrateKeys:
 
     @property
     def names(self) -> list[bytes]:
-        """All keys in flight, including the extra ones."""
-        return [moving.key for moving in (*self.keys, *self.along)]
+        return [moving.key for moving in self.keys]
 
 
 class MigrationEffect:

@@ -151,8 +151,6 @@ class Session(Call, ABC):
         self.watched_changed = self.no_evict = False
         self.debugs_scripts = False
         """Whether the next script runs in the debugger (SCRIPT DEBUG)."""
-        self.listed: dict[int, list[bytes]] | None = None
-        """The last reply to CLUSTER GETKEYSINSLOT for each open slot. See `cluster/migrate_ahead.py`."""
 
         self._user = self._default_user = default_user
         self._authenticated = default_user.is_open

@@ -1,8 +1,7 @@
 """`python -m tests.bench.reshard`: how fast slots move with their keys, while a client reads and writes them.
 
 Each case moves the slots back and forth between two of three primaries. The time of a tool includes its
-startup. For the cost per slot of SETSLOT and MIGRATE, use `--keys-per-slot 6 --cases redis-cli/redis
-redis-cli/shoal`.
+startup.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -23,11 +21,10 @@ from typing import NamedTuple
 from shoal.cluster.slots import key_slot
 from tests.bench.load import cpu_seconds
 from tests.bench.migration_load import client, p99
-from tests.bench.servers import PROGRAMS, REDIS, SHOAL, connected, send_all
-from tests.peers import REDIS7_CLI
+from tests.bench.servers import PROGRAMS, SHOAL, connected, send_all
 from tests.processes.local_cluster import CLI
 from tests.processes.migration.atomic import is_idle, start
-from tests.processes.mixed_cluster import id_of, slots_view
+from tests.processes.mixed_cluster import slots_view
 from tests.processes.nodes import Node, running_cluster, wait_until
 
 DIRECTIVES = ("--enable-debug-command", "local", "--cluster-node-timeout", "60000")
@@ -36,7 +33,7 @@ VALUE = b"x" * 100
 GIVE_UP_AFTER_SECONDS = 600
 CLIENT_REST_SECONDS = 0.0002
 """A client that never rests would take one core away from the nodes."""
-TARGETS = {"redis-cli/redis": 25, "atomic/valkey": 1}
+TARGETS = {"atomic/valkey": 1}
 """How many times as fast as these cases `atomic/shoal` must be."""
 MAX_PAUSE_MS = 50
 
@@ -56,35 +53,13 @@ def _atomic(source: Node, target: Node, slots: int) -> None:
         time.sleep(0.01)
 
 
-def _redis_cli(source: Node, target: Node, slots: int) -> None:
-    ids = "--cluster-from", id_of(source), "--cluster-to", id_of(target)
-    _run(REDIS7_CLI, "--cluster", "reshard", source.address, *ids, "--cluster-slots", slots, "--cluster-yes")
-
-
-def _shoal(source: Node, target: Node, slots: int, options: tuple[str, ...] = ()) -> None:
-    _run(
-        *CLI,
-        "reshard",
-        source.address,
-        "--to",
-        target.address,
-        "--ranges",
-        f"0-{slots - 1}",
-        "--yes",
-        *options,
-    )
-
-
-def _run(*command: object) -> None:
-    subprocess.run(
-        list(map(str, command)), stdout=subprocess.DEVNULL, timeout=GIVE_UP_AFTER_SECONDS, check=True
-    )
+def _shoal(source: Node, target: Node, slots: int) -> None:
+    options = ("--to", target.address, "--ranges", f"0-{slots - 1}", "--yes")
+    command = [*CLI, "reshard", source.address, *options]
+    subprocess.run(command, stdout=subprocess.DEVNULL, timeout=GIVE_UP_AFTER_SECONDS, check=True)
 
 
 CASES: dict[str, tuple[Tool, tuple[str, ...]]] = {
-    "redis-cli/redis": (_redis_cli, REDIS),
-    "redis-cli/shoal": (_redis_cli, SHOAL),
-    "key-by-key/shoal": (partial(_shoal, options=("--key-by-key",)), SHOAL),
     "shoal/shoal": (_shoal, SHOAL),
     "atomic/valkey": (_atomic, PROGRAMS["valkey9"].command),
     "atomic/shoal": (_atomic, SHOAL),
@@ -116,7 +91,7 @@ def measure(tool: Tool, server: tuple[str, ...], keys: list[bytes], slots: int, 
                     time.monotonic() - started,
                     sum(cpu_seconds(node.pid) for node in nodes) - before,
                 )
-            assert observed.errors.keys() <= {"MOVED", "ASK"}, (server, len(measured), observed.errors)
+            assert observed.errors.keys() <= {"MOVED"}, (server, len(measured), observed.errors)
             assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (0, len(keys))
             measured.append(Run(seconds, used, 1000 * max(observed.seconds)))
             source, target = target, source

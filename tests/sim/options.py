@@ -108,7 +108,6 @@ def _draw_directives(rng: Random, timeout_ms: int, durable_replicas: int) -> dic
         "cluster_replica_validity_factor": rng.choice([0, 10, 10]),
         "cluster_allow_replica_migration": rng.random() < 0.8,
         "cluster_require_full_coverage": rng.random() < 0.4,
-        "cluster_migrate_ahead": rng.random() < 0.5,
         "cluster_blacklist_ttl": 3 * timeout_s,
         "repl_timeout": 4 * timeout_s,
         "repl_ping_replica_period": timeout_s,

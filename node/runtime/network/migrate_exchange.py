@@ -53,13 +53,9 @@ class _Control(Enum):
 
 
 class _Batch(NamedTuple):
-    """The keys of one command.
-
-    `is_named` is false for keys that are migrated ahead. If the target rejects those, they stay here.
-    """
+    """The keys of one command."""
 
     keys: Sequence[MovingKey]
-    is_named: bool
     has_valkey_form: bool = False
 
 
@@ -67,7 +63,6 @@ class _ValueCheck(NamedTuple):
     """A DUMP that fetches the target's value of a key that it rejected."""
 
     moving: MovingKey
-    is_named: bool
     refusal: str
 
 
@@ -104,8 +99,8 @@ class Exchange:
         self._unsent = memoryview(b"")
         self._awaited: deque[_Batch | _ValueCheck | _Control] = deque()
         """One entry for each outstanding reply."""
-        self._refused: list[_Batch] = []
-        """Rejected batches, to be resent key by key."""
+        self._refused: list[MovingKey] = []
+        """The keys of rejected batches, to be resent one by one."""
         self._present: list[_ValueCheck] = []
         """Keys that already exist on the target, possibly from the first attempt."""
         self._failed_to_send = False
@@ -186,20 +181,16 @@ class Exchange:
         """Encode the commands for all unconfirmed keys."""
         assert self.link is not None
         self._has_sent_keys, done, request = True, set(self.restored), self.request
-        named = _Batch([moving for moving in request.keys if moving.key not in done], is_named=True)
-        along = _Batch([moving for moving in request.along if moving.key not in done], is_named=False)
-        if self.link.has_restore_keys:
-            return [*self._encode_batches(named), *self._encode_batches(along)]
-        return list(self._encode_singly([named, along] if self.is_retry else [named]))
+        keys = [moving for moving in request.keys if moving.key not in done]
+        return list(self._encode_batches(keys) if self.link.has_restore_keys else self._encode_singly(keys))
 
-    def _encode_singly(self, batches: Sequence[_Batch]) -> Iterable[bytes]:
+    def _encode_singly(self, keys: Sequence[MovingKey]) -> Iterable[bytes]:
         """Encode one command per key. Targets other than Shoal get RESTORE, which every version has."""
         assert self.link is not None
         command = b"RESTORE-ASKING" if self.is_cluster else b"RESTORE"
-        for_valkey = self.link.reads_valkey_form
-        for moving, is_named in [(moving, batch.is_named) for batch in batches for moving in batch.keys]:
-            replace = self.request.replace and is_named
-            self._awaited.append(_Batch((moving,), is_named, for_valkey))
+        for_valkey, replace = self.link.reads_valkey_form, self.request.replace
+        for moving in keys:
+            self._awaited.append(_Batch((moving,), for_valkey))
             if self.link.has_restore_keys:
                 yield encode_command(pack((moving,), replace=replace))
             else:
@@ -207,13 +198,11 @@ class Exchange:
                 argv = (command, moving.key, b"%d" % moving.ttl_ms, payload)
                 yield encode_command((*argv, b"REPLACE") if replace else argv)
 
-    def _encode_batches(self, batch: _Batch) -> Iterable[bytes]:
-        """Encode as few commands as possible. REPLACE applies only to the keys that the client named."""
-        starts = range(0, len(batch.keys), KEYS_PER_BATCH)
-        parts = [batch.keys[start : start + KEYS_PER_BATCH] for start in starts]
-        self._awaited += [_Batch(part, batch.is_named) for part in parts]
-        replace = self.request.replace and batch.is_named
-        return [encode_command(pack(part, replace=replace)) for part in parts]
+    def _encode_batches(self, keys: Sequence[MovingKey]) -> Iterable[bytes]:
+        """Encode as few commands as possible."""
+        parts = [keys[start : start + KEYS_PER_BATCH] for start in range(0, len(keys), KEYS_PER_BATCH)]
+        self._awaited += map(_Batch, parts)
+        return [encode_command(pack(part, replace=self.request.replace)) for part in parts]
 
     def _encode_checks(self, present: Sequence[_ValueCheck]) -> Iterable[bytes]:
         for check in present:
@@ -274,13 +263,11 @@ class Exchange:
             self.link.database = self.request.database
 
     def _handle_refusal(self, batch: _Batch, refusal: str) -> None:
-        if not (batch.is_named or self.is_retry):
-            return
         if len(batch.keys) > 1 or self._wants_other_form(batch, refusal):
-            self._refused.append(batch)
+            self._refused += batch.keys
         elif self.is_retry and refusal.startswith("BUSYKEY"):
-            self._present.append(_ValueCheck(batch.keys[0], batch.is_named, refusal))
-        elif batch.is_named:
+            self._present.append(_ValueCheck(batch.keys[0], refusal))
+        else:
             self._error = self._error or refusal
 
     def _wants_other_form(self, batch: _Batch, refusal: str) -> bool:
@@ -301,5 +288,5 @@ class Exchange:
             arrived = False
         if arrived:
             self.restored.append(check.moving.key)
-        elif check.is_named:
+        else:
             self._error = self._error or check.refusal

@@ -3,7 +3,7 @@
 - `cluster_mode` feeds events to the state machine and applies its effects to the server. Start there.
 - `served_slots` maintains the table of slots that the fast path reads.
 - `settings` turns directives into the state machine's settings.
-- `migrate` and `migrate_ahead` are the source's side of MIGRATE, and `imported_keys` is the target's.
+- `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
 - `migration/` moves whole slots atomically.
 - `open_slot_encoding` is the format in which replicas learn of open slots.
 

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cluster.slots import key_slot
+from shoal.cluster.view import Node
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
@@ -30,6 +31,13 @@ WRITE_ERROR = "IOERR error or timeout writing to target instance"
 READ_ERROR = "IOERR error or timeout reading from target instance"
 REPLACED_ERROR = "IOERR the target was failed over meanwhile: the keys were sent, but not deleted here"
 FAILOVER_ERROR = "IOERR a failover began meanwhile: the keys were sent, but not deleted here"
+
+
+def migration_target(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
+    """The node at this address, if the slot is migrating to it."""
+    towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
+    is_there = towards is not None and host == towards.ip and port in (towards.tcp_port, towards.tls_port)
+    return towards if is_there else None
 
 
 class KeysInFlight:

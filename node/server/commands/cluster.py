@@ -11,7 +11,6 @@ from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.cluster.cluster_mode import ClusterMode
-from shoal.node.server.cluster.migrate_ahead import record_listed
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
@@ -265,8 +264,6 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
         return []
     _cursor, keys = session.keyspace.databases[0].scan_slot(number, 0, limit)
     del keys[limit:]
-    if number in cluster.view.migrating:
-        record_listed(session, number, keys)
     return keys
 
 

@@ -11,7 +11,7 @@ from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
 from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.cluster.migrate_ahead import is_emptying, keys_along, migration_target
+from shoal.node.server.cluster.migrate import migration_target
 from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server_session import ServerSession
 
@@ -119,8 +119,6 @@ def migrate(
         return Status(b"NOKEY")
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
     towards = migration_target(session.server.context, slot, target_host, target_port)
-    may_take_more = towards is not None and not (copy or session.restricted)
-    migrates_ahead = may_take_more and is_emptying(session.server.context, session, slot, keys)
     request = MigrateKeys(
         session=session,
         host=target_host,
@@ -128,7 +126,6 @@ def migrate(
         database=target_database,
         timeout_ms=timeout_ms if timeout_ms > 0 else DEFAULT_TIMEOUT_MS,
         keys=moving,
-        along=keys_along(session.server.context, session, slot, keys) if migrates_ahead else (),
         copy=copy,
         replace=replace,
         credentials=credentials,

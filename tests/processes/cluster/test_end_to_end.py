@@ -122,6 +122,24 @@ def test_writes_with_a_replica_survive_resharding_and_a_killed_primary(tmp_path:
     assert not history.violations
 
 
+def test_the_only_errors_of_a_reshard_are_redirects(tmp_path: Path) -> None:
+    with local_cluster(tmp_path / "cluster", "--node-timeout", 30_000, "--", *DIRECTIVES) as cluster:
+        history = History()
+        load = ClusterLoad(cluster.addresses, history, Random(1))
+        load.write_all(names(0, 5000))
+        load.retry_pending()
+        load.errors.clear()
+        with in_background(load.rewrite_some):
+            reshard(cluster)
+        load.read_all()
+        load.close()
+    del load.errors["no replica had it"]  # a WAIT that timed out is no error reply
+    assert {"MOVED"} <= load.errors.keys() <= {"MOVED", "ASK", "TRYAGAIN"}
+    assert not load.reconnects
+    assert not history.violations
+    assert len(history.acknowledged) == 5000
+
+
 def reshard(cluster: LocalCluster) -> None:
     """Move slots between primaries, first to last, as a user would."""
     source, target = cluster.node_id(cluster.ports[0]), cluster.node_id(cluster.ports[2])

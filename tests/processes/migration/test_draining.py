@@ -1,4 +1,4 @@
-"""`cluster-migrate-ahead`: when MIGRATE also moves the rest of an open slot."""
+"""Draining an open slot with CLUSTER GETKEYSINSLOT and MIGRATE."""
 
 from __future__ import annotations
 
@@ -105,21 +105,21 @@ def contents(node: Node) -> dict[str, bytes]:
     return found
 
 
-def test_emptying_a_slot_migrates_the_remaining_keys_ahead(ends: tuple[Node, Node]) -> None:
+def test_migrate_moves_exactly_the_keys_that_it_names(ends: tuple[Node, Node]) -> None:
     source, target = ends
     before = contents(source)
-    # The first move detects a Shoal target. The second moves all remaining keys.
-    assert empty(source, target) <= 2
-    assert (count(source), count(target)) == (0, len(KEYS))
+    assert source.ask("CONFIG", "SET", "cluster-migrate-ahead", "yes") == "OK"
+    with client_of(source) as client:
+        for moved in range(10, len(KEYS) + 1, 10):
+            assert move(client, target, listed(client)) in ("OK", "True")
+            assert (count(source), count(target)) == (len(KEYS) - moved, moved)
     assert contents(target) == before
     with client_of(target) as client:
         client.execute_command("ASKING")
         assert 900_000 < int(client.execute_command("PTTL", KEYS[1])) <= 1_000_000
 
 
-def test_keys_migrated_ahead_are_recognised_after_a_lost_reply(
-    ends: tuple[Node, Node],
-) -> None:
+def test_a_batch_is_recognised_after_a_lost_reply(ends: tuple[Node, Node]) -> None:
     source, target = ends
     before = contents(source)
     with LossyRelay(target) as relay, client_of(source) as client:
@@ -183,34 +183,7 @@ def test_a_key_of_a_closed_slot_is_never_replaced_unasked(ends: tuple[Node, Node
         assert "BUSYKEY" in move(client, target, KEYS[1:2])
 
 
-def test_hand_picked_keys_move_alone(ends: tuple[Node, Node]) -> None:
-    source, target = ends
-    with client_of(source) as client:
-        for number in range(3):
-            assert move(client, target, KEYS[10 * number : 10 * number + 10]) in ("OK", "True")
-        listed(client)
-        assert move(client, target, KEYS[50:60]) in ("OK", "True")
-    assert (count(source), count(target)) == (60, 40)
-
-
-def test_copy_does_not_migrate_ahead(ends: tuple[Node, Node]) -> None:
-    source, target = ends
-    with client_of(source) as client:
-        for _ in range(2):
-            assert move(client, target, listed(client), "COPY", "REPLACE") in ("OK", "True")
-    assert (count(source), count(target)) == (100, 10)
-
-
-def test_migrate_ahead_can_be_disabled(ends: tuple[Node, Node]) -> None:
-    source, target = ends
-    source.ask("CONFIG", "SET", "cluster-migrate-ahead", "no")
-    try:
-        assert empty(source, target) == 10
-    finally:
-        source.ask("CONFIG", "SET", "cluster-migrate-ahead", "yes")
-
-
-def test_busykey_is_reported_only_for_named_keys(ends: tuple[Node, Node]) -> None:
+def test_a_key_that_exists_on_the_target_stays_and_the_others_move(ends: tuple[Node, Node]) -> None:
     source, target = ends
     with client_of(source) as client, client_of(target) as other:
         assert move(client, target, KEYS[:2]) in ("OK", "True")  # the target is known from now on
@@ -227,22 +200,9 @@ def test_busykey_is_reported_only_for_named_keys(ends: tuple[Node, Node]) -> Non
     assert (count(source), count(target)) == (0, len(KEYS))
 
 
-def test_migrating_ahead_overwrites_nothing(ends: tuple[Node, Node]) -> None:
+def test_a_moved_key_gets_an_ask_redirect(ends: tuple[Node, Node]) -> None:
     source, target = ends
-    with client_of(source) as client, client_of(target) as other:
-        assert move(client, target, KEYS[:2]) in ("OK", "True")
-        keys = all_listed(client)
-        other.execute_command("ASKING")
-        other.execute_command("SET", keys[-1], "theirs")
-        assert move(client, target, listed(client), "REPLACE") in ("OK", "True")
-        assert keys[-1] in all_listed(client)
-        other.execute_command("ASKING")
-        assert other.execute_command("GET", keys[-1]) == "theirs"
-
-
-def test_a_key_migrated_ahead_gets_an_ask_redirect(ends: tuple[Node, Node]) -> None:
-    source, target = ends
-    assert empty(source, target) <= 2
+    assert empty(source, target) == 10
     with client_of(source) as client, pytest.raises(redis.exceptions.AskError):
         client.execute_command("GET", KEYS[1])
     with client_of(target) as other:
