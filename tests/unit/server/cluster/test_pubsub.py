@@ -188,9 +188,9 @@ def test_clients_are_unsubscribed_when_their_slot_moves(primary: Member) -> None
     primary.topology_changes()
     assert admin("SPUBLISH", leaving, "m") == 2
     assert both.received() + one.received() == 2 * [["smessage", leaving, "m"]]
-    view = primary.cluster.view
-    view.assign(1 << slot, view.nodes[B])  # as if B had claimed it on the bus
-    view.close_slot(slot)
+    admin("MULTI")  # so that the command does not wait for B
+    admin("CLUSTER", "SETSLOT", slot, "NODE", B)
+    assert admin("EXEC") == ["OK"]
     primary.topology_changes()
     assert both.received() == [["sunsubscribe", leaving, 1]]
     assert one.received() == [["sunsubscribe", leaving, 0]]
