@@ -24,6 +24,13 @@ def format_float(number: float) -> bytes:
     return (f"-{text}" if number < 0 else text).encode()
 
 
+def format_lua_number(number: float) -> bytes:
+    """A number that a script passes to a command. Zero loses its sign, and NaN keeps it."""
+    if math.isnan(number) and math.copysign(1, number) < 0:
+        return b"-nan"
+    return format_float(number + 0.0)
+
+
 def lay_out(digits: str, power: int) -> str:
     """Digits times a power of ten, with an exponent where Redis 8.0 and Valkey 8.1 print one."""
     exponent = power + len(digits) - 1

@@ -20,7 +20,7 @@ from typing import Any, Literal, NoReturn, Protocol
 from lupa.lua51 import LuaError, LuaMemoryError, LuaRuntime
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.resp.floats import format_float
+from shoal.node.resp.floats import format_lua_number
 from shoal.node.resp.inline import quote
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.scripting.bounded_scripts import is_bounded
@@ -365,7 +365,7 @@ def _encode_arguments(args: Sequence[Any]) -> tuple[bytes, ...] | None:
         if kind is not bytes:
             if kind is not int and kind is not float:
                 return None
-            encoded[position] = format_float(arg + 0.0)  # the sum turns -0 into 0
+            encoded[position] = format_lua_number(arg)
     return tuple(encoded)
 
 

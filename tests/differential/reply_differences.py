@@ -180,6 +180,8 @@ KNOWN = (
 def is_known(command: Command | Sequence[Command], mine: Reply, real: Reply) -> bool:
     """Whether the difference between two replies is listed in KNOWN."""
     if isinstance(command, list):
+        if mine == (b"-", b"CROSSSLOT Keys in request don't hash to the same slot"):
+            return real[0] in b"-_" or real[1] is None  # Redis forgets the keys of an aborted transaction
         return (
             isinstance(mine[1], list)
             and isinstance(real[1], list)

@@ -14,6 +14,7 @@ from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
 
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER, VALKEY8_SERVER)]
 
+MANY_MEMBERS = " ".join(f"{number} m{number}" for number in range(1, 200))
 CASES = {
     "arguments are checked before the key": """
         RPUSH l a | SET s abc | BITCOUNT none a b | BITCOUNT l a b | BITCOUNT s -1 -2 x
@@ -35,7 +36,15 @@ CASES = {
     "numbers in scripts": """
         EVAL "return {redis.call('echo', 0.1), redis.call('echo', 1e17), redis.call('echo', 2^63)}" 0
         EVAL "return {redis.call('echo', -0.0), type(os.clock()), type(os.execute), type(os.time)}" 0
+        EVAL "return {redis.call('echo', 0/0), redis.call('echo', -(0/0)), redis.call('echo', -1/0)}" 0
     """,
+    "negative zero": f"""
+        ZADD z -0 a | ZINCRBY z -0 b | ZRANGE z 0 -1 WITHSCORES | ZADD z {MANY_MEMBERS}
+        ZADD z -0 c | ZADD z 0 c | ZINCRBY z -0 d | ZADD z NX -0 e 0 f | ZADD z -0 f | ZRANGE z 0 6 WITHSCORES
+        ZRANGESTORE large z 0 -1 | ZSCORE large c | ZRANGESTORE small z 0 6 | ZSCORE small c
+        ZADD long -0 {"m" * 65} | ZRANGE long 0 -1 WITHSCORES | DEBUG DIGEST
+    """,
+    "a database swapped with itself": "SET k v | WATCH k | SWAPDB 0 0 | MULTI | EXEC",
 }
 
 

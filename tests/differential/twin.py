@@ -177,7 +177,9 @@ def payloads_of(server: Ours | Theirs) -> list[Command]:
         server.ask(encoded([part for select in selects for part in (select, (b"KEYS", b"*"))]))
     )
     found: list[Command] = []
-    for select, (_, keys) in zip(selects, listed[1::2], strict=True):
+    for select, (kind, _), (_, keys) in zip(selects, listed[::2], listed[1::2], strict=True):
+        if kind == b"-":  # a cluster has one database
+            break
         assert isinstance(keys, list)
         names = sorted(name for _, name in keys)
         if names:

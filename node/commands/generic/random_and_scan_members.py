@@ -21,6 +21,10 @@ _READ = one_key(KeyUse.RO | KeyUse.ACCESS)
 _UNPREDICTABLE = ("nondeterministic_output",)
 _SCAN_COMPLEXITY = "O(1) per call, O(N) for a full scan of N members."
 
+MAX_REPEATED_ELEMENTS = 10_000_000
+MAX_REPEATED_BYTES = 1 << 30
+"""The data does not bound a sample with repeats, and the whole reply is built in memory."""
+
 
 def _count_with(pairs_token: str) -> Arg:
     return block("options", Arg("count", "integer"), token(pairs_token, optional=True), optional=True)
@@ -76,6 +80,8 @@ def hrandfield(call: Call, key: bytes, *options: bytes) -> Reply:
         return []
     fields = _sample(call, value, count)
     if with_values:
+        if count < 0:
+            _limit_bytes(sum(len(value[field]) for field in fields))
         return PairList([*fields], [value[field] for field in fields])
     return list(fields)
 
@@ -108,7 +114,21 @@ def zrandmember(call: Call, key: bytes, *options: bytes) -> Reply:
 
 def _sample(call: Call, table: Table[float] | HashValue | LiveFields | SetValue, count: int) -> list[bytes]:
     """Sample keys, unless the reply would exceed the client's output limit and disconnect it."""
-    return table.random_picks(call.rng, count) if call.may_answer_with(-count) else []
+    if not call.may_answer_with(-count):
+        return []
+    if -count > MAX_REPEATED_ELEMENTS:
+        raise CommandError(
+            f"ERR value is out of range, a negative count must be at least -{MAX_REPEATED_ELEMENTS}"
+        )
+    keys = table.random_picks(call.rng, count)
+    if count < 0:
+        _limit_bytes(sum(map(len, keys)))
+    return keys
+
+
+def _limit_bytes(size: int) -> None:
+    if size > MAX_REPEATED_BYTES:
+        raise CommandError(f"ERR value is out of range, the sample would exceed {MAX_REPEATED_BYTES} bytes")
 
 
 # --- scanning: as in Redis, options are not validated if the key is missing ------------------------

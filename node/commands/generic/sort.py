@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
 from dataclasses import field
-from functools import partial
+from functools import cache, partial
 
+from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -35,6 +37,7 @@ from shoal.node.resp.replies import CommandError, Reply
 NOT_A_SCORE = "ERR One or more scores can't be converted into double"
 THE_ELEMENT = b"#"
 
+_WILDCARD = re.compile(rb"[*?\[\\]")
 _BATCH_SIZE = 512
 _EXACT = 1 << 53
 """A double represents every integer up to this exactly."""
@@ -87,7 +90,10 @@ def sort(call: Call, key: bytes, *options: bytes) -> Reply:
     found = _sorted(call, key, request)
     if request.destination is None:
         return found
-    return _store(call, request.destination, found)
+    size = _store(call, request.destination, found)
+    if call.is_clustered and (request.get or (request.by is not None and not request.keep_order)):
+        _propagate_result(call, request.destination, found)
+    return size
 
 
 @command(
@@ -122,6 +128,7 @@ class _SortOptions:
 def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOptions:
     """Read the options of a command line; CommandError for an unknown, unfinished or forbidden one."""
     request = _SortOptions()
+    may_read_every_key = cache(lambda: call.may_read_every_key(*args))  # costs a pass over all arguments
     rest = list(reversed(args[2:]))
     while rest:
         arg = rest.pop().upper()
@@ -138,49 +145,70 @@ def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOpti
             if b"*" not in request.by:
                 request.keep_order = True
             else:
-                _check_pattern_allowed("BY", call, args)
+                _check_pattern("BY", request.by, call, args[1], may_read_every_key)
         elif arg == b"GET" and rest:
-            _check_pattern_allowed("GET", call, args)
+            _check_pattern("GET", rest[-1], call, args[1], may_read_every_key)
             request.get.append(rest.pop())
         else:
             raise CommandError(SYNTAX_ERROR)
     return request
 
 
-def _check_pattern_allowed(option: str, call: Call, args: tuple[bytes, ...]) -> None:
+def _check_pattern(
+    option: str, pattern: bytes, call: Call, key: bytes, may_read_every_key: Callable[[], bool]
+) -> None:
     """Reject a pattern whose keys may be on another node or forbidden to this client."""
-    if call.is_clustered:
-        raise CommandError(f"ERR {option} option of SORT denied in Cluster mode.")
-    if not call.may_read_every_key(*args):
+    if call.is_clustered and pattern != THE_ELEMENT and _pattern_slot(pattern) != key_slot(key):
+        raise CommandError(
+            f"ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in"
+            " different slots."
+        )
+    if not may_read_every_key():
         raise CommandError(f"ERR {option} option of SORT denied due to insufficient ACL permissions.")
+
+
+def _pattern_slot(pattern: bytes) -> int | None:
+    """The slot of all keys that a pattern forms, or None unless a hash tag comes before every wildcard."""
+    wildcard = _WILDCARD.search(pattern)
+    if wildcard is None:
+        return key_slot(pattern)
+    fixed = pattern[: wildcard.start()]
+    tag, closing, _ = fixed.partition(b"{")[2].partition(b"}")
+    return key_slot(fixed) if tag and closing else None
 
 
 def _sorted(call: Call, key: bytes, request: _SortOptions) -> list[bytes | None]:
     """Sort the key's elements, then apply LIMIT and GET."""
     value = call.db.read(key)
-    elements: list[bytes]
-    match value:
-        case None:
-            elements = []
-        case ListValue() | SetValue():
-            elements = list(value)
-        case SortedSet():
-            elements = [member for _, member in value]
-        case _:
-            raise CommandError(WRONG_TYPE)
-    if request.keep_order and isinstance(value, SetValue):
-        # A set's iteration order may differ on a replica, so it is sorted anyway.
-        long_calls.sort(elements, reverse=request.descending)
-    elif request.keep_order:
-        if request.descending:
-            elements.reverse()
-    else:
-        _sort(call, elements, request)
+    if value is None:
+        return []
+    if not isinstance(value, ListValue | SetValue | SortedSet):
+        raise CommandError(WRONG_TYPE)
     first = max(request.offset, 0)
-    chosen = elements[first:] if request.count < 0 else elements[first : first + request.count]
+    window = slice(first, None if request.count < 0 else first + request.count)
+    if request.keep_order and not isinstance(value, SetValue):
+        positions = range(len(value))
+        chosen = _elements_at(value, (positions[::-1] if request.descending else positions)[window])
+    else:
+        elements = [member for _, member in value] if isinstance(value, SortedSet) else list(value)
+        if request.keep_order:
+            # A set's iteration order may differ on a replica, so it is sorted anyway.
+            long_calls.sort(elements, reverse=request.descending)
+        else:
+            _sort(call, elements, request)
+        chosen = elements[window]
     if not request.get:
         return list(chosen)
     return [_look_up(call, pattern, element) for element in chosen for pattern in request.get]
+
+
+def _elements_at(value: ListValue | SortedSet, positions: range) -> list[bytes]:
+    """Read an ascending or descending range of positions, without visiting the others."""
+    if not positions:
+        return []
+    if isinstance(value, SortedSet):
+        return value.members(positions)
+    return list(value.between(*sorted((positions[0], positions[-1]))))[:: positions.step]
 
 
 def _sort(call: Call, elements: list[bytes], request: _SortOptions) -> None:
@@ -266,3 +294,12 @@ def _store(call: Call, destination: bytes, found: list[bytes | None]) -> int:
     elif call.db.delete(destination):
         call.db.changed(destination, "del")
     return len(found)
+
+
+def _propagate_result(call: Call, destination: bytes, found: list[bytes | None]) -> None:
+    """Send the list itself, because a replica of an older version refuses all patterns in a cluster."""
+    call.propagate(b"DEL", destination)
+    for start in range(0, len(found), _BATCH_SIZE):
+        call.propagate(
+            b"RPUSH", destination, *(element or b"" for element in found[start : start + _BATCH_SIZE])
+        )

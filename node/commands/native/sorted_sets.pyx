@@ -1,6 +1,6 @@
 """Adds, removes and reads the members of a sorted set, one by one or in ranges of ranks or scores."""
 
-from libc.math cimport isnan
+from libc.math cimport isnan, signbit
 from libc.stdint cimport int64_t
 
 from shoal.node.commands.native.call cimport (
@@ -65,6 +65,10 @@ cdef bint _should_store(Condition condition, const Lookup* member, double score)
     return condition != (IF_LESS if score > member.score else IF_GREATER)
 
 
+cdef inline bint _is_negative_zero(double score) noexcept:
+    return score == 0 and signbit(score)
+
+
 cdef Outcome zadd(NativeCall call) except FAILED:
     """Handles at most one of NX, XX, GT and LT."""
     cdef SortedSet found = _as_sorted_set(call.find_for_change())
@@ -75,7 +79,7 @@ cdef Outcome zadd(NativeCall call) except FAILED:
     if found is None or (call.argc - first) % 2 or call.argc > MAX_ELEMENTS:
         return DECLINED
     for position in range(first, call.argc, 2):
-        if not parse_score(call.argv[position], &score):
+        if not parse_score(call.argv[position], &score) or _is_negative_zero(score):
             return DECLINED
     cdef SortedSet value = SortedSet.__new__(SortedSet) if found is MISSING else found
     call.touch()
@@ -83,7 +87,7 @@ cdef Outcome zadd(NativeCall call) except FAILED:
         parse_score(call.argv[position], &score)
         value.look_up(call.argv[position + 1], &member)
         if _should_store(condition, &member, score):
-            value.store(&member, score or 0.0)
+            value.store(&member, score)
             added += not member.exists
             call.changes += 1
     if found is MISSING and added:
@@ -102,12 +106,12 @@ cdef Outcome zincrby(NativeCall call) except FAILED:
     value.look_up(call.argv[3], &member)
     if member.exists:
         score += member.score
-    if isnan(score):
+    if isnan(score) or _is_negative_zero(score):
         return DECLINED
     write_double(&call.reply, score, call.resp)
     call.touch()
     if _should_store(ALWAYS, &member, score):
-        value.store(&member, score or 0.0)
+        value.store(&member, score)
         call.changes += 1
     if found is MISSING:
         call.add(value)

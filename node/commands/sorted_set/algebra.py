@@ -11,6 +11,7 @@ from shoal.node.commands.counts import require_count
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.results import store_result
+from shoal.node.commands.sorted_set.negative_zero import sorted_set_of
 from shoal.node.commands.spec import Arg, Flag, KeyUse, counted_keys, key_arg, key_at, token
 from shoal.node.dataset.algorithms.numbers import require_float, require_integer
 from shoal.node.dataset.database import WRONG_TYPE
@@ -200,7 +201,7 @@ def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 )
 def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zunionstore", numkeys, rest, _WEIGHTED)
-    result = SortedSet.of(union(request.sources, request.aggregate))
+    result = sorted_set_of(call, union(request.sources, request.aggregate))
     return store_result(call, destination, result, "zunionstore")
 
 
@@ -217,7 +218,7 @@ def zunionstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
 )
 def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zinterstore", numkeys, rest, _WEIGHTED)
-    result = SortedSet.of(dict(intersection(request.sources, request.aggregate)))
+    result = sorted_set_of(call, dict(intersection(request.sources, request.aggregate)))
     return store_result(call, destination, result, "zinterstore")
 
 
@@ -234,5 +235,5 @@ def zinterstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) ->
 )
 def zdiffstore(call: Call, destination: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     request = parse_combination(call, "zdiffstore", numkeys, rest, frozenset())
-    result = SortedSet.of(difference(request.sources))
+    result = sorted_set_of(call, difference(request.sources))
     return store_result(call, destination, result, "zdiffstore")

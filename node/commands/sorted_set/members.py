@@ -8,6 +8,7 @@ from collections.abc import Collection
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
+from shoal.node.commands.sorted_set.negative_zero import stored_zero
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_float, require_float
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -55,7 +56,7 @@ def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> R
     if value is None:
         value = SortedSet()
         db.set(key, value)
-    is_new = value.add(second, score)
+    is_new = value.add(second, score or stored_zero(call, value, second, score))
     if is_new is None:
         return 0
     keyspace = db.keyspace
@@ -112,7 +113,7 @@ def _add(
         if value is None:
             value = SortedSet()
             call.db.set(key, value)
-        is_new = value.add(member, new)
+        is_new = value.add(member, new or stored_zero(call, value, member, new))
         if is_new:
             added += 1
         elif is_new is not None:
@@ -161,7 +162,7 @@ def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
         score += old
         if math.isnan(score):
             raise CommandError(NOT_A_NUMBER)
-    if value.add(member, score) is not None:
+    if value.add(member, score or stored_zero(call, value, member, score)) is not None:
         db.changed(key, "zincr")
     return score
 

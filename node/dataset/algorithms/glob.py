@@ -30,6 +30,7 @@ Piece = list[ByteSet]
 """The part of a pattern between two stars."""
 
 _ANY: ByteSet = (1 << 256) - 1
+_ONLY: list[ByteSet] = [1 << byte for byte in range(256)]
 _SPECIAL = re.compile(rb"[*?\[\\]")
 
 
@@ -89,9 +90,11 @@ def _split_at_stars(pattern: bytes) -> list[Piece]:
             pieces[-1].append(members)
         else:
             if char == ord("\\") and position < len(pattern):
-                char = pattern[position]
                 position += 1
-            pieces[-1].append(1 << char)
+            special = _SPECIAL.search(pattern, position)
+            end = len(pattern) if special is None else special.start()
+            pieces[-1] += map(_ONLY.__getitem__, pattern[position - 1 : end])
+            position = end
     return pieces
 
 

@@ -37,7 +37,7 @@ cdef class SortedSet:
         cdef Item item
         for member, score in scores.items():  # the members are distinct, so none has to be looked up
             text = as_bytes(member)
-            item.key, item.value = score or 0.0, 0
+            item.key, item.value = score, 0
             _require_number(item.key)
             set_text(&item, slice_of(text), text, MAX_COPIED_MEMBER_BYTES)
             _insert_sorted(&result.ordered, &item)
@@ -145,7 +145,7 @@ cdef class SortedSet:
         self.look_up(slice_of(text), &found)
         if found.exists and found.score == score:
             return None
-        self.store(&found, score or 0.0)
+        self.store(&found, score)
         return not found.exists
 
     def discard(self, member):

@@ -60,11 +60,11 @@ class SortedSet:
     @classmethod
     def of(cls, scores: Mapping[bytes, float]) -> SortedSet:
         """A sorted set with these members, built at once in O(n log n), or faster if nearly in order."""
-        return cls.restored([*scores], [score + 0.0 for score in scores.values()])
+        return cls.restored([*scores], [*scores.values()])
 
     @classmethod
     def restored(cls, members: Sequence[bytes], scores: Sequence[float]) -> SortedSet:
-        """Like `of`, but keeps negative zero. If a member repeats, only the result's length is valid."""
+        """Like `of`. If a member repeats, only the result's length is valid."""
         result = cls()
         result.scores.put_all(zip(members, scores, strict=True))
         result.order = ScoreIndex(zip(scores, members, strict=True))
@@ -90,14 +90,11 @@ class SortedSet:
         return ((member, score) for score, member in self.order)
 
     def add(self, member: bytes, score: float) -> bool | None:
-        """Set a member's score. Returns True if added, False if updated and None if unchanged.
-
-        Negative zero is stored as zero.
-        """
-        score += 0.0
+        """Set a member's score. Returns True if added, False if updated and None if unchanged."""
         old = self.scores.exchange(member, score)
         if old is not None:
             if old == score:
+                self.scores.exchange(member, old)  # zero keeps its sign
                 return None
             self.order.remove(old, member)
         self.order.add(score, member)

@@ -9,7 +9,7 @@ from shoal.node.resp.native.buffer cimport (
 from shoal.node.resp.native.parser cimport parse_bulk, parse_header
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null, write_ok
 
-from shoal.node.resp.floats import format_float
+from shoal.node.resp.floats import format_lua_number
 from shoal.node.scripting.conversion import encoded_to_lua
 
 cdef double MAX_EXACT = 2.0**53
@@ -31,7 +31,7 @@ cdef bytes _format_number(double number):
     cdef char[MAX_INTEGER_BYTES] space
     if -MAX_EXACT < number < MAX_EXACT and number == <int64_t>number:
         return to_bytes(format_integer(space, <int64_t>number))
-    return format_float(number)
+    return format_lua_number(number)
 
 
 # --- the replies of commands -------------------------------------------------------------------------

@@ -117,3 +117,16 @@ def test_a_replica_has_the_same_members_after_spop(changes: list[tuple[str, int]
     for key in (b"a", b"b"):
         mine, theirs = (server.keyspace.databases[0].read_as(key, SetValue) for server in (primary, replica))
         assert (None if mine is None else set(mine)) == (None if theirs is None else set(theirs))
+
+
+@pytest.mark.parametrize("line", ["SRANDMEMBER s {}", "HRANDFIELD h {} WITHVALUES", "ZRANDMEMBER z {}"])
+def test_a_sample_with_repeats_is_refused_beyond_its_limits(line: str) -> None:
+    client, large = Client(), "x" * (1 << 20)
+    for write in (f"SADD s {large}", f"HSET h f {large}", f"ZADD z 1 {large}"):
+        client(write)
+    with pytest.raises(CommandError, match="at least -10000000"):
+        client(line.format(-10_000_001))
+    with pytest.raises(CommandError, match="would exceed 1073741824 bytes"):
+        client(line.format(-1025))
+    assert client(line.format(-1024))
+    assert client(line.format(1 << 40))

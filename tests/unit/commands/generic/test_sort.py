@@ -1,7 +1,10 @@
-"""SORT with patterns that refer to hash fields."""
+"""SORT with patterns, and the work that it does."""
+
+import tracemalloc
 
 import pytest
 
+from shoal.node.commands.call import Call
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from tests.unit.commands.client import Client
 
@@ -22,3 +25,35 @@ def test_sort_does_not_see_expired_hash_fields(mode: ExpiryMode) -> None:
     client.keyspace.expiry_mode = mode
     assert client("SORT_RO items ALPHA GET item:*->weight") == [b"1", None, None]
     assert client("SORT_RO items BY item:*->weight") == [b"b", b"c", b"a"]
+
+
+def test_permissions_are_checked_once_for_all_patterns(monkeypatch: pytest.MonkeyPatch) -> None:
+    checks = []
+    monkeypatch.setattr(Call, "may_read_every_key", lambda *args: checks.append(args) or True)
+    Client()("SORT items BY w* GET a* GET b* GET #")
+    assert len(checks) == 1
+
+
+@pytest.mark.parametrize("fill", ["RPUSH items {0}", "ZADD items {0} {0}"])
+def test_a_limit_without_sorting_reads_only_the_chosen_elements(fill: str) -> None:
+    client = Client()
+    for number in range(20_000):
+        client(fill.format(number))
+    tracemalloc.start()
+    try:
+        assert client("SORT items BY nosort LIMIT 5000 2 DESC") == [b"14999", b"14998"]
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 50_000
+
+
+def test_in_a_cluster_a_stored_result_of_patterns_is_propagated_as_a_list(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Call, "is_clustered", True)
+    client = Client()
+    client("RPUSH {a}items 2 1")
+    client("SET {a}name1 one")
+    assert client("SORT {a}items GET {a}name* GET # STORE {a}stored") == 4
+    assert client.sent == ["DEL {a}stored", "RPUSH {a}stored one 1  2"]

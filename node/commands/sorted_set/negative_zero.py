@@ -1,0 +1,29 @@
+"""A score of -0 keeps its sign only in a large sorted set: a listpack stores it as an integer."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from math import copysign
+
+from shoal.node.commands.call import Call
+from shoal.node.dataset.types.sorted_sets import SortedSet
+
+
+def stored_zero(call: Call, value: SortedSet, member: bytes, zero: float) -> float:
+    """The score to store for a member that is given 0 or -0."""
+    if copysign(1, zero) > 0 or len(value) > call.encoding_limits.zset_max_listpack_entries:
+        return zero
+    return 0.0 if _fits_listpack(call, {member, *value.scores}) else zero
+
+
+def sorted_set_of(call: Call, scores: Mapping[bytes, float]) -> SortedSet:
+    """Build the result of a command."""
+    if _fits_listpack(call, scores):
+        scores = {member: score or 0.0 for member, score in scores.items()}
+    return SortedSet.of(scores)
+
+
+def _fits_listpack(call: Call, members: Collection[bytes]) -> bool:
+    limits = call.encoding_limits
+    is_few = len(members) <= limits.zset_max_listpack_entries
+    return is_few and max(map(len, members), default=0) <= limits.zset_max_listpack_value
