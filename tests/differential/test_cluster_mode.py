@@ -92,3 +92,18 @@ def test_sort_takes_patterns_whose_hash_tag_names_the_slot_of_its_key(twin: Twin
 
 def test_commands_of_all_types_match_redis(twin: Twin) -> None:
     run_any(twin, [without_odd_numbers(family) for family in FAMILIES])
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return redis.call('mget', 'a', 'b')",
+        "return {redis.call('get', 'a'), redis.call('get', 'b')}",
+        "#!lua\nreturn {redis.call('get', 'a'), redis.call('get', 'b')}",
+        "#!lua flags=allow-cross-slot-keys\nreturn redis.call('get', 'b')",
+        "return redis.call('sort', 'a', 'by', '{a}*', 'get', '#')",
+        "return redis.call('select', 1)",
+    ],
+)
+def test_scripts_cross_slots_as_in_redis(twin: Twin, body: str) -> None:
+    twin.check([(b"EVAL", body.encode(), b"1", b"a")])
