@@ -1,5 +1,7 @@
 """`python -m tests.sanitize [pytest arguments]`: the unit tests under AddressSanitizer and UBSan.
 
+`python -m tests.sanitize short` runs only the tests that are closest to the compiled code, as CI does.
+
 This needs Linux and GCC. The instrumented package goes to build/sanitize, so the normal build stays as it is.
 The first finding aborts the process, which prints the C stack and the Python stack.
 """
@@ -23,9 +25,22 @@ ASAN_OPTIONS = (
     "malloc_context_size=6",
 )
 COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
+SHORT = (
+    "tests/unit/dataset",
+    "tests/unit/implementations/test_same_outcome.py",
+    "tests/unit/implementations/test_damaged_input.py",
+    "tests/unit/persistence/test_crc64.py",
+    "tests/unit/persistence/test_lzf.py",
+    "tests/unit/persistence/test_rdb_batches.py",
+    "tests/unit/resp/test_parser.py",
+    "tests/unit/resp/test_writer.py",
+    "tests/unit/runtime/native",
+)
 
 
 def main(arguments: list[str]) -> int:
+    if arguments[:1] == ["short"]:
+        arguments = [*SHORT, *arguments[1:]]
     build()
     variables = {
         "PYTHONPATH": str(PACKAGES),
