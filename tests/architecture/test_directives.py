@@ -6,16 +6,38 @@ import re
 from pathlib import Path
 
 from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.portability import OWN_DIRECTIVES
+from tests.architecture.source_index import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
+READ = re.compile(r"(?:config|limits)\.(\w+)\b(?! = )")
+"""A read of the configuration, or of the `EncodingLimits` that copy it. A directive's quoted name is none."""
+
+
+def readers() -> list[Path]:
+    paths = [*(ROOT / "node").rglob("*.py"), *(ROOT / "node").rglob("*.pyx")]
+    return [path for path in paths if path.parent.name != "directives"]
+
+
+def unread_directives(source: str) -> set[str]:
+    read = set(READ.findall(source))
+    return {
+        directive.name
+        for directive in DIRECTIVES.values()
+        if not (directive.attribute in read or directive.cluster_field or directive.caveat)
+    }
 
 
 def test_every_directive_is_read_somewhere_or_says_why_it_has_no_effect() -> None:
-    files = [path for path in (ROOT / "node").rglob("*.py") if path.parent.name != "directives"]
-    source = "\n".join(path.read_text() for path in files)
-    read = {
-        *re.findall(r"\.(\w+)", source),
-        *(name.replace("-", "_") for name in re.findall(r'"([\w-]+)"', source)),
-        *(directive.attribute for directive in DIRECTIVES.values() if directive.cluster_field),
-    }
-    assert {p.name for p in DIRECTIVES.values() if p.attribute not in read and not p.caveat} == set()
+    assert unread_directives("\n".join(path.read_text() for path in readers())) == set()
+
+
+def test_a_directive_that_is_only_named_or_assigned_is_found() -> None:
+    assert "metrics-port" in OWN_DIRECTIVES
+    source = "\n".join(path.read_text() for path in readers()).replace("config.metrics_port", "0")
+    assert unread_directives(source + "\nconfig.metrics_port = 1") == {"metrics-port"}
+
+
+def test_every_setting_that_a_directive_hands_to_the_cluster_is_read() -> None:
+    paths = [*(ROOT / "cluster").glob("*.py"), *readers()]
+    read = set(re.findall(r"(?:settings|self)\.(\w+)\b(?! = )", "\n".join(map(Path.read_text, paths))))
+    assert {directive.cluster_field for directive in DIRECTIVES.values() if directive.cluster_field} <= read

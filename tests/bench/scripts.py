@@ -29,6 +29,8 @@ return old
 CASES = {"EVALSHA": SCRIPT, "EVALSHA_LOOP": LOOPING_SCRIPT}
 TARGET = 2.0
 """The maximum CPU time per request, as a multiple of Redis's."""
+PURE_TARGET = 4.0
+"""The same in pure Python, without pipelining."""
 
 
 def main() -> int:
@@ -46,7 +48,12 @@ def main() -> int:
                 for depth in options.in_flight
             ]
             for row in compare(servers, cases, options.rounds):
-                table.add(row.label, row.medians("cpu_us"), at_most=TARGET)
+                figures = row.medians("cpu_us")
+                table.add(row.label, figures, at_most=TARGET)
+                if row.case.in_flight == 1 and {"pure", "redis7"} <= set(figures):
+                    ratio = figures["pure"] / figures["redis7"]
+                    if ratio > PURE_TARGET:
+                        table.missed.append(f"{row.label}, pure: ratio {ratio:.3f}, target {PURE_TARGET}")
     return exit_status(table)
 
 

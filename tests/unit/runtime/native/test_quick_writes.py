@@ -31,7 +31,7 @@ WARM_UP = 5
 FITTING = 10
 """How many of the turns' writes fit on the disk."""
 PADDING = b"x" * 1_000_000
-"""The limit applies to every file of this process, so the AOF must be larger than pytest's captured output."""
+"""The limit applies to every file, so the AOF must be larger than pytest's captured output."""
 BUSY_TASKS = SimpleNamespace(idle_seconds=lambda: 0)
 
 
@@ -111,7 +111,7 @@ class Rig:
 
     @property
     def usual_writes(self) -> list[int]:
-        """The offsets in `appended` at which Python wrote, after the warm-up. All other writes were direct."""
+        """The offsets in `appended` at which Python wrote, after the warm-up. The others were direct."""
         offsets = [offset - self.start for offset in self.disk.offsets]
         return [offset for offset in offsets if offset >= WARM_UP * len(INCR)]
 

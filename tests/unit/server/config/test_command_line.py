@@ -4,6 +4,7 @@ from fnmatch import fnmatch
 
 import pytest
 
+from shoal import __version__
 from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
 from shoal.node.server.config.config import Config
 
@@ -144,7 +145,7 @@ def test_renamed_commands_are_kept_in_order() -> None:
 def test_a_bad_line_is_named_with_its_file_number_and_reason(line: str, reason: str) -> None:
     message = failure("f", files={"/home/f": f"# one\n\n{line}\nport 1\n"})
     assert message == (
-        "*** FATAL CONFIG FILE ERROR (Shoal 0.1.0) ***\n"
+        f"*** FATAL CONFIG FILE ERROR (Shoal {__version__}) ***\n"
         "Reading the configuration file '/home/f', at line 3\n"
         f">>> '{line}'\n{reason}"
     )

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -350,15 +351,16 @@ def test_instructions_in_coroutines_count_however_they_are_divided(world: World)
         assert count_polls(world, script + " for i = 1, 1000 do c() end return 'well'") >= 20
 
 
-def test_line_breaks_in_an_error_take_no_longer_than_other_bytes(client: Client) -> None:
-    breaks = "\r\n" * 200_000  # minutes, if each were tried with all that follow
-    reply = client(
-        "EVAL",
-        "return redis.error_reply(ARGV[1])",
-        0,
-        f"{breaks}a{breaks}b{breaks}",
-    )
-    assert reply.startswith("ERR a") and reply.endswith("b")
+def test_the_work_for_line_breaks_in_an_error_is_linear(client: Client) -> None:
+    def cpu_seconds(count: int) -> float:
+        breaks = "\r\n" * count
+        began = time.thread_time()
+        reply = client("EVAL", "return redis.error_reply(ARGV[1])", 0, f"{breaks}a{breaks}b{breaks}")
+        assert reply.startswith("ERR a") and reply.endswith("b")
+        return time.thread_time() - began
+
+    few, many = (min(cpu_seconds(count) for _ in range(3)) for count in (1000, 64_000))
+    assert many < 64 * 8 * few, "if each break were tried with all that follow, the factor would be 64 * 64"
 
 
 def is_error(reply: object) -> bool:
