@@ -209,11 +209,12 @@ def _should_parse_more(session: Session) -> bool:
     """Whether there is unparsed input and too little is pending to fill a turn.
 
     Topping up lets input from several reads run like input from one. A pending AUTH changes the parser's
-    limits, so nothing is parsed ahead for a client that has not authenticated.
+    limits, so nothing is parsed ahead for a client that has not authenticated. Neither is it for the source of a
+    migration, whose messages are large and may have to wait for eviction.
     """
     if not session.pending:
         return session.has_input
-    if session.parser.restricted or session.parser.has_more:
+    if session.parser.restricted or session.parser.has_more or session.divert is not None:
         return False
     return bool(session.read_ahead) and len(session.pending) < COMMANDS_PER_CLIENT_PER_TURN
 

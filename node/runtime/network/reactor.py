@@ -416,7 +416,8 @@ class Reactor:
 
 
 def _read_ahead_limit(session: Session) -> int:
-    return READ_SIZE if session.must_authenticate else READ_AHEAD_BYTES
+    """The source of a migration waits when its socket is full, so its keys need not pile up here."""
+    return READ_SIZE if session.must_authenticate or session.divert is not None else READ_AHEAD_BYTES
 
 
 def _address_of(sock: socket.socket, *, peer: bool) -> str:
