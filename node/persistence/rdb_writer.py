@@ -251,7 +251,7 @@ def _encoded_elements(
 def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
     """Encode the earliest expiry, the size, then the fields with 1 + their relative expiry (0: none)."""
     at = value.expiries.at
-    earliest = min(at.values(), default=0)
+    earliest = value.expiries.next_ms() or 0
     yield earliest.to_bytes(8, "little") + encode_length(len(value))
     for field, content in value.items():
         expiry = encode_length(at[field] - earliest + 1 if field in at else 0)
