@@ -42,7 +42,11 @@ class MigrateConnections:
 
     def begin(self, request: MigrateKeys) -> None:
         """Send the keys and report the outcome to the server. A failing target never raises here."""
-        exchange = Exchange(request, is_cluster=self.server.cluster is not None)
+        exchange = Exchange(
+            request,
+            is_cluster=self.server.cluster is not None,
+            pads_listpacks=self.server.keyspace.pads_listpacks,
+        )
         idle = self._idle.get((request.host, request.port))
         if idle:
             self._start(exchange, idle.pop())

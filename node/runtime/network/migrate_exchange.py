@@ -86,9 +86,10 @@ class TargetLink:
 class Exchange:
     """The state of one MIGRATE's conversation with its target."""
 
-    def __init__(self, request: MigrateKeys, *, is_cluster: bool) -> None:
+    def __init__(self, request: MigrateKeys, *, is_cluster: bool, pads_listpacks: bool) -> None:
         self.request = request
         self.is_cluster = is_cluster
+        self._pads_listpacks = pads_listpacks
         self.timeout_seconds = request.timeout_ms / 1000
         self.deadline = 0.0
         """When the exchange times out unless the target makes progress, on trio's clock."""
@@ -194,7 +195,11 @@ class Exchange:
             if self.link.has_restore_keys:
                 yield encode_command(pack((moving,), replace=replace))
             else:
-                payload = dump(moving.value, for_valkey=for_valkey)
+                payload = dump(
+                    moving.value,
+                    for_valkey=for_valkey,
+                    pads_listpacks=self._pads_listpacks and not for_valkey,
+                )
                 argv = (command, moving.key, b"%d" % moving.ttl_ms, payload)
                 yield encode_command((*argv, b"REPLACE") if replace else argv)
 

@@ -142,6 +142,16 @@ def test_a_replica_that_announces_its_version_gets_the_form_that_it_reads(
     assert contents(servers[name]) == expected
 
 
+@pytest.mark.parametrize(("name", "form"), [("redis 7.0", "padded"), ("redis 8.8", "minimal")])
+def test_migrate_sends_the_configured_form(servers: dict[str, Server], name: str, form: str) -> None:
+    ours, theirs = servers["shoal"], servers[name]
+    ours.ask(("CONFIG", "SET", "rdb-listpack-format", form))
+    expected = fill(ours, streams("16378", b"x" * 16378))
+    theirs.ask(("FLUSHALL",))
+    ours.ask(("MIGRATE", HOST, theirs.node.port, "", 0, int(DEADLINE_SECONDS * 1000), "KEYS", *expected))
+    assert contents(theirs) == expected
+
+
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 def test_redis_7_loads_a_rewritten_aof(tmp_path: Path, preamble: str) -> None:
     options = ("--appendonly", "yes", "--aof-use-rdb-preamble", preamble)
