@@ -62,6 +62,7 @@ from shoal.node.server.effects import (
     AbortShutdown,
     AbortSnapshot,
     AppendToAof,
+    BeginSnapshot,
     ClosePrimaryLink,
     CloseSession,
     CloseSnapshot,
@@ -265,6 +266,8 @@ class NodeRuntime:
                 self.append_only.restart()
             case SaveSnapshot(waiting):
                 self._save(waiting)
+            case BeginSnapshot(waiting):
+                self._start_writing(self.snapshots.begin_for(waiting), None)
             case ReplaceSnapshot():
                 self.snapshots.replace()
             case SaveForReplicas():
@@ -330,7 +333,7 @@ class NodeRuntime:
     def _save(self, waiting: Session | None) -> None:
         """Start a snapshot, or defer it while a script is suspended.
 
-        A busy script rejects SAVE and BGSAVE, but a script can start after one of them in the same turn.
+        A busy script rejects SAVE, but a script can start after it in the same turn.
         """
         if not self.server.rdb.can_snapshot:
             if waiting is None:
@@ -338,7 +341,9 @@ class NodeRuntime:
             else:
                 self._deferred_saves.append(waiting)
             return
-        save = self.snapshots.begin(waiting)
+        self._start_writing(self.snapshots.begin(waiting), waiting)
+
+    def _start_writing(self, save: SnapshotFile | None, waiting: Session | None) -> None:
         if save is not None:
             self.nursery.start_soon(self._write_snapshot, save, waiting)
 

@@ -17,9 +17,16 @@ from shoal.node.server.session import Session
 
 @dataclass(frozen=True, slots=True)
 class SaveSnapshot:
-    """Save a snapshot, in the background unless a client is `waiting`."""
+    """Save a snapshot. The reply is sent once it is on disk."""
 
     waiting: Session | None
+
+
+@dataclass(frozen=True, slots=True)
+class BeginSnapshot:
+    """Start a background save. The reply is sent once it has started, so the file has no later command."""
+
+    waiting: Session
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,6 +246,7 @@ ServerEffect: TypeAlias = (
     | LoadSnapshot
     | RestartAof
     | SaveSnapshot
+    | BeginSnapshot
     | ReplaceSnapshot
     | SaveForReplicas
     | AbortSnapshot

@@ -18,6 +18,7 @@ from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.clock import steady_ms, unix_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.portability import data_hint
+from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED, SAVE_STARTED
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
 
 if TYPE_CHECKING:
@@ -85,6 +86,17 @@ class RdbSaver:
         self.log.notice(f"Background saving started by pid {writer.pid}")
         self._log_portability()
         return self._running
+
+    def begin_for(self, waiting: Session) -> SnapshotFile | None:
+        """`begin` for BGSAVE, which gets its reply now. A suspended script makes it a scheduled save."""
+        if not self.server.rdb.can_snapshot:
+            self.server.rdb.save_scheduled = True
+            self._reply(waiting, SAVE_SCHEDULED)
+            return None
+        save = self.begin(waiting)
+        if save is not None:
+            self._reply(waiting, SAVE_STARTED)
+        return save
 
     def _log_portability(self) -> None:
         if hint := data_hint(self.server.keyspace):

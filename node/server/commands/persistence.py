@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag, token
-from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.effects import RewriteAof, SaveSnapshot
+from shoal.node.server.effects import BeginSnapshot, RewriteAof, SaveSnapshot
 from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
+from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED
 from shoal.node.server.server_session import ServerSession
 
 IN_PROGRESS = "ERR Background save already in progress"
@@ -56,9 +57,10 @@ def bgsave(session: ServerSession, *options: bytes) -> Reply:
         if not options and not session.in_exec:
             raise CommandError(REWRITING)
         server.rdb.save_scheduled = True
-        return Status(b"Background saving scheduled")
-    server.effects.append(SaveSnapshot(None))
-    return Status(b"Background saving started")
+        return SAVE_SCHEDULED
+    server.blocked.block(session, Blocked(BlockReason.RUNTIME))
+    server.effects.append(BeginSnapshot(session))
+    return NO_REPLY
 
 
 @command(

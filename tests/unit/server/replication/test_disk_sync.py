@@ -16,13 +16,14 @@ from shoal.node.runtime.process.log import Log
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.effects import (
     AbortSnapshot,
+    BeginSnapshot,
     CloseSession,
     CloseSnapshot,
     ReadSnapshot,
     ReplaceSnapshot,
     SaveForReplicas,
-    SaveSnapshot,
 )
+from shoal.node.server.session import Session
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 from tests.unit.server.client import World, fields
 from tests.unit.server.replication.fake_replica import FakeReplica
@@ -85,15 +86,15 @@ class Primary:
                         self.files.close(transfer_id)
                     case ReplaceSnapshot():
                         self.snapshots.replace()
-                    case SaveSnapshot():
-                        self.save()
+                    case BeginSnapshot(waiting):
+                        self.save(waiting)
                     case CloseSession(session):
                         self.server.disconnect(session)
                     case LogLine(_, text):
                         self.logged.append(text)
 
-    def save(self) -> None:
-        save = self.snapshots.begin(None)
+    def save(self, waiting: Session) -> None:
+        save = self.snapshots.begin_for(waiting)
         assert save is not None
 
         async def run() -> None:
@@ -182,8 +183,9 @@ async def test_a_replica_that_cannot_share_a_save_waits_for_the_next(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     primary = Primary(tmp_path, nursery)
-    assert primary.client("BGSAVE") == "Background saving started"
+    primary.server.receive(primary.client.session, b"BGSAVE\r\n")
     primary.perform_effects()
+    assert primary.client.received() == ["Background saving started"]
     first = Replica(primary)
     await primary.turns(2, first)
     assert primary.has_logged(

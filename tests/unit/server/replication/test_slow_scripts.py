@@ -161,8 +161,10 @@ def test_a_bgsave_waits_for_the_script_that_began_in_the_same_turn(tmp_path: Pat
     node = AofNode(tmp_path)
     node.start()
     speed_up_clock(node.server)
-    node.server.receive(node.session, encode_command((b"BGSAVE",)) + encode_command(EVAL))
+    node.server.receive(node.session, encode_command((b"BGSAVE",)))
+    node.server.receive(node.server.connect("127.0.0.1:3", "127.0.0.1:2"), encode_command(EVAL))
     node.node.perform_effects()
+    assert node.reply() == "Background saving scheduled"
     assert node.server.scripts.busy is not None
     assert node.server.rdb.in_progress_since is None
     assert node.server.rdb.save_scheduled
