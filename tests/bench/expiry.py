@@ -1,6 +1,6 @@
 """`python -m tests.bench.expiry`: 100,000 keys expire within one second.
 
-They should be deleted by the end of that second, with no turn longer than 5 ms.
+They should be deleted within 0.2 s after that second, with no turn longer than 5 ms.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from tests.bench.servers import SHOAL, connected, longest_turn_ms, send_all, sta
 from tests.processes.nodes import ask, wait_until
 
 TARGET_MS = 5.0
+MAX_LATE_SECONDS = 0.2
+"""An idle node looks for expired keys only ten times a second, and this program polls too."""
 FILLING_SECONDS = 5
 
 
@@ -37,7 +39,9 @@ def main() -> int:
     print(f"{keys:,} keys gone {late * 1e3:.0f} ms after the last was due; longest turn {longest:.1f} ms")
     if longest > TARGET_MS:
         print(f"missed: target {TARGET_MS} ms")
-    return int(longest > TARGET_MS)
+    if late > MAX_LATE_SECONDS:
+        print(f"missed: target {MAX_LATE_SECONDS} s after the last was due")
+    return int(longest > TARGET_MS or late > MAX_LATE_SECONDS)
 
 
 if __name__ == "__main__":

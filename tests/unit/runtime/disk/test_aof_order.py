@@ -153,6 +153,26 @@ async def test_a_late_fsync_postpones_writes_for_at_most_two_seconds(tmp_path: P
     assert loaded(tmp_path).digest == node.digest
 
 
+async def test_a_sudden_exit_first_writes_what_a_late_fsync_has_postponed(tmp_path: Path) -> None:
+    disk = SlowDisk()
+    disk.may_finish.set()
+    node = AofNode(tmp_path, disk, appendfsync="everysec")
+    node.start()
+    async with trio.open_nursery() as nursery:
+        node.append_only.run_with(nursery.start_soon)
+        disk.may_finish.clear()
+        node.run("SET", "a", "1")
+        node.tick(1.5)
+        await trio.testing.wait_all_tasks_blocked()
+        node.now += 1.5
+        assert node.run("SET", "b", "1") == "OK"
+        before = loaded(tmp_path).run("GET", "b")
+        node.append_only.appender.write_postponed()
+        after = loaded(tmp_path).run("GET", "b")
+        disk.may_finish.set()
+    assert (before, after) == (None, "1")
+
+
 async def test_a_failed_fsync_stops_writes_and_recovery_triggers_a_rewrite(
     tmp_path: Path,
 ) -> None:
