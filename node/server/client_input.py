@@ -209,8 +209,8 @@ def _should_parse_more(session: Session) -> bool:
     """Whether there is unparsed input and too little is pending to fill a turn.
 
     Topping up lets input from several reads run like input from one. A pending AUTH changes the parser's
-    limits, so nothing is parsed ahead for a client that has not authenticated. Neither is it for the source of a
-    migration, whose messages are large and may have to wait for eviction.
+    limits, so nothing is parsed ahead for a client that has not authenticated. Neither is it for the source
+    of a migration, whose messages are large and may have to wait for eviction.
     """
     if not session.pending:
         return session.has_input
