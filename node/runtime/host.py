@@ -13,13 +13,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.text_files import read_text
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.runtime.process.memory import peak_resident_bytes, resident_bytes, system_memory_bytes
 from shoal.node.runtime.process.trimming import trim_heap
 from shoal.node.server.host import ProcessFacts
+from shoal.text_files import read_text
 
 
 class RealHost:

@@ -6,7 +6,7 @@ import glob
 import sys
 from pathlib import Path
 
-from shoal.node.runtime.disk.text_files import read_text, text_of
+from shoal.text_files import read_text, text_of
 
 
 class RealFiles:

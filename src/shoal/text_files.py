@@ -1,4 +1,4 @@
-"""Decodes configuration and ACL files as editors save them: with byte-order marks and any line endings."""
+"""Decodes text files as editors save them: with byte-order marks and any line endings."""
 
 from __future__ import annotations
 
