@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import TypeAlias, Union
 
 from shoal.cluster.config_file import format_node, format_open_slots
@@ -72,7 +72,7 @@ def cluster_slots(view: ClusterView, preferred_endpoint_type: str, *, tls: bool 
     ranges: list[Value] = []
     for first, last, owner in _owned_ranges(view):
         if owner.id not in described:
-            members = [owner, *filter(_has_data, owner.replicas)]
+            members = [owner, *filter(_has_data, _replicas_of(owner))]
             described[owner.id] = [_slots_entry(node, preferred_endpoint_type, tls) for node in members]
         ranges.append([first, last, *described[owner.id]])
     return ranges
@@ -81,6 +81,11 @@ def cluster_slots(view: ClusterView, preferred_endpoint_type: str, *, tls: bool 
 def _owned_ranges(view: ClusterView) -> list[tuple[int, int, Node]]:
     ranges = [(*ends, node) for node in view.nodes.values() for ends in node.slot_ranges()]
     return sorted(ranges, key=itemgetter(0))
+
+
+def _replicas_of(primary: Node) -> list[Node]:
+    """By id, so that all nodes give the same reply, and clients can compare their views."""
+    return sorted(primary.replicas, key=attrgetter("id"))
 
 
 def _has_data(replica: Node) -> bool:
@@ -104,7 +109,7 @@ def cluster_shards(view: ClusterView, preferred_endpoint_type: str) -> list[Valu
 
     A failed primary that was replaced stays in its shard, after the other nodes.
     """
-    shards = {node: [node, *node.replicas] for node in view.nodes.values() if node.is_primary}
+    shards = {node: [node, *_replicas_of(node)] for node in view.nodes.values() if node.is_primary}
     owners = {node.shard_id: node for node in shards if node.slot_count and node.shard_id}
     for node in list(shards):
         if node.is_failing and not node.slot_count and node.shard_id in owners:
