@@ -15,6 +15,7 @@ from shoal.cli.console.argument_values import (
     SeedAction,
     natural,
     one_server,
+    path_name,
     percentage,
     port,
     port_or_zero,
@@ -134,7 +135,10 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
         metavar="MS",
         help="milliseconds after which a silent node counts as failing (default: last value, or 5000)",
     )
-    up.add_argument("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
+    up.add_argument("--forget-directives", action="store_true", help="drop the directives of earlier starts")
+    up.add_argument(
+        "directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node, and remembered"
+    )
     down = _command(
         commands, "down", "stop a local cluster", "  shoal down\n  shoal down --port 7100 --delete"
     )
@@ -152,7 +156,9 @@ def _add_local_commands(commands: argparse._SubParsersAction[argparse.ArgumentPa
         parser.add_argument("--port", type=port, help="port of the first node (default 7000)")
     for parser in (up, down, status):
         parser.add_argument(
-            "--dir", help="where the nodes keep their data (default: ~/.local/state/shoal/PORT)"
+            "--dir",
+            type=path_name,
+            help="where the nodes keep their data (default: ~/.local/state/shoal/PORT)",
         )
 
 
@@ -166,7 +172,7 @@ def _add_node_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
     }.items():
         parser = _command(commands, name, summary, f"  shoal {name} 7001")
         parser.add_argument("node", action=NodeAction, metavar="NODE", help="port or address of the node")
-        parser.add_argument("--dir", help="the --dir of shoal up, if it had one")
+        parser.add_argument("--dir", type=path_name, help="the --dir of shoal up, if it had one")
 
 
 def _add_inspecting_commands(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -372,6 +378,7 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
         commands,
         "add-node",
         "add an empty node to a cluster",
+        "  shoal add-node 7006 --start            a new node in the cluster of shoal up\n"
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000\n"
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --replica\n"
         "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --primary-id 127.0.0.1:7001",
@@ -382,6 +389,10 @@ def _add_membership_commands(commands: argparse._SubParsersAction[argparse.Argum
         add, "replica", "slave", action="store_true", help="replicate the primary with the fewest replicas"
     )
     _option(add, "primary-id", "master-id", "primaries-id", metavar="NODE", help="replicate this primary")
+    add.add_argument("--start", action="store_true", help="first start it, as a node of a local cluster")
+    add.add_argument(
+        "--dir", dest="local_dir", type=path_name, metavar="DIR", help="the --dir of shoal up, if it had one"
+    )
     _option(add, "yes", action="store_true", help=argparse.SUPPRESS)
     remove = _command(
         commands,
@@ -431,17 +442,23 @@ def _add_data_commands(commands: argparse._SubParsersAction[argparse.ArgumentPar
         "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them.",
     )
     _seed(backup, alone=False)
-    backup.add_argument("directory", help="output directory; created if missing")
+    backup.add_argument("directory", type=path_name, help="output directory; created if missing")
+    _option(backup, "replace", action="store_true", help="replace a backup that is in the directory")
     restore = _command(
         commands,
         "restore",
         "load a backup into a cluster",
         "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
+        "  shoal restore 127.0.0.1:7000 dump.rdb --dry-run\n"
         "The cluster may have any number of primaries. A key that it has with another value is reported and\n"
         "kept, unless --replace is given.",
     )
     _seed(restore, alone=False)
-    restore.add_argument("directory", help="a directory of shoal backup or redis-cli --cluster backup")
+    restore.add_argument("directory", type=path_name, help="a backup, a folder of snapshots, or one snapshot")
+    _option(
+        restore, "dry-run", action="store_true", help="check the files and count the keys, change nothing"
+    )
+    _option(restore, "yes", action="store_true", help="do not ask before --replace overwrites keys")
     _transfer_options(restore)
 
 

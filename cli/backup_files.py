@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from shoal.cli.errors import CliError
+from shoal.cli.json_files import read_json
 from shoal.cli.network.addresses import Address
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
@@ -17,12 +17,12 @@ _UNSAFE_IN_NAME = re.compile(r"[^0-9A-Za-z.:_-]")
 
 
 class Snapshot(NamedTuple):
-    """A primary's file, with its config epoch and its slot sets from nodes.json."""
+    """A primary's file, with its config epoch and its slot sets if there is a nodes.json."""
 
     path: Path
-    epoch: int
-    owned: int
-    importing: int
+    epoch: int = 0
+    owned: int = 0
+    importing: int = 0
 
 
 def snapshot_name(address: Address, node_id: str) -> str:
@@ -30,27 +30,45 @@ def snapshot_name(address: Address, node_id: str) -> str:
     return _UNSAFE_IN_NAME.sub("_", f"redis-node-{address.host}-{address.port}-{node_id}.rdb")
 
 
-def find_snapshots(directory: Path) -> list[Snapshot]:
-    """Return the snapshots that nodes.json lists. Any others are outdated."""
-    path = directory / NODES_FILE
+def holds_backup(directory: Path) -> bool:
+    return (directory / NODES_FILE).exists() or any(directory.glob("redis-node-*.rdb"))
+
+
+def find_snapshots(source: Path) -> list[Snapshot]:
+    """Return one snapshot, or those in a folder. Any that its nodes.json does not list are outdated."""
+    source = source.absolute()
+    path = source / NODES_FILE
+    if source.is_file():
+        return [Snapshot(source)]
+    if not path.exists():
+        if plain := [Snapshot(file) for file in sorted(source.glob("*.[rR][dD][bB]")) if file.is_file()]:
+            return plain
+        raise CliError(f"there is no backup in {source}; name a folder of shoal backup, or a snapshot")
     try:
-        snapshots = [
-            Snapshot(
-                directory.absolute() / snapshot_name(Address(node["host"], int(node["port"])), node["name"]),
-                int(node["current_epoch"]),
-                ranges_to_bits((_slot(ends[0]), _slot(ends[-1])) for ends in node["slots"]),
-                bits_of(map(_slot, node.get("importing", ()))),
-            )
-            for node in json.loads(path.read_text())
-            if not node["replicate"]
-        ]
+        snapshots = read_json(path, lambda nodes: _listed(source, nodes))
     except OSError as problem:
-        raise CliError(f"cannot read {path} ({problem.strerror}); name a folder of shoal backup") from problem
-    except (ValueError, LookupError, TypeError) as problem:
-        raise CliError(f"{path} is not the slot map of a backup ({problem!r})") from problem
+        raise CliError(f"cannot read {path} ({problem.strerror}); nothing was restored") from problem
+    except ValueError as problem:
+        raise CliError(f"{path} is not the slot map of a backup ({problem})") from problem
     for snapshot in snapshots:
         if not snapshot.path.is_file():
             raise CliError(f"{snapshot.path} is missing from the backup; nothing was restored")
+    return snapshots
+
+
+def _listed(directory: Path, nodes: Any) -> list[Snapshot]:
+    snapshots = [
+        Snapshot(
+            directory / snapshot_name(Address(node["host"], int(node["port"])), node["name"]),
+            int(node["current_epoch"]),
+            ranges_to_bits((_slot(ends[0]), _slot(ends[-1])) for ends in node["slots"]),
+            bits_of(map(_slot, node.get("importing") or ())),
+        )
+        for node in nodes
+        if not node.get("replicate")
+    ]
+    if not snapshots:
+        raise ValueError("it lists no primary")
     return snapshots
 
 

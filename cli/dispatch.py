@@ -28,6 +28,7 @@ from shoal.cli.commands import (
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.errors import CliError
+from shoal.cli.local.directives import merge, require_names
 from shoal.cli.local.nodes import ServerCommand
 from shoal.cli.local.settings import durable_settings, initial_settings, refuse_lone_password
 from shoal.cli.local.state import FIRST_PORT, default_directory, directory_of_node, implied_directory
@@ -70,7 +71,9 @@ def bind_command(options: Namespace, credentials: Credentials, printer: Printer)
         case "info":
             return partial(info.run_info, *common)
         case "backup":
-            return partial(backup.run_backup, *common, directory=Path(options.directory))
+            return partial(
+                backup.run_backup, *common, directory=Path(options.directory), replace=options.replace
+            )
         case "set-timeout":
             return partial(set_timeout.run_set_timeout, *common, milliseconds=options.milliseconds)
     return _bind_call(options, credentials, printer)
@@ -94,7 +97,7 @@ def choose_directory(options: Namespace) -> Path:
 def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) -> Work:
     directory: Path = options.dir
     if options.command == "down":
-        return partial(down.run_down, directory, printer, delete=options.delete)
+        return partial(down.run_down, directory, printer, port=options.port, delete=options.delete)
     if options.command == "status":
         return partial(status.run_status, directory, credentials, printer)
     cluster = up.choose_cluster(
@@ -106,6 +109,7 @@ def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) 
         tls=options.tls,
         durable=options.durable,
     )
+    require_names(options.directives)
     refuse_lone_password(options.directives, credentials)
     settings = initial_settings(
         credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
@@ -115,6 +119,8 @@ def _bind_local(options: Namespace, credentials: Credentials, printer: Printer) 
     directives = [*options.directives]
     if options.node_timeout is not None:
         directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]
+    if cluster.formed and not options.forget_directives:
+        directives = merge(cluster.directives, directives)
     server = ServerCommand(up.find_server(options.server), directives, settings)
     return partial(up.run_up, cluster, directory, server, credentials, printer, detach=options.detach)
 
@@ -130,6 +136,9 @@ def _bind_membership(options: Namespace, credentials: Credentials, printer: Prin
             yes=options.yes,
             if_needed=options.if_needed,
         )
+    start_in = None
+    if options.start:
+        start_in = Path(options.local_dir or directory_of_node(options.seed.port)).absolute()
     return partial(
         add_node.run_add_node,
         options.new,
@@ -138,6 +147,7 @@ def _bind_membership(options: Namespace, credentials: Credentials, printer: Prin
         printer,
         replica=options.replica,
         primary_id=options.primary_id,
+        start_in=start_in,
     )
 
 
@@ -182,7 +192,13 @@ def _bind_migration(options: Namespace, credentials: Credentials, printer: Print
     if options.command == "restore":
         from shoal.cli.commands import restore  # only this command needs an embedded server
 
-        return partial(restore.run_restore, *common, directory=Path(options.directory))
+        return partial(
+            restore.run_restore,
+            *common,
+            source=Path(options.directory),
+            dry_run=options.dry_run,
+            yes=options.yes,
+        )
     url = getattr(options, "from")
     if url.database:
         raise CliError(f"shoal import reads only database 0; leave /{url.database} out of --from")

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.membership import seed_addresses
 from shoal.cli.local.state import only_running_cluster
 from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
@@ -38,7 +39,7 @@ def seeds_for_subject(subject: str) -> Sequence[Address]:
 def _find_local() -> Sequence[Address]:
     """The nodes of the one cluster that `shoal up` has running."""
     if cluster := only_running_cluster():
-        return cluster.responsive_addresses
+        return seed_addresses(cluster)
     raise CliError(
         "no cluster is running in the default folder of shoal up; add the address of any node, HOST:PORT"
     )

@@ -31,6 +31,8 @@ def _local_directory(options: Namespace) -> Path | None:
     """The directory of the local cluster that the command is for, if it is for one."""
     if "dir" in options:
         return Path(options.dir)
+    if getattr(options, "local_dir", None):
+        return Path(options.local_dir)
     if "seeds" in options and not options.seeds and (cluster := only_running_cluster()):
         return default_directory(cluster.ports[0])
     return None

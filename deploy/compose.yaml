@@ -20,7 +20,7 @@ x-node: &node
   # Shared options are in the entry point. Each node's own options are in its command.
   entrypoint: >-
     shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
-    --metrics-port 9121
+    --repl-diskless-sync-delay 0 --metrics-port 9121
     --cluster-announce-ip ${SHOAL_HOST:-''} --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-ip}
   read_only: true
   cap_drop: [ALL]

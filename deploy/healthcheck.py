@@ -2,7 +2,7 @@
 """Health check for containers. The exit status says whether a node replies or a cluster serves.
 
     shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own)
-    shoal-health --cluster HOST:PORT...      0 if one of these nodes reports cluster_state:ok
+    shoal-health --cluster HOST:PORT...      0 if the cluster serves, and its running replicas can take over
 
 It runs every few seconds in every container, so it uses only the standard library and skips `site`. The
 password comes from REDISCLI_AUTH. A node that asks for a password counts as alive.
@@ -21,7 +21,7 @@ LARGEST_REPLY = 1 << 20
 
 def main(arguments: list[str]) -> int:
     if arguments[:1] == ["--cluster"]:
-        return 0 if any(map(sees_whole_cluster, arguments[1:])) else 1
+        return 0 if is_ready(arguments[1:]) else 1
     return 0 if is_alive(*arguments or [own_address()]) else 1
 
 
@@ -42,20 +42,33 @@ def is_alive(address: str) -> bool:
     return b"+PONG" in reply or b"-NOAUTH" in reply
 
 
-def sees_whole_cluster(address: str) -> bool:
-    """Whether the node's cluster state is ok."""
-    return b"cluster_state:ok" in exchange(address, ["CLUSTER", "INFO"])
+def is_ready(addresses: list[str]) -> bool:
+    """Whether a node's cluster state is ok, and each replica has its copy and is listed by all such nodes.
+
+    Nodes that are down do not count, so the cluster is healthy again after a failover.
+    """
+    from concurrent.futures import ThreadPoolExecutor  # imported late, to keep a node's own check fast
+
+    commands = (["CLUSTER", "INFO"], ["CLUSTER", "SLOTS"], ["INFO", "replication"], ["CLUSTER", "MYID"])
+    with ThreadPoolExecutor(len(addresses) or 1) as pool:  # silent nodes must not add up to a timeout
+        replies = list(pool.map(lambda address: exchange(address, *commands), addresses))
+    serving = [reply for reply in replies if b"cluster_state:ok" in reply]
+    replicas = [reply for reply in replies if b"role:slave" in reply]
+    if not serving or not all(b"master_link_status:up" in reply for reply in replicas):
+        return False
+    ids = [reply.rpartition(b"$40\r\n")[2][:40] for reply in replicas]
+    return all(node_id in reply.partition(b"# Replication")[0] for node_id in ids for reply in serving)
 
 
-def exchange(address: str, command: list[str]) -> bytes:
-    """Send a command and read until the node disconnects. Returns no bytes if it is unreachable."""
+def exchange(address: str, *commands: list[str]) -> bytes:
+    """Send commands and read until the node disconnects. Returns no bytes if it is unreachable."""
     host, _, port = address.rpartition(":")
     password = os.environ.get("REDISCLI_AUTH")
     login = [["AUTH", password]] if password else []
     answer = b""
     try:
         with socket.create_connection((host.strip("[]"), int(port)), TIMEOUT_SECONDS) as node:
-            node.sendall(b"".join(map(encode, [*login, command, ["QUIT"]])))
+            node.sendall(b"".join(map(encode, [*login, *commands, ["QUIT"]])))
             while len(answer) < LARGEST_REPLY and (data := node.recv(65536)):
                 answer += data
     except OSError:

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.local.single_nodes import start_new_node
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger, meet_command
 from shoal.cli.topology.creation import require_empty
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
+from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
-from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, wait_until
+from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe, report
 from shoal.cli.topology.views import LiveNode
 
@@ -28,8 +32,11 @@ async def run_add_node(
     *,
     replica: bool,
     primary_id: str | None,
+    start_in: Path | None = None,
 ) -> int:
-    """Add the node as a replica or as a primary without slots."""
+    """Add the node as a replica or as a primary without slots. `start_in` is a local cluster's directory."""
+    if start_in is not None:
+        await start_new_node(start_in, new, seed.port, credentials)
     async with open_cluster(seed, credentials) as cluster, connected(new, credentials) as link:
         view = cluster.view
         printer.step(f"Adding node {new} to cluster {seed}")
@@ -49,6 +56,8 @@ async def run_add_node(
         node = await read_node(link)
         if primary is None:
             await _copy_functions(cluster, link, printer)
+        else:
+            await _require_same_durability(link, cluster.connection(primary.id))
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = view.nodes[0]
         expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
@@ -63,6 +72,15 @@ async def run_add_node(
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe(cluster.view)})
     return 0
+
+
+async def _require_same_durability(new: Client, primary: Client) -> None:
+    own, wanted = needed_replicas(await read_state(new)), needed_replicas(await read_state(primary))
+    if own != wanted:
+        raise CliError(
+            f"{new.address} has cluster-durable-replicas {own}, but its primary {primary.address} has "
+            f"{wanted}, so a failover could lose writes; give the new node the same value"
+        )
 
 
 async def _wait_until_joined(cluster: Cluster, new: LiveNode, *, role: str | None) -> None:

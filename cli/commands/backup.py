@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
-from shoal.cli.backup_files import NODES_FILE, snapshot_name
+from shoal.cli.backup_files import NODES_FILE, holds_backup, snapshot_name
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
+from shoal.cli.json_files import write_json
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.snapshot_download import save_snapshot
@@ -30,15 +30,21 @@ _SETTLE_TIMEOUT = 60.0
 _QUIET_SECONDS = 0.5
 
 
-async def run_backup(seed: Address, credentials: Credentials, printer: Printer, *, directory: Path) -> int:
+async def run_backup(
+    seed: Address, credentials: Credentials, printer: Printer, *, directory: Path, replace: bool
+) -> int:
     """Write the snapshots and nodes.json. Returns 1 if a primary's data is missing."""
+    if holds_backup(directory) and not replace:
+        raise CliError(
+            f"{directory} holds a backup; load it with shoal restore, name another folder, or add --replace"
+        )
     backup = Backup(seed, credentials, printer, directory)
     files = await backup.run()
     view, health = backup.view, check(backup.view)
     nodes = directory / NODES_FILE
     printer.line(f"Saving cluster configuration to: {nodes}")
     try:
-        await trio.Path(nodes).write_text(describe_nodes(view, count_problems(view, health)))
+        write_json(nodes, describe_nodes(view, count_problems(view, health)))
     except OSError as problem:
         raise CliError(f"cannot write {nodes} ({problem.strerror}); name another folder") from problem
     if not health.sound:
@@ -90,6 +96,10 @@ class Backup:
 
     async def _attempt(self, placement: Placement) -> dict[str, int] | None:
         view = self.view
+        if (missing := _missing_owners(view)) and holds_backup(self._directory):
+            raise CliError(
+                f"{missing[0]} does not answer, so the backup in {self._directory} was not replaced"
+            )
         addresses = {snapshot_name(node.address, node.id): node.address for node in view.primaries}
         paths = {name: self._directory / f"{name}.new" for name in addresses}
 
@@ -164,9 +174,9 @@ def count_problems(view: Topology, health: Health) -> int:
     return len(lists) + bool(health.disagreeing) + bool(health.uncovered)
 
 
-def describe_nodes(view: Topology, problems: int) -> str:
+def describe_nodes(view: Topology, problems: int) -> list[Mapping[str, Json]]:
     """nodes.json in redis-cli's format: the fields, their names and their order."""
-    return json.dumps([_describe(node, problems) for node in view.nodes], indent=2) + "\n"
+    return [_describe(node, problems) for node in view.nodes]
 
 
 def _describe(node: LiveNode, problems: int) -> Mapping[str, Json]:

@@ -23,7 +23,7 @@ from shoal.cluster.slots import SLOT_COUNT
 async def run_check(
     seed: Address, credentials: Credentials, printer: Printer, *, search_multiple_owners: bool
 ) -> int:
-    """Print the health report. Returns 0 if the cluster is sound."""
+    """Print the health report. Returns 0 if the cluster is sound and all its nodes answer."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         counts = await count_everywhere(cluster, range(SLOT_COUNT)) if search_multiple_owners else None
@@ -42,7 +42,10 @@ async def run_check(
             printer.line(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
             )
-        sound = sound and not is_waiting and not any(each.command for each in migrations)
+        if view.unreachable:
+            printer.error("Not all nodes answer. Start them, or remove them with shoal del-node.")
+        sound = sound and not (view.unreachable or any(each.fails_check for each in durable))
+        sound = sound and not any(each.command for each in migrations)
         problems = [each.describe() for each in advice]
         findings: list[Json] = [
             {"cause": each.cause, "summary": each.summary, "advice": each.advice} for each in durable
@@ -69,5 +72,5 @@ async def _check_durable_mode(cluster: Cluster, printer: Printer) -> list[Durabl
     await for_each([node.id for node in cluster.view.nodes], read)
     problems = list(find_durable_problems(cluster.view, states))
     for each in problems:
-        (printer.error if each.is_outage else printer.warning)(f"{each.summary} {each.advice}")
+        (printer.error if each.fails_check else printer.warning)(f"{each.summary} {each.advice}")
     return problems

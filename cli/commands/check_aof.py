@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.errors import CliError
@@ -84,16 +86,26 @@ async def _repair(report: AofReport, files: tuple[Path, ...], printer: Printer, 
     question = f"This will shrink {report.name} from {report.size} by {lost} bytes, to {report.valid_until}."
     if not confirm(printer, question, assume_yes=yes):
         return False
-    await run_file_io(path, lambda: _truncate(path, report.valid_until))
+    end = await run_file_io(path, lambda: _truncate(path, report))
     printer.clear_problems()
+    printer.line(f"The bytes that were cut off are in {end}")
     printer.line(f"Successfully truncated AOF {report.name}")
     return True
 
 
-def _truncate(path: Path, size: int) -> None:
+def _truncate(path: Path, report: AofReport) -> str:
+    """Move the end to a new file, and return its path. Whole commands may follow the damage."""
     with path.open("r+b") as file:
-        file.truncate(size)
+        if os.fstat(file.fileno()).st_size != report.size:
+            raise CliError(f"{path} has changed meanwhile, so it was not truncated; stop its server first")
+        with NamedTemporaryFile(prefix=f"{path.name}.cut-", dir=path.parent, delete=False) as end:
+            file.seek(report.valid_until)
+            shutil.copyfileobj(file, end)
+            end.flush()
+            os.fsync(end.fileno())
+        file.truncate(report.valid_until)
         os.fsync(file.fileno())
+    return end.name
 
 
 def _describe_aof(report: AofReport) -> dict[str, Json]:

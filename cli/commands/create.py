@@ -13,12 +13,13 @@ from shoal.cli.network.client import Credentials, open_links
 from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, wait_until
+from shoal.cli.topology.readiness import wait_until_ready, why_not_ready
 from shoal.cli.topology.rejoin import are_one_cluster, reconnect
 from shoal.cli.topology.reports import describe, describe_health, report
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
 
 REJOIN_TIMEOUT = 30.0
+READY_TIMEOUT = 40.0
 
 
 async def run_create(
@@ -47,8 +48,10 @@ async def run_create(
             started = time.monotonic()
             printer.step(f"Assigning slots and joining {len(addresses)} nodes...")
             await form_cluster(links, shards)
-        with trio.move_on_after(SERVING_TIMEOUT):
-            await wait_until(links, accepts_commands)
+        with trio.move_on_after(READY_TIMEOUT) as waiting:
+            await wait_until_ready(links)
+        for reason in await why_not_ready(links) if waiting.cancelled_caught else ():
+            printer.error(f"The cluster was not ready within {READY_TIMEOUT:g} seconds: {reason}")
         seconds = time.monotonic() - started
     async with open_cluster(addresses[0], credentials) as cluster:
         health = check(cluster.view)
@@ -56,7 +59,7 @@ async def run_create(
         printer.document(
             {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe(cluster.view)}
         )
-        return 0 if health.sound else 1
+        return 0 if health.sound and not waiting.cancelled_caught else 1
 
 
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:

@@ -2,43 +2,35 @@
 
 from __future__ import annotations
 
-import shutil
-from contextlib import suppress
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
-from shoal.cli.local import certificates
+from shoal.cli.errors import CliError
+from shoal.cli.local.folders import delete_cluster
+from shoal.cli.local.membership import read_membership
 from shoal.cli.local.nodes import STOP_TIMEOUT, stop_processes
-from shoal.cli.local.state import STATE_FILE, LocalCluster, locked, node_directory, require_state
+from shoal.cli.local.state import locked, require_state
 
 
-async def run_down(directory: Path, printer: Printer, *, delete: bool) -> int:
+async def run_down(directory: Path, printer: Printer, *, port: int | None, delete: bool) -> int:
     """Stop the recorded nodes: SIGTERM to all, SIGKILL to those that hang."""
     with locked(directory):
         cluster = require_state(directory)
-        alive = cluster.alive
-        killed = await stop_processes(directory, alive)
-        if delete:
-            _delete(directory, cluster)
+        if delete and port not in (None, *cluster.ports):
+            raise CliError(f"the cluster in {directory} has no node on port {port}; nothing was deleted")
+        alive, outsiders = cluster.alive, read_membership(directory, cluster).outsiders
+        killed = await stop_processes(directory, alive, needs_data=not delete)
+        kept = delete_cluster(directory, cluster) if delete else []
     if killed:
         printer.warning(
             f"{killed} nodes did not stop within {STOP_TIMEOUT:g} s, nor save data, and were killed."
         )
     printer.ok(f"Stopped {len(alive)} nodes." if alive else "No node was running.")
+    for address in outsiders:
+        printer.warning(f"Node {address} was left as it is, because shoal up did not start it.")
     if delete:
         printer.ok(f"Deleted the cluster in {directory}.")
+    for folder in kept:
+        printer.warning(f"Kept {folder}, which holds files that shoal up did not make.")
     printer.document({"stopped": [process.pid for process in alive]})
     return 0
-
-
-def _delete(directory: Path, cluster: LocalCluster) -> None:
-    """Delete only what `shoal up` created, since `--dir` may name a directory with other files."""
-    folders = [node_directory(directory, port) for port in cluster.ports]
-    if cluster.tls:
-        folders.append(directory / certificates.FOLDER)
-    for folder in folders:
-        with suppress(FileNotFoundError):
-            shutil.rmtree(folder)
-    (directory / STATE_FILE).unlink()
-    with suppress(OSError):
-        directory.rmdir()

@@ -17,7 +17,7 @@ from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connecte
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster, expect_list, expect_text, open_cluster
 from shoal.cli.topology.health import check
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info_fields import other_databases, parse_info
 from shoal.cli.topology.reports import report
 from shoal.cluster.slots import key_slot
 
@@ -44,7 +44,7 @@ async def run_import(
             raise CliError(
                 "Please fix your cluster problems before importing: see the report above, and shoal fix"
             )
-        await _require_standalone(link, printer)
+        others = await _require_standalone(link)
         size = await _count(link)
         printer.line(f"*** Importing {size} keys from DB 0")
         with progress_for(printer) as progress:
@@ -61,6 +61,8 @@ async def run_import(
     written = 0 if copy else max(left - len(importer.conflicts), 0)
     if written:
         printer.warning(f"{written} keys were written to {source} meanwhile; run this again to get them.")
+    if others:
+        printer.warning(f"{source} has keys in {', '.join(others)}; a cluster has one database: these stay.")
     printer.ok(f"Imported {importer.imported} keys.")
     printer.document(
         {
@@ -77,15 +79,12 @@ async def _count(link: Client) -> int:
     return size if isinstance(size, int) else 0
 
 
-async def _require_standalone(link: Client, printer: Printer) -> None:
+async def _require_standalone(link: Client) -> list[str]:
+    """Return its other databases that hold keys."""
     info = parse_info(expect_text(await link.call("INFO")))
     if info.get("cluster_enabled") == "1":
         raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
-    others = [name for name in info if name.startswith("db") and name[2:].isdigit() and name != "db0"]
-    if others:
-        printer.warning(
-            f"{link.address} has keys in {', '.join(others)}; a cluster has one database: these stay."
-        )
+    return other_databases(info)
 
 
 class Importer:

@@ -3,26 +3,17 @@
 from __future__ import annotations
 
 import signal
-from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
-import trio
-
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.local.nodes import (
-    LocalNodes,
-    ServerCommand,
-    kill_processes,
-    require_free_ports,
-    stop_processes,
-)
-from shoal.cli.local.state import LocalCluster, ProcessIdentity, locked, require_state, save_state
+from shoal.cli.errors import CliError
+from shoal.cli.local.nodes import kill_processes, require_free_ports, stop_processes
+from shoal.cli.local.single_nodes import require_restartable, start_node
+from shoal.cli.local.state import LocalCluster, ProcessIdentity, locked, require_state
 from shoal.cli.network.addresses import LOCAL_HOST, Address
-from shoal.cli.network.client import Credentials, connected
+from shoal.cli.network.client import Credentials
 from shoal.cli.node_names import resolve
-from shoal.cli.tasks import POLL_SECONDS, first_of, until
+from shoal.cli.tasks import until
 
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 
@@ -33,28 +24,35 @@ async def run_on_node(
     """Perform one of the five actions, and return when it has taken effect."""
     with locked(directory):
         cluster = require_state(directory)
-        index = await _find(cluster, node)
-        address, process = cluster.addresses[index], cluster.processes[index]
+        await _require_node(cluster, node)
+        address, process = Address(cluster.host, node.port), cluster.process_of(node.port)
+        done = f"{_DONE[action]} node {address}."
         if action == "restart":
-            process = await _restart(directory, cluster, index, credentials, printer)
+            require_restartable(cluster)
+            await _stop(directory, process, printer)
+            process = await start_node(directory, cluster, node.port, credentials)
+        elif action == "stop" and not process.is_alive():
+            require_free_ports([address])  # otherwise the user means another server
+            done = f"Node {address} was not running."
+        elif not process.is_alive():
+            raise _not_running(address)
         elif action == "stop":
             await _stop(directory, process, printer)
         elif action == "kill":
             await kill_processes([process])
         else:
             await _set_paused(process, address, is_paused=action == "pause")
-    printer.ok(f"{_DONE[action]} node {address}.")
+    printer.ok(done)
     printer.document({"address": str(address), "pid": process.pid})
     return 0
 
 
-async def _find(cluster: LocalCluster, node: Address) -> int:
+async def _require_node(cluster: LocalCluster, node: Address) -> None:
     if not cluster.formed:
         raise CliError("the cluster has not finished its first start; run shoal up")
     own = await resolve(cluster.host) | {LOCAL_HOST}  # a port alone has this host
     if node.port not in cluster.ports or not own & await resolve(node.host):
         raise CliError(f"no node {node} in this cluster; give one of {', '.join(map(str, cluster.ports))}")
-    return cluster.ports.index(node.port)
 
 
 async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> None:
@@ -62,37 +60,12 @@ async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> 
         printer.warning("The node neither stopped nor saved data, and was killed.")
 
 
-async def _restart(
-    directory: Path, cluster: LocalCluster, index: int, credentials: Credentials, printer: Printer
-) -> ProcessIdentity:
-    if not cluster.program:
-        raise CliError("an older version started this cluster; run shoal down and shoal up once")
-    address, processes = cluster.addresses[index], list(cluster.processes)
-    await _stop(directory, processes[index], printer)
-    require_free_ports([address])
-    nodes = LocalNodes(cluster, directory, ServerCommand(cluster.program, cluster.directives, {}))
-    (processes[index],) = nodes.start([address.port])
-    save_state(directory, replace(cluster, processes=tuple(processes)))
-    await first_of(lambda: _wait_until_loaded(address, credentials), nodes.fail_on_first_exit)
-    return processes[index]
-
-
 async def _set_paused(process: ProcessIdentity, address: Address, *, is_paused: bool) -> None:
     process.signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
     await until(lambda: process.is_paused() == is_paused or not process.is_alive())
     if not process.is_alive():
-        raise CliError(f"node {address} is not running; start it with shoal restart {address.port}")
+        raise _not_running(address)
 
 
-async def _wait_until_loaded(address: Address, credentials: Credentials) -> None:
-    """Wait for any reply but LOADING, so that a restart works without the password."""
-    while True:
-        try:
-            with suppress(ConnectionLostError):
-                async with connected(address, credentials) as link:
-                    await link.call("PING")
-                    return
-        except ReplyError as error:
-            if error.code != "LOADING":
-                return
-        await trio.sleep(POLL_SECONDS)
+def _not_running(address: Address) -> CliError:
+    return CliError(f"node {address} is not running; start it with shoal restart {address.port}")

@@ -7,19 +7,18 @@ through the tool as DUMP payloads. Existing values are kept by default, so a res
 from __future__ import annotations
 
 import secrets
+import sys
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from contextlib import closing
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from functools import reduce
 from operator import or_
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-import trio
-
 from shoal.cli.backup_files import Snapshot, find_snapshots
-from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
@@ -28,8 +27,9 @@ from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
-from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok, open_cluster
 from shoal.cli.topology.health import check
+from shoal.cli.topology.info_fields import other_databases, parse_info
 from shoal.cli.topology.reports import report
 from shoal.cluster.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -40,32 +40,85 @@ _CONFLICTS_NAMED = 10
 
 
 async def run_restore(
-    seed: Address, credentials: Credentials, printer: Printer, options: MigrateOptions, *, directory: Path
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    options: MigrateOptions,
+    *,
+    source: Path,
+    dry_run: bool,
+    yes: bool,
 ) -> int:
     """Restore the keys and function libraries. Returns 1 if the cluster has another value for any of them."""
-    snapshots = find_snapshots(directory)
+    snapshots = find_snapshots(source)
     slots = _owned_by(snapshots).bit_count()
-    if slots < SLOT_COUNT:
+    if 0 < slots < SLOT_COUNT:
         printer.warning(f"This backup lacks {SLOT_COUNT - slots} slots.")
+    for snapshot in snapshots:
+        _check_file(snapshot.path, printer)
+    # A script gives --replace on purpose, so only a person is asked.
+    asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
+    if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
+        printer.document({})
+        return 1
     async with open_cluster(seed, credentials) as cluster:
         health = check(cluster.view)
         report(cluster.view, health, printer, show_nodes=False)
         if not health.sound:
             raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
-        restorer = Restorer(cluster, options)
-        for part in _plan(snapshots, last_wins=options.replace):
-            printer.step(f"Restoring {part.snapshot.path.name}")
-            await restorer.restore(part)
+        restorer = Restorer(cluster, options, dry_run=dry_run)
+        try:
+            for part in _plan(snapshots, last_wins=options.replace):
+                printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
+                await restorer.restore(part)
+        except CliError as problem:
+            partly = [] if dry_run else ["The backup may be partly restored. Run this again to complete it."]
+            raise CliError(str(problem), [*problem.details, *partly]) from problem
+    _summarize(restorer, printer, dry_run=dry_run, replace=options.replace)
+    return 1 if printer.errors else 0
+
+
+def _summarize(restorer: Restorer, printer: Printer, *, dry_run: bool, replace: bool) -> None:
     keys, libraries = list(map(text_of, restorer.conflicts)), sorted(restorer.conflicting_libraries)
     for kind, names in (("keys", keys), ("function libraries", libraries)):
-        if names:
+        differ, some = f"{len(names)} {kind} differ from the backup", ", ".join(names[:_CONFLICTS_NAMED])
+        if names and replace:  # only a dry run looks for them
+            printer.warning(f"{differ} and would be overwritten, such as {some}")
+        elif names:
             printer.error(
-                f"{len(names)} {kind} differ from the backup and were kept, such as "
-                f"{', '.join(names[:_CONFLICTS_NAMED])}; run again with --replace to overwrite them"
+                f"{differ} and {'would be' if dry_run else 'were'} kept, such as {some}; "
+                "run again with --replace to overwrite them"
             )
-    printer.ok(f"Restored {restorer.restored} keys.")
-    printer.document({"restored_keys": restorer.restored, "conflicts": keys})
-    return 1 if printer.errors else 0
+    count = restorer.restored + (len(keys) if replace else 0)
+    printer.ok(f"Would restore {count} keys. Nothing was changed." if dry_run else f"Restored {count} keys.")
+    printer.document({"restored_keys": count, "conflicts": keys, "dry_run": dry_run})
+
+
+@contextmanager
+def _loaded(snapshot: Path, password: str) -> Iterator[tuple[Address, BlockingClient]]:
+    """Start a server that holds the snapshot. The blocking client does not limit the size of payloads."""
+    with TemporaryDirectory(prefix="shoal-") as home:
+        Path(home, "dump.rdb").symlink_to(snapshot)
+        try:
+            with Server(directory=home, password=password, config={"save": ""}) as server:
+                address = Address(server.host, server.port)
+                with closing(BlockingClient(address)) as client:
+                    client.call("AUTH", password)
+                    yield address, client
+        except Error as problem:
+            raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
+
+
+def _check_file(snapshot: Path, printer: Printer) -> None:
+    printer.step(f"Checking {snapshot.name}")
+    try:
+        with _loaded(snapshot, secrets.token_hex()) as (_, client):
+            others = other_databases(parse_info(client.call("INFO", "keyspace").text))
+        _copied_slots(snapshot, 0)
+    except CliError as problem:
+        raise CliError(f"{problem}; nothing was restored", problem.details) from problem
+    if others:
+        printer.error(f"{snapshot} has keys in {', '.join(others)}. Only database 0 is restored.")
 
 
 class Part(NamedTuple):
@@ -114,7 +167,8 @@ def _copied_slots(snapshot: Path, foreign: int) -> int:
 class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
-    def __init__(self, cluster: Cluster, options: MigrateOptions) -> None:
+    def __init__(self, cluster: Cluster, options: MigrateOptions, *, dry_run: bool) -> None:
+        self._dry_run = dry_run
         self._cluster = cluster
         self._options = options
         self._replace = ("REPLACE",) if options.replace else ()
@@ -124,21 +178,9 @@ class Restorer:
         self.conflicting_libraries: set[str] = set()
 
     async def restore(self, part: Part) -> None:
-        snapshot = part.snapshot.path
         password = secrets.token_hex()  # other users of this machine must not read the backup
-        with TemporaryDirectory(prefix="shoal-") as home:
-            await trio.Path(home, "dump.rdb").symlink_to(snapshot)
-            try:
-                with Server(directory=home, password=password, config={"save": ""}) as server:
-                    slots = part.slots & ~_copied_slots(snapshot, part.foreign)
-                    await self._copy(Address(server.host, server.port), password, slots)
-            except Error as problem:
-                raise CliError(f"cannot load {snapshot}", str(problem).splitlines()[-1:]) from problem
-
-    async def _copy(self, address: Address, password: str, slots: int) -> None:
-        """Payloads are read with the blocking client, because it does not limit their size."""
-        with closing(BlockingClient(address)) as source:
-            source.call("AUTH", password)
+        slots = part.slots & ~_copied_slots(part.snapshot.path, part.foreign)
+        with _loaded(part.snapshot.path, password) as (address, source):
             await self._copy_libraries(source)
             async with connected(address, Credentials(password=password)) as link:
                 for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
@@ -158,6 +200,19 @@ class Restorer:
         return commands
 
     async def _send(self, source: Client, target: Client, commands: dict[bytes, Command]) -> None:
+        existing = await (self._find_existing if self._dry_run else self._write)(target, commands)
+        differing = await find_differing(source, target, existing)
+        self.conflicts += differing
+        self.restored += len(commands) - len(differing)
+
+    async def _find_existing(self, target: Client, commands: dict[bytes, Command]) -> list[bytes]:
+        replies = await target.call_many([("EXISTS", key) for key in commands])
+        return [
+            key for key, reply in zip(commands, replies, strict=True) if expect_integer(reply, "comparing")
+        ]
+
+    async def _write(self, target: Client, commands: dict[bytes, Command]) -> list[bytes]:
+        """Return the keys that exist already."""
         replies = await target.call_many(list(commands.values()), timeout=self._options.timeout_ms / 1000)
         existing = []
         for key, reply in zip(commands, replies, strict=True):
@@ -165,9 +220,7 @@ class Restorer:
                 existing.append(key)
             else:
                 expect_ok(reply, f"restoring {text_of(key)} on {target.address}")
-        differing = await find_differing(source, target, existing)
-        self.conflicts += differing
-        self.restored += len(commands) - len(differing)
+        return existing
 
     async def _copy_libraries(self, source: BlockingClient) -> None:
         for library in source.call("FUNCTION", "LIST", "WITHCODE").items:
@@ -177,7 +230,7 @@ class Restorer:
                 match await target.call("FUNCTION", "LIST", "LIBRARYNAME", name, "WITHCODE"):
                     case [[*_, existing]] if existing == code:
                         pass
-                    case [_] if not self._replace:
+                    case [_] if self._dry_run or not self._replace:
                         self.conflicting_libraries.add(name)
-                    case _:
+                    case _ if not self._dry_run:
                         await target.call("FUNCTION", "LOAD", *self._replace, code)

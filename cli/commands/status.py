@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from shoal.cli.console.output import Json, Printer
-from shoal.cli.errors import CliError
-from shoal.cli.local.state import require_state
+from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.membership import read_membership
+from shoal.cli.local.state import NO_PROCESS, ProcessIdentity, require_state
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import for_each
@@ -39,32 +40,55 @@ class NodeStatus:
         return self.state.get("master_repl_offset" if self.node.is_primary else "slave_repl_offset", "?")
 
 
+@dataclass(frozen=True, slots=True)
+class NoStatus:
+    """Why a node gave no status. It is down or paused, or its state is unknown because it refused."""
+
+    state: str
+    reason: str
+
+
+async def _query(
+    address: Address, node_id: str | None, process: ProcessIdentity, credentials: Credentials
+) -> NodeStatus | NoStatus:
+    """A node without a recorded process must have the expected id."""
+    if process.is_paused():
+        return NoStatus("paused", f"{address} is paused; continue it with shoal resume {address.port}")
+    try:
+        async with connected(address, credentials) as link:
+            status = NodeStatus(await read_node(link), await read_state(link))
+    except ConnectionLostError as failure:
+        return NoStatus("down", str(failure))
+    except CliError as failure:
+        return NoStatus("unknown", str(failure))
+    if process.is_alive() or status.node.id == node_id:
+        return status
+    return NoStatus("down", f"node {address} is not running, and another server uses its port")
+
+
 async def run_status(directory: Path, credentials: Credentials, printer: Printer) -> int:
-    """Print one row per node. Returns 1 unless all nodes are serving."""
+    """Print one row per member. Returns 1 unless all are serving."""
     cluster = require_state(directory)
-    paused = cluster.paused_addresses
-
-    async def query(address: Address) -> NodeStatus | CliError:
-        if address in paused:
-            return CliError(f"{address} is paused; continue it with shoal resume {address.port}")
-        try:
-            async with connected(address, credentials) as link:
-                return NodeStatus(await read_node(link), await read_state(link))
-        except CliError as failure:
-            return failure
-
-    answers = await for_each(cluster.addresses, query)
+    members = read_membership(directory, cluster)
+    own_ids = members.ids if cluster.processes else {}  # a copy of a folder has the ids of the original
+    processes = {Address(cluster.host, port): cluster.process_of(port) for port in members.ports}
+    ids = {address: own_ids.get(address.port) for address in processes}
+    ids |= {address: line.id for address, line in members.outsiders.items()}
+    answers = await for_each(
+        list(ids),
+        lambda address: _query(address, ids[address], processes.get(address, NO_PROCESS), credentials),
+    )
     nodes = [answer.node for answer in answers if isinstance(answer, NodeStatus)]
-    pids = [process.pid if process.is_alive() else None for process in cluster.processes]
+    pids = {address: process.pid for address, process in processes.items() if process.is_alive()}
     rows: list[list[str]] = []
     described: list[Json] = []
-    for address, pid, answer in zip(cluster.addresses, pids, answers, strict=True):
-        if isinstance(answer, CliError):
-            rows.append(
-                [str(address), "-", "", "paused" if address in paused else "down", "-", "-", str(pid or "-")]
-            )
-            described.append({"address": str(address), "state": "down", "reason": str(answer)})
-            printer.errors.append(str(answer))
+    for address, answer in zip(ids, answers, strict=True):
+        pid = pids.get(address)
+        if isinstance(answer, NoStatus):
+            rows.append([str(address), "-", "", answer.state, "-", "-", str(pid or "-")])
+            state = "unknown" if answer.state == "unknown" else "down"
+            described.append({"address": str(address), "state": state, "reason": answer.reason})
+            printer.errors.append(answer.reason)
             continue
         if answer.serving != "ok":
             cluster_state = answer.state.get("cluster_state", "?")
@@ -75,5 +99,7 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
         facts = {"state": answer.serving, "link": answer.link, "offset": answer.offset}
         described.append({**describe_local(answer.node, pid), **facts})
     printer.table(["node", "role", "slots", "state", "link", "offset", "pid"], rows)
+    for reason in printer.errors:
+        printer.line(reason)
     printer.document({"directory": str(directory), "nodes": described})
     return 1 if printer.errors else 0

@@ -7,6 +7,7 @@ import shlex
 import shutil
 import signal
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,15 +16,19 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.certificates import FOLDER, client_files
+from shoal.cli.local.directives import without_secrets
+from shoal.cli.local.folders import require_own, require_unused
+from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, find_free_ports, require_free_ports
 from shoal.cli.local.processes import own_server
 from shoal.cli.local.state import LocalCluster, default_directory, load_state, save_state
+from shoal.cli.local.storage import switch
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, LOCAL_HOST, Address
-from shoal.cli.network.client import Client, Credentials, Links, connect
+from shoal.cli.network.client import Client, Credentials, Links, connect, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of, for_each
 from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import read_node
-from shoal.cli.topology.readiness import is_serving, read_state, wait_until
+from shoal.cli.topology.readiness import wait_until_loaded, wait_until_ready, why_not_ready
 from shoal.cli.topology.reports import describe_local, slots_or_primary
 from shoal.cli.topology.slot_plans import plan_cluster
 from shoal.cli.topology.views import LiveNode
@@ -85,6 +90,7 @@ def choose_cluster(
         tls=tls,
     )
     if recorded is None:
+        require_unused(directory, wanted.ports)
         if tls and (directory / FOLDER).exists():  # `shoal down --delete` would take it for its own
             raise CliError(f"{directory / FOLDER} already exists; move it away, or choose another --dir")
         return wanted
@@ -95,6 +101,7 @@ def choose_cluster(
         )
     if tls and not recorded.tls:
         raise CliError(f"{directory} holds a cluster without TLS; choose another --dir or --port")
+    require_own(directory, recorded)
     return recorded
 
 
@@ -120,36 +127,40 @@ async def run_up(
     detach: bool,
 ) -> int:
     """Start the nodes, form the cluster if it is new, and supervise it unless `detach` is set."""
-    require_free_ports(cluster.addresses)
+    members = read_membership(directory, cluster)
+    require_free_ports([Address(cluster.host, port) for port in members.ports])
     started = trio.current_time()
-    cluster = replace(
-        cluster,
-        program=tuple(command.program),
-        directives=tuple(command.directives),
-        run_id=os.urandom(8).hex(),
-    )
+    cluster = replace(cluster, program=tuple(command.program), run_id=os.urandom(8).hex(), processes=())
+    # The record says how the files were written. So it gets new directives only once they are in effect.
+    directives = tuple(command.directives)
+    if not cluster.formed:
+        cluster = replace(cluster, directives=directives)
+    if directives:
+        printer.line(f"directives {shlex.join(without_secrets(directives))}")
     nodes = LocalNodes(cluster, directory, command)
     leave_running = False
     # Catch signals before the first node starts, so that no node is left running.
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
         try:
             save_state(directory, cluster)
-            cluster = replace(cluster, processes=tuple(nodes.start(cluster.ports)))
+            cluster = cluster.with_processes(nodes.start(members.ports))
             save_state(directory, cluster)
             ready = await first_of(
-                lambda: _bring_up(cluster, credentials, nodes),
+                lambda: _bring_up(cluster, members, credentials, nodes, printer),
                 nodes.fail_on_first_exit,
                 lambda: _wait_for_signal(signals),
             )
             if ready is None:
                 raise CliError("stopped before the cluster was ready")
-            save_state(directory, replace(cluster, formed=True))
+            cluster = replace(cluster, formed=True, owns_folders=True, directives=directives)
+            save_state(directory, cluster)
+            nodes.remember_node_timeout()
             # Set this before printing, so that a closed pipe does not stop the cluster.
             leave_running = detach
             seconds = trio.current_time() - started
             secured = credentials.password is not None
             _announce(cluster, directory, ready, seconds, printer, secured=secured)
-            return 0 if detach else await _supervise(nodes, signals, printer)
+            return int(bool(printer.errors)) if detach else await _supervise(nodes, signals, printer)
         finally:
             if not leave_running:
                 await nodes.stop()
@@ -160,42 +171,61 @@ async def _wait_for_signal(signals: AsyncIterator[int]) -> None:
         return
 
 
-async def _bring_up(cluster: LocalCluster, credentials: Credentials, nodes: LocalNodes) -> list[LiveNode]:
-    """Run `_make_ready`. If a connection is lost because a node exited, report the exit instead."""
+async def _bring_up(
+    cluster: LocalCluster, members: Membership, credentials: Credentials, nodes: LocalNodes, printer: Printer
+) -> list[LiveNode]:
+    """Return the nodes in port order. If a connection is lost because a node exited, report the exit."""
     try:
-        return await _make_ready(cluster, credentials)
+        is_whole = await _check_outsiders(members, credentials, printer)
+        links = await _make_ready(cluster, members, credentials, is_whole=is_whole)
+        for port, wanted in nodes.switches.items():
+            printer.step(
+                f"Turning the AOF of node {port} {'on' if wanted.uses_aof else 'off'}, with its data"
+            )
+            await switch(links[Address(cluster.host, port)], wanted)
+        return await for_each(list(links.values()), read_node)
     except ConnectionLostError:
         with trio.move_on_after(_EXIT_WAIT_SECONDS):
             await nodes.fail_on_first_exit()
         raise
 
 
-async def _make_ready(cluster: LocalCluster, credentials: Credentials) -> list[LiveNode]:
-    """Connect to the starting nodes and wait until all serve. Returns them in port order."""
+async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
+    """Name the absent members that this tool cannot start. Returns False if one of them owns slots."""
+    is_whole = True
+    for address, line in members.outsiders.items():
+        with suppress(CliError):
+            async with connected(address, credentials) as link:
+                if (await read_node(link)).id == line.id:
+                    continue
+        absent = f"Node {address} does not answer, and shoal up did not make it"
+        if line.ranges:
+            printer.error(f"{absent}. It owns slots, so the cluster is not ready until you start it.")
+            is_whole = False
+        else:
+            printer.warning(f"{absent}. Start it, or remove it with: shoal del-node {line.id}")
+    return is_whole
+
+
+async def _make_ready(
+    cluster: LocalCluster, members: Membership, credentials: Credentials, *, is_whole: bool
+) -> Links:
+    """Connect to the starting nodes and wait until all are ready, or else until they have loaded."""
     links: Links = {}
+    addresses = [Address(cluster.host, port) for port in members.ports]
     with trio.move_on_after(START_TIMEOUT):
-        opened = await for_each(cluster.addresses, lambda address: _connect_with_retry(address, credentials))
-        links = dict(zip(cluster.addresses, opened, strict=True))
+        opened = await for_each(addresses, lambda address: _connect_with_retry(address, credentials))
+        links = dict(zip(addresses, opened, strict=True))
+        await wait_until_loaded(links)
         if not cluster.formed:
             await _form(links, cluster)
-        await wait_until(links, is_serving)
-        return await for_each(list(links.values()), read_node)
-    missing = await for_each(list(links.values()), _why_not_serving)
+        if is_whole:
+            await wait_until_ready(links)
+        return links
     raise CliError(
         f"the cluster was not ready within {START_TIMEOUT:g} seconds; look into the nodes' logs",
-        [text for text in missing if text] or ["not all nodes accept connections"],
+        await why_not_ready(links) if links else ["not all nodes accept connections"],
     )
-
-
-async def _why_not_serving(link: Client) -> str:
-    """Explain why a node is not serving. Empty if it is."""
-    try:
-        state = await read_state(link)
-    except CliError as failure:
-        return str(failure)
-    names = [name for name in ("cluster_state", "master_link_status", "durable_status") if name in state]
-    details = ", ".join(f"{name} {state[name]}" for name in names)
-    return "" if is_serving(state) else f"{link.address}: {details}"
 
 
 async def _connect_with_retry(address: Address, credentials: Credentials) -> Client:
@@ -208,13 +238,13 @@ async def _connect_with_retry(address: Address, credentials: Credentials) -> Cli
 
 async def _form(links: Links, cluster: LocalCluster) -> None:
     """Form the cluster. First reset the nodes of an interrupted attempt, which have no keys yet."""
-
-    async def reset(link: Client) -> None:
-        node = await read_node(link)
+    nodes = await for_each(list(links.values()), read_node)
+    for node in nodes:
+        if node.keys:
+            raise CliError(f"node {node.address} has keys of another cluster; choose another --dir or --port")
+    for node in nodes:
         if len(node.view) > 1 or node.line.ranges or node.line.config_epoch:
-            await link.call("CLUSTER", "RESET", "HARD")
-
-    await for_each(list(links.values()), reset)
+            await links[node.address].call("CLUSTER", "RESET", "HARD")
     await require_empty(list(links.values()))
     await form_cluster(links, plan_cluster(cluster.addresses, cluster.replicas))
 
@@ -249,13 +279,13 @@ def _announce(
 ) -> None:
     """Print the nodes, and commands for connecting that are ready to paste."""
     pids = {port: process.pid for port, process in zip(cluster.ports, cluster.processes, strict=True)}
-    seeds = [str(address) for address in cluster.addresses]
+    seeds = [str(node.address) for node in nodes]
     rows = [
         [str(node.address), "primary" if node.is_primary else "replica", slots_or_primary(node, nodes),
          str(pids[node.address.port])]
         for node in nodes
     ]  # fmt: skip
-    first = cluster.addresses[0]
+    first = nodes[0].address
     cli_options, py_options = (" --askpass", ', password="..."') if secured else ("", "")
     files = client_files(directory) if cluster.tls else {}
     if files:
@@ -263,7 +293,8 @@ def _announce(
             f" --{option} {shlex.quote(path)}" for option, path in files.items()
         )
         py_options += _REDIS_PY_TLS.format(**files)
-    printer.ok(f"A cluster of {len(nodes)} nodes is ready after {seconds:.1f} s.")
+    if not printer.errors:
+        printer.ok(f"A cluster of {len(nodes)} nodes is ready after {seconds:.1f} s.")
     printer.table(["node", "role", "slots", "pid"], rows)
     printer.line()
     printer.line(f"seeds      {','.join(seeds)}")
@@ -278,6 +309,7 @@ def _announce(
             "seconds": round(seconds, 3),
             "directory": str(directory),
             "seeds": list(seeds),
+            "directives": list(without_secrets(cluster.directives)),
             **({"tls": {**files}} if files else {}),
             "nodes": [describe_local(node, pids[node.address.port]) for node in nodes],
         }

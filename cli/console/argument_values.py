@@ -24,6 +24,13 @@ def one_server(text: str) -> Seeds:
     return found
 
 
+def path_name(text: str) -> str:
+    """Any path but the empty one, which an unset variable gives, and which would select a default."""
+    if not text.strip():
+        raise argparse.ArgumentTypeError("the path is empty")
+    return text
+
+
 def integer(text: str, minimum: int, maximum: int) -> int:
     """A plain decimal number within bounds."""
     if not (text.isascii() and text.isdigit() and len(text) < 10 and minimum <= int(text) <= maximum):

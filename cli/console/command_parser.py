@@ -51,8 +51,10 @@ class SubcommandParser(argparse.ArgumentParser):
 
     @staticmethod
     def _refuse(command: argparse.ArgumentParser, unknown: Sequence[str]) -> NoReturn:
-        options = re.findall(r"(?<!\S)--[a-z-]+", command.format_help())
+        options = [name for action in command._actions for name in action.option_strings]
         suggestion = _suggest(unknown[0].partition("=")[0], options)
+        if not suggestion and any(action.dest == "directives" for action in command._actions):
+            suggestion = "; a directive for the nodes goes after --, as in: shoal up -- --maxmemory 100mb"
         command.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion}")
 
 

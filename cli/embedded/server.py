@@ -5,19 +5,25 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from shoal.cli.embedded.directives import Config
+from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.group import NodeGroup
 from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.local.directives import parse_lines
+from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
 
 if TYPE_CHECKING:
     import redis
     import redis.asyncio
+
+_POLL_SECONDS = 0.01
 
 
 class Server(NodeGroup):
@@ -99,7 +105,24 @@ class Server(NodeGroup):
         if self._directory is None:
             return [self._new_process(root / "node", address, {"save": ""})]
         self._directory.mkdir(parents=True, exist_ok=True)
+        self._convert_snapshot(self._directory)
         return [self._new_process(root / "node", address, {"dir": self._directory})]
+
+    def _convert_snapshot(self, directory: Path) -> None:
+        """Write the first AOF from a snapshot. The node would start empty, and then overwrite it."""
+        values = parse_lines(f"{name} {value}" for name, value in self._directives.items())
+        storage = Storage.from_values(directory, values)
+        if not storage.uses_aof or storage.is_data_in_aof() is not False:
+            return
+        converter = Server(directory=directory, password=self._password)
+        converter._directives = self._directives | {"appendonly": "no", "save": '""'}
+        with converter:
+            node = converter._process
+            node.call("CONFIG", "SET", "appendonly", "yes")
+            while not storage.has_aof:
+                if node.info("INFO", "persistence")["aof_last_bgrewrite_status"] != "ok":
+                    raise Error(f"cannot write an AOF in {directory}; its snapshot has the data")
+                time.sleep(_POLL_SECONDS)
 
     def _bring_up(self) -> None:
         self._process.wait_ready()

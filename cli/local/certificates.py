@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import shutil
+import tempfile
 from pathlib import Path
 
 from shoal.cli.local.state import writing_to
 from shoal.cli.network.tls import TlsOptions
 
 FOLDER = "tls"
+FILES = ("ca.crt", "node.crt", "node.key", "client.crt", "client.key")
 _LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 
 
@@ -22,10 +23,10 @@ def create_certificates(directory: Path, host: str) -> None:
         return
     import trustme
 
-    authority, partial = trustme.CA(organization_name="Shoal"), folder.with_suffix(".partial")
+    authority = trustme.CA(organization_name="Shoal")
     with writing_to(directory):
-        shutil.rmtree(partial, ignore_errors=True)
-        partial.mkdir(0o700, parents=True)
+        directory.mkdir(parents=True, exist_ok=True)
+        partial = Path(tempfile.mkdtemp(prefix=f"{FOLDER}-", dir=directory))
         (partial / "ca.crt").write_bytes(authority.cert_pem.bytes())
         for name, hosts in (("node", sorted({host, *_LOCAL_NAMES})), ("client", ["client.invalid"])):
             issued = authority.issue_cert(*hosts, common_name=name, organization_name="Shoal")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import random
+import shutil
 import signal
 import socket
 from collections.abc import Callable, Mapping, Sequence
@@ -15,8 +16,9 @@ import trio
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import create_certificates, node_directives
+from shoal.cli.local.directives import NODE_TIMEOUT, values_of
 from shoal.cli.local.processes import Child, Launch, spawn
-from shoal.cli.local.settings import write_settings
+from shoal.cli.local.settings import change_setting, write_settings
 from shoal.cli.local.state import (
     CONFIG_FILE,
     LOG_FILE,
@@ -25,6 +27,7 @@ from shoal.cli.local.state import (
     LocalCluster,
     ProcessIdentity,
     is_saving,
+    load_state,
     locked,
     log_tail,
     node_directory,
@@ -32,6 +35,7 @@ from shoal.cli.local.state import (
     start_of,
     writing_to,
 )
+from shoal.cli.local.storage import Storage, plan_switch, start_directives
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.tasks import POLL_SECONDS, until
 
@@ -39,6 +43,8 @@ STOP_TIMEOUT = 15.0
 EXIT_SECONDS = 3.0
 """How long a node may take from the end of its save to its exit."""
 SAVE_STALLED_SECONDS = 60.0
+_CANNOT_SAVE = "Errors trying to shut down the server"
+_FULL_BYTES = 1 << 20
 _RANDOM_PORTS = range(10_000, 20_000)
 """These ports and their bus ports are below the range that outgoing connections use."""
 
@@ -60,8 +66,10 @@ class LocalNodes:
         self._directory = directory
         self._command = command
         self._children: dict[int, Child] = {}
+        self.switches: dict[int, Storage] = {}
+        """The nodes that started with other persistence than they should have (see storage.py)."""
 
-    def start(self, ports: Sequence[int]) -> list[ProcessIdentity]:
+    def start(self, ports: Sequence[int]) -> dict[int, ProcessIdentity]:
         """Start these nodes. Raises CliError if the program cannot run or the directory is not writable."""
         with writing_to(self._directory):
             launches = [self._prepare(port) for port in ports]
@@ -73,7 +81,8 @@ class LocalNodes:
                 "name the server with --server or SHOAL_SERVER"
             ) from problem
         self._children.update(zip(ports, children, strict=True))
-        return [ProcessIdentity(child.pid, start_of(child.pid) or "") for child in children]
+        identities = (ProcessIdentity(child.pid, start_of(child.pid) or "") for child in children)
+        return dict(zip(ports, identities, strict=True))
 
     def _prepare(self, port: int) -> Launch:
         """Create the node's directory and files. Raises OSError."""
@@ -84,6 +93,10 @@ class LocalNodes:
         # A file left by an interrupted first start may have different settings, so replace it.
         if not (self._cluster.formed and settings.exists()):
             write_settings(settings, self._command.settings)
+        if self._cluster.formed and (
+            wanted := plan_switch(home, self._cluster.directives, self._command.directives)
+        ):
+            self.switches[port] = wanted
         place = {
             "port": str(port),
             "bind": self._cluster.host,
@@ -96,7 +109,17 @@ class LocalNodes:
             create_certificates(self._directory, self._cluster.host)
             place |= node_directives(self._directory, port)
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
-        return Launch([str(settings), *directives, *self._command.directives], home)
+        directives += [*self._command.directives, *start_directives(self.switches.get(port))]
+        return Launch([str(settings), *directives], home)
+
+    def remember_node_timeout(self) -> None:
+        """Write a timeout from the directives to each server.conf, once the nodes have accepted it."""
+        if timeout := values_of(self._command.directives).get(NODE_TIMEOUT):
+            with writing_to(self._directory):
+                for port in self._children:
+                    change_setting(
+                        node_directory(self._directory, port) / SETTINGS_FILE, NODE_TIMEOUT, timeout
+                    )
 
     def exited(self) -> dict[int, int]:
         """Map the port of each exited node to its exit status. A negative status is a signal."""
@@ -139,14 +162,40 @@ class LocalNodes:
         return []
 
 
-async def stop_processes(directory: Path, processes: Sequence[ProcessIdentity]) -> int:
-    """Send SIGTERM to the nodes, then SIGKILL to any that hang. Returns how many were killed."""
+async def stop_processes(
+    directory: Path, processes: Sequence[ProcessIdentity], *, needs_data: bool = True
+) -> int:
+    """Send SIGTERM to the nodes, then SIGKILL to any that hang. Returns how many were killed.
+
+    A node that cannot save has the only copy of its data, so it is left running, and this raises CliError.
+    """
     for process in processes:
         process.terminate()
     await until_stopped(directory, lambda: not any(process.is_alive() for process in processes))
     hanging = [process for process in processes if process.is_alive()]
-    await kill_processes(hanging)
+    unsaved = _find_unsaved(directory, hanging) if hanging and needs_data else {}
+    await kill_processes([process for process in hanging if process not in unsaved.values()])
+    if unsaved:
+        raise CliError(
+            f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs; "
+            "remove the cause and try again, or give up the data with shoal kill",
+            log_tail(node_directory(directory, min(unsaved)), 4),
+        )
     return len(hanging)
+
+
+def _find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
+    """The nodes that refused to exit. On a full disk, they cannot even log that."""
+    cluster = load_state(directory)
+    if cluster is None:
+        return {}
+    homes = {port: node_directory(directory, port) for port in cluster.ports}
+    return {
+        port: cluster.process_of(port)
+        for port, home in homes.items()
+        if cluster.process_of(port) in hanging and home.exists()
+        if any(_CANNOT_SAVE in line for line in log_tail(home)) or shutil.disk_usage(home).free < _FULL_BYTES
+    }
 
 
 async def kill_processes(processes: Sequence[ProcessIdentity]) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory
 from shoal.cli.network.client import Credentials
+from shoal.text_files import read_text
 
 _DEFAULT_NODE_TIMEOUT_MS = 5000
 _PLAIN = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")
@@ -45,13 +46,22 @@ def durable_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
             raise CliError(
                 f"{directory} holds a cluster without durable mode; choose another --dir or --port"
             )
-    return {"cluster-durable-replicas": "1"}
+    return {"cluster-durable-replicas": "1"} | ({} if cluster.formed else {"appendonly": "yes"})
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:
     """Write a configuration file. Only its owner can read it, since it may hold a password."""
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         file.writelines(f"{name} {value}\n" for name, value in settings.items())
+
+
+def change_setting(path: Path, name: str, value: str) -> None:
+    """Set one directive in a configuration file, and keep all else. Raises OSError."""
+    kept = re.sub(rf"(?mi)^{name}\s.*\n?", "", read_text(path)).rstrip("\n")
+    temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
+    temporary.touch(0o600)
+    temporary.write_text(f"{kept}\n{name} {value}\n", "utf-8", "surrogateescape")
+    temporary.replace(path)
 
 
 def refuse_lone_password(directives: Sequence[str], credentials: Credentials) -> None:

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import fcntl
-import json
 import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 from shoal.cli.errors import CliError
+from shoal.cli.json_files import read_json, write_json
 from shoal.cli.network.addresses import Address
 
 FIRST_PORT = 7000
@@ -51,6 +52,9 @@ class ProcessIdentity:
                 return
 
 
+NO_PROCESS = ProcessIdentity(0, "")
+
+
 @dataclass(frozen=True, slots=True)
 class LocalCluster:
     """The shape of a local cluster. `formed` is set once its nodes have joined for the first time."""
@@ -67,6 +71,10 @@ class LocalCluster:
     run_id: str = ""
     """Identifies the last `shoal up`."""
     tls: bool = False
+    directory: str = ""
+    """Where the record was saved. This tells a copy of the folder from the original."""
+    owns_folders: bool = True
+    """False only if an earlier version, which accepted any folder, failed to form the cluster."""
 
     @property
     def addresses(self) -> list[Address]:
@@ -76,20 +84,15 @@ class LocalCluster:
     def alive(self) -> list[ProcessIdentity]:
         return [process for process in self.processes if process.is_alive()]
 
-    @property
-    def responsive_addresses(self) -> list[Address]:
-        """The addresses of the nodes that are not paused, or all if there is no such node."""
-        paused = self.paused_addresses
-        return [address for address in self.addresses if address not in paused] or paused
+    def process_of(self, port: int) -> ProcessIdentity:
+        return dict(zip(self.ports, self.processes, strict=False)).get(port, NO_PROCESS)
 
-    @property
-    def paused_addresses(self) -> list[Address]:
-        pairs = zip(self.addresses, self.processes, strict=False)
-        return [address for address, process in pairs if process.is_paused()]
+    def with_processes(self, started: Mapping[int, ProcessIdentity]) -> LocalCluster:
+        return replace(self, processes=tuple(started.get(port, self.process_of(port)) for port in self.ports))
 
     def same_shape(self, other: LocalCluster) -> bool:
-        return (self.host, self.ports, self.primaries, self.replicas) == (
-            other.host, other.ports, other.primaries, other.replicas
+        return (self.host, self.ports[0], self.primaries, self.replicas) == (
+            other.host, other.ports[0], other.primaries, other.replicas
         )  # fmt: skip
 
 
@@ -140,45 +143,63 @@ def directory_of_node(port: int) -> Path:
     found = {path: cluster for path, cluster in _default_clusters().items() if port in cluster.ports}
     if not found:
         raise CliError(f"no local cluster has a node on port {port}; see shoal status, or add --dir")
-    return max(found, key=lambda path: bool(found[path].alive))
+    best = [path for path, cluster in found.items() if cluster.process_of(port).is_alive()]
+    best = best or [path for path, cluster in found.items() if cluster.alive] or list(found)
+    if len(best) > 1:
+        choices = " or ".join(f"--dir {path}" for path in best)
+        raise CliError(f"several local clusters have a node on port {port}; add {choices}")
+    return best[0]
 
 
 def load_state(directory: Path) -> LocalCluster | None:
     """The recorded cluster, or None if there is none. Raises CliError if the record cannot be read."""
     path = directory / STATE_FILE
     try:
-        fields = json.loads(path.read_text())
-        processes = tuple(ProcessIdentity(int(p["pid"]), str(p["started"])) for p in fields["processes"])
-        return LocalCluster(
-            host=str(fields["host"]),
-            ports=tuple(int(port) for port in fields["ports"]),
-            primaries=int(fields["primaries"]),
-            replicas=int(fields["replicas"]),
-            formed=bool(fields["formed"]),
-            processes=processes,
-            program=tuple(map(str, fields.get("program", ()))),
-            directives=tuple(map(str, fields.get("directives", ()))),
-            run_id=str(fields.get("run_id", "")),
-            tls=bool(fields.get("tls")),
-        )
+        cluster = read_json(path, _parse_record)
     except FileNotFoundError:
         return None
     except OSError as problem:
         raise CliError(f"cannot read {path} ({problem.strerror}); use another --dir") from problem
-    except (ValueError, KeyError, TypeError) as problem:
-        raise CliError(f"{path} makes no sense ({problem!r}); move it away or use another --dir") from problem
+    except ValueError as problem:
+        raise CliError(f"{path} makes no sense ({problem}); move it away or use another --dir") from problem
+    processes = () if _is_copy(path, cluster) else cluster.processes
+    return replace(cluster, directory=str(directory), processes=processes)
+
+
+def _parse_record(fields: Any) -> LocalCluster:
+    if not fields["ports"]:
+        raise ValueError("it has no ports")
+    return LocalCluster(
+        host=str(fields["host"]),
+        ports=tuple(int(port) for port in fields["ports"]),
+        primaries=int(fields["primaries"]),
+        replicas=int(fields["replicas"]),
+        formed=bool(fields["formed"]),
+        processes=tuple(ProcessIdentity(int(p["pid"]), str(p["started"])) for p in fields["processes"]),
+        program=tuple(map(str, fields.get("program", ()))),
+        directives=tuple(map(str, fields.get("directives", ()))),
+        run_id=str(fields.get("run_id", "")),
+        tls=bool(fields.get("tls")),
+        directory=str(fields.get("directory", "")),
+        owns_folders=bool(fields.get("owns_folders", fields["formed"])),
+    )
+
+
+def _is_copy(path: Path, cluster: LocalCluster) -> bool:
+    """Whether the recorded processes belong to another folder. A folder that was renamed keeps them."""
+    original = Path(cluster.directory, STATE_FILE)
+    with suppress(OSError, ValueError):
+        if cluster.directory and not original.parent.samefile(path.parent):
+            return read_json(original, _parse_record).run_id == cluster.run_id
+    return False
 
 
 def save_state(directory: Path, cluster: LocalCluster) -> None:
-    """Write cluster.json atomically. Only its owner can read directives, since they may hold a password."""
-    path = directory / STATE_FILE
-    temporary = path.with_suffix(".tmp")
+    """Write cluster.json. Only its owner can read directives, since they may hold a password."""
     with writing_to(directory):
         directory.mkdir(parents=True, exist_ok=True)
-        temporary.unlink(missing_ok=True)
-        temporary.touch(0o600 if cluster.directives else 0o666)
-        temporary.write_text(json.dumps(asdict(cluster), indent=2) + "\n")
-        temporary.replace(path)
+        record = asdict(replace(cluster, directory=str(directory.resolve())))
+        write_json(directory / STATE_FILE, record, 0o600 if cluster.directives else 0o666)
 
 
 @contextmanager

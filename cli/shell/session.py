@@ -9,6 +9,7 @@ from contextlib import suppress
 from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.membership import seed_addresses
 from shoal.cli.local.state import only_running_cluster
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
@@ -24,7 +25,7 @@ class Session:
     def __init__(self, options: Namespace) -> None:
         options.seeds = _given_addresses(options)
         local = None if options.seeds else only_running_cluster()
-        self._candidates = local.responsive_addresses if local else options.seeds or [_DEFAULT_ADDRESS]
+        self._candidates = seed_addresses(local) if local else options.seeds or [_DEFAULT_ADDRESS]
         self._follows = options.follow or local is not None
         self._tls = choose_tls(options)
         self._timeout: float | None = options.timeout

@@ -33,9 +33,13 @@ class GossipNudger:
 
     async def nudge(self, links: Links, views: Views) -> None:
         """Send one round of MEETs. Call this repeatedly until the nodes agree."""
+        await self.introduce(links, views, find_stale_views(views))
+
+    async def introduce(self, links: Links, views: Views, pairs: Sequence[tuple[Address, Address]]) -> None:
+        """Make the subject of each pair send its header to the viewer."""
         now = trio.current_time()
-        for subject, viewer in find_stale_views(views):
-            if now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
+        for subject, viewer in pairs:
+            if subject != viewer and now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
                 self._last[subject, viewer] = now
                 line = next(line for line in views[viewer] if line.is_myself)
                 await links[subject].call(*meet_command(links[viewer], line))

@@ -19,6 +19,10 @@ class DurableProblem:
     nodes: Sequence[str]
     is_outage: bool
 
+    @property
+    def fails_check(self) -> bool:
+        return self.is_outage or self.cause == "durable-mismatch"
+
 
 def find_durable_problems(view: Topology, states: States) -> Iterator[DurableProblem]:
     shards: dict[str, list[LiveNode]] = {}
@@ -33,13 +37,13 @@ def find_durable_problems(view: Topology, states: States) -> Iterator[DurablePro
                 yield from _missing_replicas(node, states[node.id])
 
 
-def _needed(state: Mapping[str, str]) -> int:
+def needed_replicas(state: Mapping[str, str]) -> int:
     text = state.get("durable_replicas", "")
     return int(text) if text.isdecimal() and len(text) <= 2 else 0
 
 
 def _disagreement(nodes: Sequence[LiveNode], states: States) -> Iterator[DurableProblem]:
-    needed = {node.address: _needed(states[node.id]) for node in nodes}
+    needed = {node.address: needed_replicas(states[node.id]) for node in nodes}
     if len(set(needed.values())) > 1:
         values = ", ".join(f"{address} has {value}" for address, value in needed.items())
         yield DurableProblem(
@@ -70,7 +74,7 @@ def _waiting_for_term(view: Topology, node: LiveNode, state: Mapping[str, str]) 
 
 
 def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[DurableProblem]:
-    needed, status = _needed(state), state.get("durable_status")
+    needed, status = needed_replicas(state), state.get("durable_status")
     replicas = sum(line.primary_id == node.id for line in node.view)
     add = f"shoal add-node NEW_NODE {node.address} --primary-id {node.address}"
     if status in ("no-replicas", "unconfirmed") and not state.get("durable_obstacle"):

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
-from shoal.cli.errors import ReplyError
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
-from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.agreement import GossipNudger
+from shoal.cli.topology.discovery import expect_list, expect_text, read_node
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slots import SLOT_COUNT
 
 SERVING_TIMEOUT = 15.0
+_HANDSHAKE_SECONDS = 1.0
 
 
 async def read_state(link: Client) -> dict[str, str]:
@@ -57,3 +61,72 @@ async def wait_until(links: Links, good: Callable[[Mapping[str, str]], bool]) ->
             await trio.sleep(POLL_SECONDS)
 
     await for_each(list(links.values()), wait)
+
+
+async def wait_until_loaded(links: Links) -> None:
+    """Wait until no node is loading its files. The caller sets the timeout."""
+    for link in links.values():
+        while "loading:1" in expect_text(await link.call("INFO", "persistence")).split():  # noqa: ASYNC110
+            await trio.sleep(POLL_SECONDS)
+
+
+async def wait_until_ready(links: Links) -> None:
+    """Wait until all nodes serve, each replica has its copy, and CLUSTER SLOTS lists it on every node.
+
+    Before that, a failed primary is not replaced, and a new client knows only the primaries.
+    The caller sets the timeout.
+    """
+    nudger = GossipNudger()
+    while True:
+        await wait_until(links, is_serving)
+        nodes = await for_each(list(links.values()), read_node)
+        if not (unlisted := await _find_unlisted(links, nodes)):
+            break
+        await nudger.introduce(links, {node.address: node.view for node in nodes}, unlisted)
+        await trio.sleep(POLL_SECONDS)
+    # Each nudge shows as a further node in CLUSTER NODES until it is answered.
+    deadline = trio.current_time() + _HANDSHAKE_SECONDS
+    while trio.current_time() < deadline and any(
+        "handshake" in line.flags for node in nodes for line in node.view
+    ):
+        await trio.sleep(POLL_SECONDS)
+        nodes = await for_each(list(links.values()), read_node)
+
+
+async def _find_unlisted(links: Links, nodes: Sequence[LiveNode]) -> list[tuple[Address, Address]]:
+    """Return the (replica, viewer) pairs in which the viewer's CLUSTER SLOTS omits the replica."""
+
+    async def listed_ids(link: Client) -> set[str]:
+        ranges = expect_list(await link.call("CLUSTER", "SLOTS"), "reading the slots")
+        entries = (entry for each in ranges if isinstance(each, list) for entry in each[2:])
+        return {expect_text(entry[2]) for entry in entries if isinstance(entry, list) and len(entry) > 2}
+
+    async def can_be_listed(link: Client) -> bool:
+        """A replica is listed once its offset is above 0. An idle Redis takes ten seconds to get there."""
+        info = parse_info(expect_text(await link.call("INFO")))
+        return "shoal_version" in info or info.get("slave_repl_offset") != "0"
+
+    listed = dict(zip(links, await for_each(list(links.values()), listed_ids), strict=True))
+    owners = set().union(*listed.values())
+    pairs = []
+    for replica in (node for node in nodes if node.line.primary_id in owners):
+        viewers = [viewer for viewer, ids in listed.items() if replica.id not in ids]
+        if viewers and await can_be_listed(links[replica.address]):
+            pairs += [(replica.address, viewer) for viewer in viewers]
+    return pairs
+
+
+async def why_not_ready(links: Links) -> list[str]:
+    """Explain what `wait_until_ready` was waiting for."""
+
+    async def explain(link: Client) -> str:
+        try:
+            state = await read_state(link)
+        except CliError as failure:
+            return str(failure)
+        names = [name for name in ("cluster_state", "master_link_status", "durable_status") if name in state]
+        details = ", ".join(f"{name} {state[name]}" for name in names)
+        return "" if is_serving(state) else f"{link.address}: {details}"
+
+    reasons = await for_each(list(links.values()), explain)
+    return [text for text in reasons if text] or ["CLUSTER SLOTS does not list every replica on every node"]

@@ -51,7 +51,7 @@ def back_up(cluster: Cluster, directory: Path, *steps: Node | Callable[[], objec
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(backup, "save_snapshot", save)
-        return shoal("backup", cluster.url, directory)
+        return shoal("backup", cluster.url, directory, "--replace")
 
 
 def restored(directory: Path, *options: str) -> bytes | None:

@@ -149,7 +149,8 @@ def test_fix_truncates_the_last_file_after_its_last_complete_command(
     assert last.read_bytes() == whole
     assert shoal("check-aof", manifest(tmp_path)).status == 0
     assert redis_check(CHECK_NEWER_AOF, manifest(tmp_path))[0] == 0
-    assert len(list(folder.iterdir())) == 3
+    assert [path.read_bytes() for path in folder.glob("*.cut-*")] == [damage]
+    assert len(list(folder.iterdir())) == 4
 
 
 def test_an_earlier_file_is_never_truncated(directory: Path, tmp_path: Path) -> None:

@@ -201,3 +201,9 @@ def test_a_program_that_forgets_to_stop_still_saves_and_cleans_up(tmp_path: Path
         program, cwd=tmp_path, env={**os.environ, "TMPDIR": str(tmp_path)}, capture_output=True
     )
     assert (done.stderr, os.listdir(tmp_path)) == (b"", ["dump.rdb"])
+
+
+def test_a_directory_keeps_its_snapshot_when_the_aof_is_turned_on(tmp_path: Path) -> None:
+    for count, config in enumerate([{}, {"appendonly": True}, {"appendonly": True}, {}], 1):
+        with shoal.Server(directory=tmp_path, config=config) as server, server.client() as client:
+            assert client.incr("starts") == count

@@ -78,7 +78,8 @@ def test_check_and_why_explain_a_shard_that_waits(tmp_path):
         create(nodes)
         assert check() == (0, ["durable-no-spare"])
         replica.ask("CONFIG", "SET", "cluster-durable-replicas", 2)
-        assert f"{replica.address} has 2" in succeeds("check", primary.address).out
+        assert check() == (1, ["durable-mismatch", "durable-no-spare"])
+        assert f"{replica.address} has 2" in shoal("check", primary.address).out
         replica.kill()
         wait_until(lambda: check() == (1, ["durable-no-replicas"]), "the primary refuses writes")
         primary.kill()

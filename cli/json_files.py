@@ -1,0 +1,38 @@
+"""Reads and writes the tool's JSON files: cluster.json, and the nodes.json of a backup."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+from shoal.text_files import read_text
+
+Result = TypeVar("Result")
+
+
+def read_json(path: Path, interpret: Callable[[Any], Result]) -> Result:
+    """Read a file as an editor may have saved it. Raises OSError, or ValueError with a cause for users."""
+    try:
+        return interpret(json.loads(read_text(path)))
+    except json.JSONDecodeError as problem:
+        raise ValueError(f"it is not JSON in line {problem.lineno}, column {problem.colno}") from None
+    except KeyError as problem:
+        raise ValueError(f"it lacks the field {problem}") from None
+    except (TypeError, IndexError, AttributeError, OverflowError, RecursionError):
+        raise ValueError("a value has the wrong type") from None
+
+
+def write_json(path: Path, value: object, mode: int = 0o666) -> None:
+    """Replace a file atomically, so that a crash or a full disk leaves the old one. Raises OSError."""
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    try:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
+            file.write(json.dumps(value, indent=2) + "\n")
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)

@@ -1,0 +1,92 @@
+"""Which files in a cluster's directory belong to `shoal up`. It takes over and deletes no others."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from glob import escape
+from pathlib import Path
+
+from shoal.cli.errors import CliError
+from shoal.cli.local import certificates
+from shoal.cli.local.state import (
+    LOG_FILE,
+    OUTPUT_FILE,
+    SETTINGS_FILE,
+    STATE_FILE,
+    LocalCluster,
+    node_directory,
+)
+from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
+
+_OWN_FILES = (SETTINGS_FILE, LOG_FILE, OUTPUT_FILE)
+_TEMPORARY = ("temp-[0-9]*.rdb", "temp-rewriteaof-*.aof", f"{SETTINGS_FILE}.[0-9]*.tmp")
+_AOF_ENDINGS = (".manifest", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[0-9]*.incr.aof")
+
+
+def require_unused(directory: Path, ports: Iterable[int]) -> None:
+    """Raise CliError if the folder of a new node holds anything."""
+    for port in ports:
+        home = node_directory(directory, port)
+        if home.exists() and (not home.is_dir() or any(home.iterdir())):
+            raise CliError(
+                f"{home} is not empty, and shoal up did not make it; "
+                "move it away, or choose another --dir or --port"
+            )
+
+
+def require_own(directory: Path, cluster: LocalCluster) -> None:
+    """Raise CliError if a failed start of an earlier version may have recorded the folders of others."""
+    for port in () if cluster.owns_folders else cluster.ports:
+        home = node_directory(directory, port)
+        storage = Storage.of(home, cluster.directives)
+        known = {*_node_files(home, storage), *(home / name for name in _OWN_FILES)}
+        if storage.has_aof or set(home.glob("*")) - known:
+            raise CliError(
+                f"{home} holds files that shoal up may not have made; choose another --dir or --port"
+            )
+
+
+def delete_cluster(directory: Path, cluster: LocalCluster) -> list[Path]:
+    """Delete the files that the tool and its nodes wrote. Returns the folders that hold other files too."""
+    files, folders = [], []
+    for port in cluster.ports:
+        home = node_directory(directory, port)
+        if cluster.owns_folders:
+            storage = Storage.of(home, cluster.directives)
+            files += [path for path in _node_files(home, storage) if _is_inside(path, home)]
+            folders += [path for path in _aof_folders(storage) if _is_inside(path, home)]
+        files += [home / name for name in _OWN_FILES]
+        folders.append(home)
+    if cluster.tls:
+        folders.append(directory / certificates.FOLDER)
+        files += [directory / certificates.FOLDER / name for name in certificates.FILES]
+    for path in (*files, directory / STATE_FILE):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            path.unlink()
+    for folder in (*folders, directory):
+        with suppress(OSError):
+            folder.rmdir()
+    return [folder for folder in folders if folder.parent == directory and folder.exists()]
+
+
+def _is_inside(path: Path, home: Path) -> bool:
+    """A directive can put a file anywhere."""
+    return path.is_relative_to(home) and ".." not in path.relative_to(home).parts
+
+
+def _aof_folders(storage: Storage) -> list[Path]:
+    folder = storage.aof_folder
+    return [folder, *folder.parent.glob(f"{escape(folder.name)}{UNUSED_AOF_SUFFIX}[0-9]*")]
+
+
+def _node_files(home: Path, storage: Storage) -> list[Path]:
+    nodes, aof = escape(storage.nodes_file.name), escape(storage.aof_name)
+    beside = (*_TEMPORARY, f"{nodes}.reserve", f"{nodes}.tmp-[0-9]*")
+    in_aof = (*_TEMPORARY, f"temp-{aof}.*", *(aof + ending for ending in _AOF_ENDINGS))
+    return [
+        storage.snapshot,
+        storage.nodes_file,
+        *(path for pattern in beside for path in home.glob(pattern)),
+        *(path for folder in _aof_folders(storage) for pattern in in_aof for path in folder.glob(pattern)),
+    ]

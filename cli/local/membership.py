@@ -1,0 +1,83 @@
+"""Which nodes belong to a local cluster now.
+
+cluster.json lists the folders of the tool. The members come from the nodes.conf in each, so they follow every
+change, whichever tool made it and even while the cluster is stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from shoal.cli.errors import CliError
+from shoal.cli.local.directives import effective_values
+from shoal.cli.local.state import CONFIG_FILE, LocalCluster, node_directory
+from shoal.cli.network.addresses import Address
+from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
+from shoal.text_files import read_text
+
+
+@dataclass(frozen=True, slots=True)
+class Membership:
+    ports: tuple[int, ...]
+    """The tool's own nodes, except those that were removed from the cluster."""
+    ids: Mapping[int, str]
+    outsiders: Mapping[Address, NodeEntry]
+    """The members that the tool did not start."""
+
+
+def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
+    views = {port: _read_view(node_directory(directory, port), cluster.directives) for port in cluster.ports}
+    views = {port: view for port, view in views.items() if view and cluster.formed}
+    own = {port: next(line for line in view if line.is_myself) for port, view in views.items()}
+    known = {port: {line.id for line in view} for port, view in views.items()}
+    joined = [port for port in views if len(known[port]) > 1 or own[port].ranges]
+
+    def is_removed(port: int) -> bool:
+        """Whether the node was reset, or its peers have forgotten it while it was down."""
+        if port not in joined:
+            return bool(joined)
+        peers = [other for other in joined if other != port and own[other].id in known[port]]
+        return 2 * sum(own[port].id not in known[other] for other in peers) > len(peers)
+
+    ports = tuple(port for port in cluster.ports if port not in views or not is_removed(port))
+    addresses = {Address(cluster.host, port) for port in ports}
+    ids = {port: line.id for port, line in own.items()}
+    outsiders = {
+        address: line
+        for port in ports
+        for line in views.get(port, ())
+        if line.is_addressable and line.id not in ids.values()
+        if (address := Address(line.host or cluster.host, line.port)) not in addresses
+    }
+    return Membership(ports, ids, outsiders)
+
+
+def seed_addresses(cluster: LocalCluster) -> list[Address]:
+    """The members to ask, preferably those that are not paused.
+
+    Only running nodes count, because another server may have taken the port of a stopped one.
+    """
+    running = [port for port in cluster.ports if cluster.process_of(port).is_alive()]
+    members = read_membership(Path(cluster.directory), cluster).ports
+    ports = [port for port in running if port in members] or running
+    responsive = [port for port in ports if not cluster.process_of(port).is_paused()]
+    return [Address(cluster.host, port) for port in responsive or ports]
+
+
+def _read_view(home: Path, directives: Sequence[str]) -> list[NodeEntry]:
+    """Empty if the file is missing or damaged. The node is then started, and says what is wrong."""
+    values = effective_values(home, directives)
+    try:
+        text = read_text(home / values.get("dir", "") / values.get("cluster-config-file", CONFIG_FILE))
+        lines = [line for line in text.splitlines() if "@" in line and not line.startswith("vars ")]
+        return parse_cluster_nodes("\n".join(map(_with_client_port, lines)))
+    except (OSError, CliError):
+        return []
+
+
+def _with_client_port(line: str) -> str:
+    """A node that has only TLS saves its address with port 0, and the real port in a field after it."""
+    tls_port = line.partition(",tls-port=")[2].partition(" ")[0].partition(",")[0]
+    return line.replace(":0@", f":{tls_port}@", 1) if tls_port else line

@@ -1,0 +1,86 @@
+"""Starts one node of a local cluster that exists: again, or as an addition."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.local.directives import merge
+from shoal.cli.local.folders import require_unused
+from shoal.cli.local.nodes import LocalNodes, ServerCommand, require_free_ports
+from shoal.cli.local.state import (
+    SETTINGS_FILE,
+    LocalCluster,
+    ProcessIdentity,
+    locked,
+    node_directory,
+    require_state,
+    save_state,
+    writing_to,
+)
+from shoal.cli.local.storage import switch
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, connected
+from shoal.cli.tasks import POLL_SECONDS, first_of
+
+
+def require_restartable(cluster: LocalCluster) -> None:
+    if not cluster.program:
+        raise CliError("an older version started this cluster; run shoal down and shoal up once")
+
+
+async def start_node(
+    directory: Path, cluster: LocalCluster, port: int, credentials: Credentials
+) -> ProcessIdentity:
+    """Start a node with the recorded command, and wait until it has loaded. The caller holds the lock."""
+    address = Address(cluster.host, port)
+    require_free_ports([address])
+    nodes = LocalNodes(cluster, directory, ServerCommand(cluster.program, merge(cluster.directives, ()), {}))
+    started = nodes.start([port])
+    save_state(directory, cluster.with_processes(started))
+    await first_of(lambda: _wait_until_loaded(address, credentials), nodes.fail_on_first_exit)
+    if port in nodes.switches:  # CONFIG SET or an edit of server.conf has changed its persistence
+        async with connected(address, credentials) as link:
+            await switch(link, nodes.switches[port])
+    return started[port]
+
+
+async def start_new_node(directory: Path, address: Address, seed_port: int, credentials: Credentials) -> None:
+    """Record and start a node that is configured like the seed. A node that was removed is used again."""
+    with locked(directory):
+        cluster, port = require_state(directory), address.port
+        require_restartable(cluster)
+        if not cluster.process_of(seed_port).is_alive():
+            raise CliError(f"the cluster in {directory} has no running node on port {seed_port}")
+        if address.host != cluster.host:
+            raise CliError(f"the nodes of this cluster run on {cluster.host}; give {cluster.host}:{port}")
+        if port not in cluster.ports:
+            require_free_ports([address])
+            require_unused(directory, [port])
+            cluster = replace(cluster, ports=(*cluster.ports, port)).with_processes({})
+            save_state(directory, cluster)
+            home = node_directory(directory, port)
+            with writing_to(directory):
+                home.mkdir(exist_ok=True)
+                shutil.copy(node_directory(directory, seed_port) / SETTINGS_FILE, home)
+        if not cluster.process_of(port).is_alive():
+            await start_node(directory, cluster, port, credentials)
+
+
+async def _wait_until_loaded(address: Address, credentials: Credentials) -> None:
+    """Wait for any reply but LOADING, so that a restart works without the password."""
+    while True:
+        try:
+            with suppress(ConnectionLostError):
+                async with connected(address, credentials) as link:
+                    await link.call("PING")
+                    return
+        except ReplyError as error:
+            if error.code != "LOADING":
+                return
+        await trio.sleep(POLL_SECONDS)

@@ -1,0 +1,124 @@
+"""Keeps a node's data when its persistence changes between two starts.
+
+Why it matters: a node with `appendonly yes` loads only its AOF, and any other node loads only its snapshot.
+After a change it would start empty or outdated, and its next save would overwrite the good file.
+The rule: the node starts in the mode of the file that has its data. CONFIG SET then switches it, and the
+node writes the other file itself. A new name for a file that holds data is refused.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import trio
+
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.local.directives import effective_values
+from shoal.cli.local.state import CONFIG_FILE
+from shoal.cli.network.client import Client
+from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.info_fields import parse_info
+
+UNUSED_AOF_SUFFIX = ".unused-"
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """Where a node keeps its data."""
+
+    uses_aof: bool
+    snapshot: Path
+    aof_folder: Path
+    aof_name: str
+    nodes_file: Path
+
+    @classmethod
+    def of(cls, home: Path, directives: Sequence[str]) -> Storage:
+        return cls.from_values(home, effective_values(home, directives))
+
+    @classmethod
+    def from_values(cls, home: Path, values: Mapping[str, str]) -> Storage:
+        folder = home / values.get("dir", "")
+        return cls(
+            values.get("appendonly", "no").lower() == "yes",
+            folder / values.get("dbfilename", "dump.rdb"),
+            folder / values.get("appenddirname", "appendonlydir"),
+            values.get("appendfilename", "appendonly.aof"),
+            folder / values.get("cluster-config-file", CONFIG_FILE),
+        )
+
+    @property
+    def manifest(self) -> Path:
+        return self.aof_folder / f"{self.aof_name}.manifest"
+
+    @property
+    def has_aof(self) -> bool:
+        """The second form is the single file of Redis 6."""
+        return self.manifest.exists() or self.snapshot.with_name(self.aof_name).exists()
+
+    def is_data_in_aof(self) -> bool | None:
+        """Which file has the data of a stopped node that ran with this storage. None if it has no file."""
+        if not self.snapshot.exists():
+            return self.has_aof or None
+        if self.uses_aof or not self.manifest.exists():
+            return self.uses_aof and self.has_aof
+        # CONFIG SET may have turned the AOF on, or an earlier run may have left it behind.
+        saved = self.snapshot.stat().st_mtime_ns
+        return any(path.stat().st_mtime_ns > saved for path in self.aof_folder.glob("*.incr.aof"))
+
+
+def plan_switch(home: Path, earlier: Sequence[str], directives: Sequence[str]) -> Storage | None:
+    """Return the wanted storage if the node must start in the other mode. Raises CliError for a new name."""
+    old, new = Storage.of(home, earlier), Storage.of(home, directives)
+    pairs = ((old.snapshot, new.snapshot), (old.manifest, new.manifest), (old.nodes_file, new.nodes_file))
+    for before, after in pairs:
+        if before != after and before.exists():
+            raise CliError(
+                f"with these directives, the node would ignore {before}; leave them as they were, "
+                f"or first move that file to {after} for each node"
+            )
+    in_aof = (old if old.is_data_in_aof() is not None else new).is_data_in_aof()
+    return None if in_aof in (None, new.uses_aof) else new
+
+
+def start_directives(wanted: Storage | None) -> list[str]:
+    """What a node needs to load its data, given the result of `plan_switch`."""
+    return [] if wanted is None else ["--appendonly", "no" if wanted.uses_aof else "yes"]
+
+
+async def switch(link: Client, wanted: Storage) -> None:
+    """Turn the AOF on or off, and return when the file that the next start loads is complete."""
+    if wanted.uses_aof:
+        await link.call("CONFIG", "SET", "appendonly", "yes")
+        await _wait_for_aof(link)
+        return
+    await _save(link)  # if the node cannot save, it keeps its AOF
+    await link.call("CONFIG", "SET", "appendonly", "no")
+    if wanted.aof_folder.exists():  # it must never be taken for current again
+        wanted.aof_folder.rename(f"{wanted.aof_folder}{UNUSED_AOF_SUFFIX}{time.time_ns() // 1_000_000}")
+
+
+async def _wait_for_aof(link: Client) -> None:
+    while True:
+        state = parse_info(expect_text(await link.call("INFO", "persistence")))
+        if state.get("aof_last_bgrewrite_status") != "ok":
+            raise CliError(f"{link.address} cannot write its AOF; see its log. Its snapshot has the data.")
+        if state.get("aof_rewrite_in_progress") == state.get("aof_rewrite_scheduled") == "0":
+            return
+        await trio.sleep(POLL_SECONDS)
+
+
+async def _save(link: Client) -> None:
+    while True:
+        try:
+            await link.call("SAVE", timeout=math.inf)
+            return
+        except ReplyError as error:
+            if "in progress" not in str(error):
+                raise CliError(f"{link.address} cannot save; see its log. Its AOF has the data.") from error
+        await trio.sleep(POLL_SECONDS)

@@ -1,0 +1,86 @@
+"""`shoal backup` keeps an earlier backup, and `shoal restore` checks before it changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.embedded import Cluster, Server
+from tests.cli.conftest import shoal
+
+pytestmark = pytest.mark.processes
+
+DATA = {"a": b"in the second shard", "b": b"in the first shard"}
+
+
+@pytest.fixture(scope="module")
+def shared() -> Iterator[Cluster]:
+    with Cluster(primaries=2, replicas=0) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def emptied(shared: Cluster, tmp_path: Path) -> Cluster:
+    """An empty cluster, with a backup of DATA in `tmp_path`."""
+    shared.reset()
+    with shared.client() as client:
+        client.mset_nonatomic(DATA)
+    assert shoal("backup", shared.url, tmp_path).status == 0
+    shared.reset()
+    return shared
+
+
+def contents(cluster: Cluster) -> dict[str, bytes]:
+    with cluster.client() as client:
+        return {key: value for key in DATA if (value := client.get(key))}
+
+
+def test_a_backup_is_replaced_only_on_request_and_by_a_whole_one(emptied, tmp_path):
+    files = {path: path.read_bytes() for path in tmp_path.iterdir()}
+    assert "holds a backup" in shoal("backup", emptied.url, tmp_path).err
+    emptied.kill(emptied.nodes[1])
+    assert "was not replaced" in shoal("backup", emptied.url, tmp_path, "--replace").err
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == files
+    emptied.reset()
+    assert shoal("backup", emptied.url, tmp_path, "--replace").status == 0
+    assert "Restored 0 keys" in shoal("restore", emptied.url, tmp_path).out
+
+
+@pytest.mark.parametrize("size", [0, -20])
+def test_a_damaged_last_snapshot_is_found_before_any_key_is_restored(emptied, tmp_path, size):
+    (snapshot,) = tmp_path.glob(f"*{emptied.nodes[1].id}.rdb")
+    snapshot.write_bytes(snapshot.read_bytes()[:size])
+    assert f"{snapshot}; nothing was restored" in shoal("restore", emptied.url, tmp_path).err
+    assert contents(emptied) == {}
+
+
+def test_a_dry_run_names_what_would_be_overwritten_and_changes_nothing(emptied, tmp_path):
+    with emptied.client() as client:
+        client.set("a", "newer")
+    report = shoal("restore", emptied.url, tmp_path, "--dry-run", "--replace", "--json").document
+    assert (report["ok"], report["restored_keys"], report["conflicts"]) == (True, 2, ["a"])
+    assert contents(emptied) == {"a": b"newer"}
+
+
+def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
+    (tmp_path / "nodes.json").unlink()
+    assert shoal("restore", emptied.url, tmp_path).status == 0
+    assert contents(emptied) == DATA
+
+
+def test_a_slot_map_in_utf_16_is_read(emptied, tmp_path):
+    path = tmp_path / "nodes.json"
+    path.write_text(path.read_text(), "utf-16")
+    assert shoal("restore", emptied.url, tmp_path).status == 0
+    assert contents(emptied) == DATA
+
+
+def test_one_snapshot_is_restored_and_its_other_databases_are_named(shared, tmp_path):
+    shared.reset()
+    with Server(directory=tmp_path) as server, server.client() as first, server.client(db=1) as second:
+        first.mset(DATA)
+        second.set("other", "value")
+    done = shoal("restore", shared.url, tmp_path / "dump.rdb")
+    assert (done.status, "has keys in db1" in done.out, contents(shared)) == (1, True, DATA)
