@@ -13,37 +13,24 @@ class BatchSize:
 
     A node serves no other client while it sends a batch, so batches must be quick, but key sizes vary by a
     factor of millions. The size therefore doubles after a quick batch and halves after a slow one.
-
-    A source may move more keys of a slot than it was asked to. It then picks the batch size itself, and
-    naming a few keys per slot is enough.
     """
 
     LARGEST = 1024
-    FEW = 16
     QUICK_SECONDS = 0.010
     SLOW_SECONDS = 0.040
 
     def __init__(self, fixed: int | None) -> None:
         self._fixed = fixed is not None
-        self._source_migrates_ahead = False
         self.keys = fixed if fixed is not None else 64
 
-    @property
-    def names(self) -> int:
-        """How many keys of a slot to ask for."""
-        return self.FEW if self._source_migrates_ahead else self.keys
-
-    def adapt(self, named: int, moved: int, seconds: float) -> None:
-        """Adapt to a batch that listed `named` keys and moved `moved` keys in `seconds`."""
+    def adapt(self, keys: int, seconds: float) -> None:
+        """Adapt to a batch that sent `keys` keys in `seconds`."""
         if self._fixed:
             return
-        self._source_migrates_ahead = self._source_migrates_ahead or moved > named
-        minimum, maximum = (self.FEW, 4 * self.FEW) if self._source_migrates_ahead else (1, self.LARGEST)
         if seconds > self.SLOW_SECONDS:
-            self.keys = max(self.keys // 2, minimum)
-        elif seconds < self.QUICK_SECONDS and named >= self.keys:
-            self.keys *= 2
-        self.keys = min(self.keys, maximum)
+            self.keys = max(self.keys // 2, 1)
+        elif seconds < self.QUICK_SECONDS and keys >= self.keys:
+            self.keys = min(2 * self.keys, self.LARGEST)
 
 
 def group_slots(

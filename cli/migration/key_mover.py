@@ -122,7 +122,7 @@ class KeyMover:
                 if slot in refused:
                     waiting.pop(slot, None)
                 guard.check(slot, keys, waiting.get(slot, []))
-            self._batch.adapt(sum(len(keys) for _, keys in batch), moved, seconds)
+            self._batch.adapt(sum(len(keys) for _, keys in batch), seconds)
             self._progress.keys(moved)
         return DrainResult(before - sum(held.values()), refused)
 
@@ -154,7 +154,7 @@ class KeyMover:
 
     def _list_commands(self, slot: int) -> tuple[Command, Command]:
         """The commands that list some keys of a slot and count all of them."""
-        return ("CLUSTER", "GETKEYSINSLOT", slot, self._batch.names), ("CLUSTER", "COUNTKEYSINSLOT", slot)
+        return ("CLUSTER", "GETKEYSINSLOT", slot, self._batch.keys), ("CLUSTER", "COUNTKEYSINSLOT", slot)
 
     def _record_keys(self, waiting: dict[int, list[bytes]], slot: int, names: Reply, count: Reply) -> int:
         """Store the replies to `_list_commands` in `waiting`, and return the key count."""

@@ -226,22 +226,13 @@ def test_a_batch_takes_keys_of_several_slots_up_to_its_size() -> None:
 def test_the_batch_size_adapts_to_the_duration_unless_it_is_fixed() -> None:
     adapting = BatchSize(None)
     before = adapting.keys
-    adapting.adapt(before, before, 0.001)
-    assert adapting.keys == adapting.names == before * 2
-    adapting.adapt(1, 1, 0.001)
+    adapting.adapt(before, 0.001)
+    assert adapting.keys == before * 2
+    adapting.adapt(1, 0.001)
     assert adapting.keys == before * 2, "a batch that was not full teaches nothing"
     for _ in range(20):
-        adapting.adapt(1, 1, 1.0)
+        adapting.adapt(1, 1.0)
     assert adapting.keys == 1
     fixed = BatchSize(10)
-    fixed.adapt(10, 300, 1.0)
-    assert fixed.keys == fixed.names == 10
-
-
-def test_few_keys_are_listed_if_the_source_migrates_ahead() -> None:
-    size = BatchSize(None)
-    size.adapt(size.keys, 300, 0.001)
-    assert size.names == BatchSize.FEW < size.keys
-    for _ in range(20):
-        size.adapt(size.keys, size.keys, 1.0)
-    assert size.names == size.keys == BatchSize.FEW
+    fixed.adapt(10, 1.0)
+    assert fixed.keys == 10
