@@ -106,6 +106,8 @@ def test_a_change_of_listeners_or_links_causes_no_suspicion(nodes: list[Node]) -
 def test_a_majority_of_shoal_primaries_is_enough(tmp_path: Path, kind: Path) -> None:
     with started(tmp_path, [(str(kind),)] * 2 + [SHOAL] * 4, *NEVER) as nodes:
         primary, voter, *_, replica = nodes
+        for node in nodes[2:]:  # the primary does not say whether it has an AOF
+            node.ask("CONFIG", "SET", "cluster-fast-failover", "yes")
         form_cluster(nodes, primaries=5)
         wait_until_whole(nodes)
         primary.kill()
