@@ -8,7 +8,7 @@ Start with machine.py, or with the failover transcript in docs/internals/cluster
 - Availability: cluster_state, replica_migration, empty_restart, probes, unsaved.
 - Slots: slots, slot_sets, ownership, setslot, open_slots, routing.
 - Atomic slot migration: handoffs, handoff_records, shards.
-- Durable mode: terms, term_state, markers.
+- Durable mode: terms, term_state, markers, completeness, followers.
 - Events for operators: history, changes.
 - Formats: messages, wire and extensions (the bus); config_file, config_checks, names (nodes.conf); reports.
 

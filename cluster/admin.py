@@ -9,6 +9,7 @@ from ipaddress import ip_address
 from shoal.cluster import (
     election,
     epochs,
+    followers,
     gossip,
     handoffs,
     links,
@@ -249,6 +250,8 @@ def _failover(context: Context, mode: FailoverMode) -> None:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise AdminError("I'm a replica but my master is unknown to me")
+    if followers.is_follower(context):
+        raise AdminError(f"I can't take over: {followers.LACKS_DIRECTIVE}")
     if not context.has_shard_data and mode is not FailoverMode.TAKEOVER:
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")
     is_reachable = primary.connected and context.primary_link_up and not primary.fail
@@ -258,7 +261,7 @@ def _failover(context: Context, mode: FailoverMode) -> None:
         context.log(Level.WARNING, "Taking over the master (user request).")
         context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")
         epochs.set_own(context, epochs.next_epoch(context))
-        terms.force(context)
+        terms.begin_takeover(context)
         election.replace_primary(context, primary)
         return
     manual_failover.request(context, force=mode is FailoverMode.FORCE)

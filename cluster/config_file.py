@@ -16,9 +16,10 @@ Source: the format Redis 7.0-8.x and Valkey 7.2-9.x write; `key=value` fields ap
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import lru_cache
+from typing import TypeVar
 
 from shoal.cluster.config_checks import (
     NodeLine,
@@ -29,7 +30,7 @@ from shoal.cluster.config_checks import (
     resolve_duplicate_slots,
 )
 from shoal.cluster.handoff_records import Handoff, format_handoffs, parse_handoffs
-from shoal.cluster.markers import NO_TERM, Term, parse_term
+from shoal.cluster.markers import NO_TERM, Keeping, SavedPosition, parse_position, parse_term
 from shoal.cluster.messages import NodeFlag
 from shoal.cluster.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
@@ -45,10 +46,14 @@ __all__ = [
     "parse_config",
 ]
 
+T = TypeVar("T")
+
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
 _TERM = "durableTerm"
 """A variable that is written only in durable mode. Redis and Valkey skip it."""
+_POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
+"""One of these may follow it. See completeness.py."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -110,7 +115,8 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         migrating=mine.migrating,
         importing=mine.importing,
         handoffs=_handoffs(data),
-        promised_term=_promised_term(text),
+        promised_term=_variable(text, _TERM, parse_term) or NO_TERM,
+        saved_position=_saved_position(text),
     )
 
 
@@ -129,8 +135,13 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         if node.flags & NodeFlag.MYSELF:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
-    term = "" if saved.promised_term == NO_TERM else f" {_TERM} {saved.promised_term}"
-    lines.append(f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}{term}\n")
+    variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
+    if saved.promised_term != NO_TERM:
+        variables += f" {_TERM} {saved.promised_term}"
+    if saved.saved_position is not None:
+        keeping, (term, sequence) = saved.saved_position
+        variables += f" {_POSITIONS[keeping]} {term}/{sequence}"
+    lines.append(variables + "\n")
     return "\n".join(lines).encode("ascii")
 
 
@@ -246,14 +257,22 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     return current, last_vote
 
 
-def _promised_term(text: str) -> Term:
-    match = re.search(rf"(?m)^[ \t]*vars\s.*\s{_TERM}[ \t]+(\S+)", text)
+def _variable(text: str, name: str, parse: Callable[[str], T]) -> T | None:
+    match = re.search(rf"(?m)^[ \t]*vars\s.*\s{name}[ \t]+(\S+)", text)
     if match is None:
-        return NO_TERM
+        return None
     try:
-        return parse_term(match[1])
+        return parse(match[1])
     except ValueError as problem:
-        raise NodesConfError(text.count("\n", 0, match.start()) + 1, f"{_TERM}: {problem}") from None
+        raise NodesConfError(text.count("\n", 0, match.start()) + 1, f"{name}: {problem}") from None
+
+
+def _saved_position(text: str) -> SavedPosition | None:
+    """In a file without its last newline, digits may be missing, and old data would reach the position."""
+    for keeping, name in _POSITIONS.items():
+        if text.endswith("\n") and (position := _variable(text, name, parse_position)) is not None:
+            return SavedPosition(keeping, position)
+    return None
 
 
 def _handoffs(data: bytes) -> tuple[Handoff, ...]:

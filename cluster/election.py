@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from math import inf
 
-from shoal.cluster import epochs, gossip, open_slots, ownership, terms
+from shoal.cluster import epochs, followers, gossip, open_slots, ownership, terms
 from shoal.cluster.context import Context, Election, Promotion
 from shoal.cluster.effects import Level
 from shoal.cluster.history import Kind
@@ -44,7 +44,7 @@ def advance(context: Context) -> None:
     ):
         _abandon_attempt(context)
         return
-    if not is_manual and (reason := _reason_ineligible(context)):
+    if reason := _reason_to_stay(context, is_manual):
         _log_obstacle(context, reason)
         context.record_own(Kind.NO_ELECTION, f"cannot take over: {reason}")
         _abandon_attempt(context)
@@ -106,7 +106,23 @@ def _abandon_attempt(context: Context) -> None:
         context.election = Election()
 
 
+def _reason_to_stay(context: Context, is_manual: bool) -> str | None:
+    """Why this replica must not run now.
+
+    When a durable cluster starts node by node, a replica may have to replace its primary before the voters
+    are up. A request that they miss would be repeated only after four node timeouts.
+    """
+    if is_manual and not followers.is_follower(context):
+        return None
+    if (reason := _reason_ineligible(context)) or context.terms is None or context.election.requested:
+        return reason
+    voters = sum(node.votes and node.connected for node in context.view.others())
+    return "a majority of the primaries is not connected" if voters < context.view.quorum else None
+
+
 def _reason_ineligible(context: Context) -> str | None:
+    if followers.is_follower(context):
+        return followers.LACKS_DIRECTIVE
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
     if context.terms is not None and (context.terms.marker is not None or terms.is_primary_behind(context)):

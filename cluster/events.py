@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 from shoal.cluster.handoff_records import Handoff
-from shoal.cluster.markers import Marker
+from shoal.cluster.markers import Keeping, Marker
 from shoal.cluster.messages import Message
 from shoal.lazy_dataclasses import dataclass
 
@@ -71,6 +71,7 @@ class ReplicationProgress:
     marker: Marker | None = None
     may_take_over_early: bool = True
     """False if this replica is shutting down, or has discarded writes that it received."""
+    keeping: Keeping = Keeping.MEMORY
 
 
 @dataclass(frozen=True, slots=True)

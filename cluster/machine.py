@@ -227,6 +227,8 @@ class ClusterMachine:
             election.advance(context)
         if context.terms is not None:
             terms.advance(context, context.terms)
+            if context.terms is None:
+                empty_restart.start_silence_if_empty(context)  # it restarted without the directive
         empty_restart.end_silence_if_due(context)
         if context.view.handoffs:
             ownership.follow_successor(context)
@@ -287,7 +289,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     node ranks first and wins, and the others discard their copies of the data.
     The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
     """
-    terms.record_marker(context, event.marker)
+    terms.record_marker(context, event.marker, event.keeping)
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return

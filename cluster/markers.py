@@ -7,6 +7,7 @@ into AOFs and snapshots, so every copy of a shard knows how recent it is. See do
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
+from enum import Enum
 from typing import NamedTuple, TypeAlias
 
 MAX_DIGITS = 18
@@ -29,6 +30,21 @@ NO_TERM = Term(0, "0" * 40)
 NO_POSITION: Position = (NO_TERM, 0)
 UNMARKED_KEYS: Position = (NO_TERM, 1)
 """The position of keys from before the shard's first term. They beat a primary that restarted empty."""
+
+
+class Keeping(Enum):
+    """What keeps the markers that a node confirms."""
+
+    MEMORY = "its files may lack some"
+    AOF = "each is fsynced before it counts"
+    SHUTDOWN = "it has stopped, and confirms no more"
+
+
+class SavedPosition(NamedTuple):
+    """In nodes.conf: the node is complete if its files reach this position. See completeness.py."""
+
+    keeping: Keeping
+    position: Position
 
 
 class Members(NamedTuple):
@@ -87,6 +103,11 @@ def parse_marker(text: str, previous: Marker | None = None) -> Marker:
 def parse_term(text: str) -> Term:
     number, _, node = text.partition("-")
     return Term(parse_number(number), _parse_id(node))
+
+
+def parse_position(text: str) -> Position:
+    term, _, sequence = text.partition("/")
+    return parse_term(term), parse_number(sequence)
 
 
 def _parse_members(text: str) -> Members:

@@ -87,8 +87,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             ownership.receive_update(context, update)
         case ManualFailoverStart():
             manual_failover.receive_start(context, sender)
-        case Module() as module if module.module == MODULE_ID and context.terms is not None:
-            terms.receive(context, context.terms, sender, module)
+        case Module() as module if module.module == MODULE_ID:
+            terms.receive(context, sender, module)
 
 
 def _on_ping(

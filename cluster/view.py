@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import field, replace
 
 from shoal.cluster.handoff_records import Handoff
-from shoal.cluster.markers import NO_TERM, Term
+from shoal.cluster.markers import NO_TERM, SavedPosition, Term
 from shoal.cluster.messages import FAILING, MessageType, NodeFlag, node_flags
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
@@ -231,6 +231,7 @@ class SavedConfig:
     importing: tuple[tuple[int, str], ...] = ()
     handoffs: tuple[Handoff, ...] = ()
     promised_term: Term = NO_TERM
+    saved_position: SavedPosition | None = None
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -258,6 +259,7 @@ class ClusterView:
     last_vote_epoch: int = 0
     promised_term: Term = NO_TERM
     """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
+    saved_position: SavedPosition | None = None
     state_ok: bool = False
     size: int = 0
     awaiting_failover: bool = False
@@ -423,6 +425,7 @@ class ClusterView:
             importing=tuple((slot, node.id) for slot, node in sorted(self.importing.items(), key=_slot_of)),
             handoffs=tuple(self.handoffs.values()),
             promised_term=self.promised_term,
+            saved_position=self.saved_position,
         )
 
     def _to_save(self, node: Node) -> SavedNode:
@@ -471,6 +474,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         current_epoch=saved.current_epoch,
         last_vote_epoch=saved.last_vote_epoch,
         promised_term=saved.promised_term,
+        saved_position=saved.saved_position,
     )
     for entry in saved.nodes:
         if entry.primary is not None:

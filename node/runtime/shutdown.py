@@ -52,8 +52,7 @@ class ShutdownSequence:
         self.server = server
         self.log = log
         self.snapshots = snapshots
-        self.stop = stop
-        """Stops the node once everything is saved."""
+        self._stop = stop
         self._start = start
         """Runs a function in a new task, then finishes a turn."""
         self._signalled: Shutdown | None = None
@@ -177,6 +176,12 @@ class ShutdownSequence:
             self._save_final(request)
         else:
             self.stop()
+
+    def stop(self) -> None:
+        """Stop the node once everything is saved."""
+        if self.server.durable is not None:
+            self.server.durable.stop()
+        self._stop()
 
     def _should_save(self, request: Shutdown) -> bool:
         """Whether to save a final snapshot. A partly loaded dataset must not replace the complete file."""

@@ -364,16 +364,16 @@ class Server:
         )
         self._create_slot_migrations(self.cluster)
         self._apply_durable_mode()
-        self.config.on_change(["cluster-durable-replicas"], self._apply_durable_mode)
+        self.cluster.on_durable_mode_changed = self._apply_durable_mode
         return self.cluster
 
     def _apply_durable_mode(self) -> None:
         assert self.cluster is not None
-        if self.config.cluster_durable_replicas and self.durable is None:
+        if self.cluster.machine.terms is not None and self.durable is None:
             from shoal.node.server.durable.durable_mode import DurableMode
 
             self.durable = DurableMode(self.context, self.cluster, self.replication, self.blocked)
-        elif not self.config.cluster_durable_replicas and self.durable is not None:
+        elif self.cluster.machine.terms is None and self.durable is not None:
             self.durable.turn_off()
             self.durable = None
 

@@ -91,7 +91,9 @@ def draw_options(seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = F
         operation_every_ms=min(seconds * 1000 // rng.choice([4, 8]), 4 * timeout_ms),
         faults=tuple(rng.sample(FAULTS, rng.randint(3, 10))),
         operations=tuple(operations) * has_operator,
-        directives=_draw_directives(rng, timeout_ms, copies) | _draw_persistence(rng, timeout_ms),
+        directives=_draw_directives(rng, timeout_ms, copies)
+        | _draw_persistence(rng, timeout_ms)
+        | {"cluster_durable_linearizable_reads": bool(copies) and rng.random() < 0.4},
     )
 
 

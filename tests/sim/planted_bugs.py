@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster import (
     admin,
     cluster_state,
+    completeness,
     election,
     empty_restart,
     epochs,
@@ -21,6 +22,7 @@ from shoal.cluster import (
     voting,
 )
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.markers import Keeping
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.unsaved import Unsaved
@@ -32,6 +34,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.held_replies import HeldReplies
+from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.replication_stream import ReplicationStream
 from tests.sim.nodes import substitutes
 from tests.sim.options import Options
@@ -348,3 +351,9 @@ def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
 @bug("lost:|wipes its replica", fault="power_failure", cluster_durable_replicas=1)
 def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
     patch.setattr(terms, "_is_quorum", lambda context, state, others: True)
+
+
+@bug("restarted as complete", fault="power_failure", cluster_durable_replicas=1, appendfsync="everysec")
+def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
+    patch.setattr(MarkerLog, "keeping", Keeping.AOF)
+    patch.setattr(completeness, "REFRESH_MS", 60_000)

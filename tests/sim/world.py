@@ -26,7 +26,7 @@ from tests.sim.checkers.fast_failover import PrimariesWithAnAofAreAwaited
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
-from tests.sim.checkers.restarts import EmptyPrimariesWait, RestartsKeepData
+from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.writes import WritesSurvive
 from tests.sim.clients import BUSY_SLOTS, Clients
@@ -78,6 +78,7 @@ class World(Cluster):
             MigrationsFollowTheData(self),
             OpenSlotsSurviveFailovers(self),
             RestartsKeepData(self),
+            CompleteNodesForgetNothing(self),
             EmptyPrimariesWait(self),
             self.writes,
         ]

@@ -121,6 +121,7 @@ class ClusterMode:
         self.hidden_slots = 0
         """The slot set whose keys are only the copy of a migration."""
         self.on_topology_changed: Callable[[], None] = lambda: None
+        self.on_durable_mode_changed: Callable[[], None] = lambda: None
         context.cluster = self.machine
         self.update_gates()
 
@@ -146,20 +147,23 @@ class ClusterMode:
         """Pass an event to the machine and queue its effects."""
         if self.dropped_message_type is not None and self._is_dropped(event):
             return
-        self._report_progress()
+        self.report_progress()
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
             self._host_problems.check(self.save_error)
 
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True
-        keyspace = self._context.keyspace
-        return self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
+        keyspace, was_durable = self._context.keyspace, self.machine.terms is not None
+        effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
+        if was_durable != (self.machine.terms is not None):
+            self.on_durable_mode_changed()
+        return effects
 
     def _is_dropped(self, event: Event) -> bool:
         return isinstance(event, MessageReceived) and message_type(event.message) == self.dropped_message_type
 
-    def _report_progress(self) -> None:
+    def report_progress(self) -> None:
         """Give the machine the current replication progress before its next event."""
         progress = self._replication.progress()
         if self._followed is not None:
@@ -177,7 +181,7 @@ class ClusterMode:
         if self.save_error and isinstance(request, NEED_A_SAVE):
             raise CommandError(f"{NOT_SAVED}: {self.save_error}")
         if not (isinstance(request, SetSlot) and self.view.myself.is_primary and self.machine.terms is None):
-            self._report_progress()  # SETSLOT needs no offset, and would cost two steps under load
+            self.report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         if isinstance(request, SetSlotMigrating) and self.machine.terms is not None:
             return self._open_durably(request)
         return self._execute(request)

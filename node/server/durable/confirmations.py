@@ -56,12 +56,17 @@ class Confirmations:
 
     # --- sending -----------------------------------------------------------------------------------
 
+    @property
+    def _may_send(self) -> bool:
+        """This node counts as a holder of each marker that it sends."""
+        return not self._stream.is_frozen and self._replication.markers.may_confirm
+
     def send_marker(self, state: TermState) -> None:
         """Send a marker if one is needed and allowed."""
         stream, marker, term = self._stream, self._marker, state.leading
         if stream.needs_marker:
             self._start_waiting(stream.needed_sequence)
-        if term is None or stream.is_frozen:
+        if term is None or not self._may_send:
             return
         if marker is None or marker.term != term:
             self._begin_term(state, term)
@@ -159,7 +164,7 @@ class Confirmations:
         Source: joint consensus, in Ongaro and Ousterhout's Raft paper (2014).
         """
         marker = self._marker
-        if marker is None or marker.term != state.leading or self._stream.is_frozen:
+        if marker is None or marker.term != state.leading or not self._may_send:
             return
         self._in_shard = nodes_in_shard(self._view, state)
         if not self._is_quorum(marker, self._holders(marker, self._members_changed_at)):

@@ -20,11 +20,12 @@ RECONNECT_MS = 1000
 """How long clients wait for a replica that is not connected. Replicas reconnect whenever the term changes."""
 
 MAY_BE_OUTDATED = "Another node of this shard may have newer data"
+NO_DIRECTIVE = "This shard is in durable mode, and this node lacks cluster-durable-replicas"
 UNCONFIRMED = "Too few replicas have confirmed the latest writes of this shard"
 
 
 class DurableMode:
-    """Exists while `cluster-durable-replicas` is set."""
+    """Exists while `cluster-durable-replicas` is set, and on a follower (see `shoal.cluster.followers`)."""
 
     def __init__(
         self, context: ServerContext, cluster: ClusterMode, replication: Replication, blocked: BlockedClients
@@ -55,10 +56,27 @@ class DurableMode:
         The marker comes first, so that it shares the turn's write to the AOF. Effects can resume clients or
         change the role, which may call for another marker.
         """
+        markers = self._replication.markers
+        if is_position_outdated := not markers.may_confirm:
+            self._cluster.report_progress()
         self._advance()
         perform_effects()
+        if is_position_outdated and not (markers.may_confirm or markers.has_stopped):
+            self._check_position_removed()
         while self._advance():
             perform_effects()
+
+    def _check_position_removed(self) -> None:
+        """Call this after the effects, which include any durable save of nodes.conf."""
+        if self._cluster.view.saved_position is None and not self._cluster.save_error:
+            self._replication.markers.may_have_saved_position = False
+            if (link := self._replication.primary_link) is not None and link.is_connected:
+                link.acknowledge()
+
+    def stop(self) -> None:
+        """The process is about to exit. Put the final position into the next save of nodes.conf."""
+        self._replication.markers.has_stopped = True
+        self._cluster.report_progress()
 
     def mark_writes(self) -> None:
         """Send a marker if the commands so far need one. Call this before the replication stream freezes."""
@@ -77,7 +95,7 @@ class DurableMode:
     def _advance(self) -> bool:
         """Returns whether there may be new effects."""
         context = self._context
-        if not context.config.cluster_durable_replicas:
+        if self._cluster.machine.terms is None:
             return False
         self._follow_role()
         confirmations, state = self.confirmations, self.state
@@ -109,7 +127,9 @@ class DurableMode:
             self._had_replicas_ms = now_ms
         lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
         problem = ""
-        if not state.is_complete or (state.leading is None and state.nodes_ahead):
+        if not state.has_directive:
+            problem = NO_DIRECTIVE
+        elif state.is_recovering or (state.leading is None and state.nodes_ahead):
             problem = MAY_BE_OUTDATED
         elif confirmations.waited_ms > (RECONNECT_MS if lacks_replicas else timeout_ms):
             problem = UNCONFIRMED
@@ -163,7 +183,7 @@ class DurableMode:
 
     def info_fields(self) -> list[tuple[str, object]]:
         marker, gates = self._stream.marker, self._context.gates
-        if gates.durability_problem == MAY_BE_OUTDATED or not self.state.is_complete:
+        if gates.durability_problem in (MAY_BE_OUTDATED, NO_DIRECTIVE) or self.state.is_recovering:
             status = "recovering"
         elif gates.durability_problem:
             status = "unconfirmed"

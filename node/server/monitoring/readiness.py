@@ -25,7 +25,7 @@ def why_not_ready(server: Server) -> str | None:
         return "no contact with the majority of the primaries yet"
     if cluster is not None and cluster.view.myself.is_replica and server.is_primary:
         return "the address of the primary is unknown"
-    if cluster is not None and (terms := cluster.machine.terms) is not None and not terms.is_complete:
+    if cluster is not None and (terms := cluster.machine.terms) is not None and terms.is_recovering:
         return "may lack confirmed writes"
     if gates.is_primary_link_down:
         return "not in sync with the primary"

@@ -136,7 +136,14 @@ class FullSyncSender:
             not config.repl_diskless_sync
             or steady_ms - self._queued_since_ms[options] >= config.repl_diskless_sync_delay * 1000
             or 0 < config.repl_diskless_sync_max_replicas <= len(self._diskless_queues[options])
+            or self._is_needed_to_confirm(self._diskless_queues[options])
         )
+
+    def _is_needed_to_confirm(self, queue: list[Replica]) -> bool:
+        """Whether writes wait for one of these replicas, in durable mode."""
+        online = sum(replica.is_online and replica.term is not None for replica in self._stream.attached)
+        is_short = online < self._context.config.cluster_durable_replicas
+        return is_short and any(replica.term is not None for replica in queue)
 
     def _begin_diskless(self, options: SnapshotOptions) -> None:
         context = self._context

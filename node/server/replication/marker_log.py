@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.markers import Marker, Term, parse_marker
+from shoal.cluster.markers import Keeping, Marker, Term, parse_marker
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.aof_state import AofState
@@ -35,12 +35,36 @@ class MarkerLog:
     def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
         self._context, self._stream, self._aof = context, stream, aof
         self.is_promise_saved = True
+        self.may_have_saved_position = True
+        """Whether nodes.conf may say that the data files have every marker that this node has confirmed."""
+        self.has_stopped = False
 
     @property
     def promised(self) -> Term | None:
         """The only term in which this node may replicate. None without durable mode."""
         cluster = self._context.cluster
         return None if cluster is None or cluster.terms is None else cluster.view.promised_term
+
+    @property
+    def keeping(self) -> Keeping:
+        config, aof = self._context.config, self._aof
+        if self.promised is None:
+            return Keeping.MEMORY
+        if self.has_stopped:
+            return Keeping.SHUTDOWN
+        is_synced = aof.syncs_always and not config.no_appendfsync_on_rewrite
+        return Keeping.AOF if is_synced and aof.is_whole and aof.error is None else Keeping.MEMORY
+
+    def report_keeping(self) -> Keeping:
+        """`keeping` for the cluster state machine, which may then save its position."""
+        keeping = self.keeping
+        self.may_have_saved_position |= keeping is not Keeping.MEMORY
+        return keeping
+
+    @property
+    def may_confirm(self) -> bool:
+        """False while a new marker would make nodes.conf wrong. See `shoal.cluster.completeness`."""
+        return not self.may_have_saved_position or self.keeping is Keeping.AOF or self.promised is None
 
     def send(self, marker: Marker) -> None:
         """On a primary, append a marker after all writes so far."""
@@ -61,6 +85,8 @@ class MarkerLog:
         """The arguments with which REPLCONF ACK confirms the last marker, if this replica may do that."""
         marker, aof = self._stream.marker, self._aof
         if marker is None or not marker.term == term == self.promised or not self.is_promise_saved:
+            return ()
+        if not self.may_confirm:
             return ()
         if self._context.config.appendonly and aof.syncs_always and not aof.is_whole:
             return ()  # after a full sync, a power failure would bring back the old dataset

@@ -206,12 +206,16 @@ class PrimaryLink:
             self.last_seen_ms = self._last_input_ms
 
     def _must_hold(self) -> bool:
-        """Input must wait during a suspended script, a load from disk or CLIENT PAUSE."""
+        """Input must wait during a suspended script, a load from disk or CLIENT PAUSE.
+
+        In durable mode, it also waits during the final snapshot, which must have all that this node confirms.
+        """
         gates = self._context.gates
         is_own_load = self.incoming is not None and self.incoming.blocks_clients
         if gates.is_script_suspended or (gates.loading and not is_own_load):
             return True
-        return self.is_connected and bool(gates.pause.operator_until_ms)
+        is_stopping = gates.pause.shutdown_until_ms and self._term is not None
+        return self.is_connected and bool(gates.pause.operator_until_ms or is_stopping)
 
     @property
     def held_bytes(self) -> int:

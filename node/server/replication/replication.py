@@ -115,14 +115,15 @@ class Replication:
 
     def progress(self) -> ReplicationProgress:
         """Report the offset and the state of the primary link to the cluster."""
-        link = self.primary_link
+        link, keeping = self.primary_link, self.markers.report_keeping()
         if link is None:
-            return ReplicationProgress(self.history.offset, marker=self.stream.marker)
+            return ReplicationProgress(self.history.offset, marker=self.stream.marker, keeping=keeping)
         return ReplicationProgress(
             self.history.offset,
             link.is_connected,
             link.last_seen_ms,
             marker=self.stream.marker,
+            keeping=keeping,
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
         )
 

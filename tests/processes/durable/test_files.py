@@ -18,6 +18,7 @@ PEERS = (REDIS7_SERVER, VALKEY8_SERVER, VALKEY9_SERVER)
 @pytest.mark.parametrize(("appendonly", "preamble"), [("no", "yes"), ("yes", "yes"), ("yes", "no")])
 def test_other_servers_load_the_files(tmp_path, appendonly, preamble):
     directives = (*CLUSTER, "--appendonly", appendonly, "--aof-use-rdb-preamble", preamble)
+    directives += ("--appendfsync", "always")
     with running_nodes(tmp_path, 2, *directives, *DURABLE) as nodes:
         create(nodes)
         primary = nodes[0]
@@ -29,7 +30,12 @@ def test_other_servers_load_the_files(tmp_path, appendonly, preamble):
         if appendonly == "no":
             primary.ask("SAVE")
         node_id = primary.ask("CLUSTER", "MYID")
-    assert b"durableTerm" in (primary.directory / "nodes.conf").read_bytes()
+        if appendonly == "yes":
+            primary.kill()
+        else:
+            primary.stop()
+    variables = (primary.directory / "nodes.conf").read_text().splitlines()[-1].split()
+    assert variables[5::2] == ["durableTerm", "durableAof" if appendonly == "yes" else "durableShutdown"]
     (base,) = primary.directory.glob("dump.rdb" if appendonly == "no" else "appendonlydir/*.base.*")
     assert b"marker" in base.read_bytes().replace(b"a marker", b"")
     for program in PEERS:

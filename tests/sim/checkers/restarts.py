@@ -6,6 +6,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from shoal.cli.torture.history import Operation, Outcome
+from shoal.cluster.markers import NO_POSITION, Position
 from tests.sim.checkers import Checker, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of
 from tests.sim.nodes.node import Ending, Node
@@ -67,6 +68,34 @@ class RestartsKeepData(Checker):
             return is_own and 1000 * write.completed < until_ms
         # A source deletes a key only after the target has confirmed it.
         return until_ms == inf and key in write.request.keys and key in self._unique_keys[node]
+
+
+class CompleteNodesForgetNothing(Checker):
+    """In durable mode, a node that calls itself complete at startup has the markers that it counted for."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._counted: dict[Node, tuple[str, Position]] = {}
+
+    def ended(self, node: Node, ending: Ending) -> None:
+        shard, position = node.view.myself.shard_id, NO_POSITION
+        for primary in self.world.nodes:
+            durable = primary.server.durable
+            confirmations = durable and durable.confirmations
+            if confirmations and (marker := confirmations._marker) and marker.shard == shard:
+                if (
+                    primary is node
+                    and node.server.replication.stream.confirmed_sequence >= confirmations._members_changed_at
+                ):
+                    position = max(position, (marker.term, node.server.replication.stream.confirmed_sequence))
+                elif node.id in confirmations._acknowledged:
+                    position = max(position, (marker.term, confirmations._acknowledged[node.id]))
+        self._counted[node] = shard, position
+
+    def started(self, node: Node) -> None:
+        state, (shard, position) = node.cluster.machine.terms, self._counted.pop(node, ("", NO_POSITION))
+        if state is not None and state.shard == shard and state.is_complete and state.position < position:
+            raise Violation(f"{node} restarted as complete at {state.position}, but confirmed {position}")
 
 
 class EmptyPrimariesWait(Checker):

@@ -8,7 +8,8 @@ default mode, this module must have seen that very write disappear, in one of th
 - The source of a key-by-key migration failed over or restarted, and its open slot reverted to an earlier
   state. Keys then exist on both sides, and the repair keeps one value.
 
-In both modes, a primary that has been replaced may serve old data until it finds out.
+In both modes, a primary that has been replaced may serve old data until it finds out, unless reads are
+linearizable.
 """
 
 from __future__ import annotations
@@ -153,6 +154,8 @@ class WritesSurvive(Checker):
     def _cause(self, finding: Finding) -> str:
         """The documented cause of an anomaly, or an empty string."""
         key, operations = finding.key, finding.operations
+        if self.world.options.directives["cluster_durable_linearizable_reads"]:
+            return ""
         if finding.anomaly is Anomaly.STALE_READ and self._had_rival(operations[0]):
             return "failover"
         if self.world.options.durable_replicas:
