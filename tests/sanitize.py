@@ -22,10 +22,10 @@ ASAN_OPTIONS = (
     "detect_stack_use_after_return=1",  # keeps red zones off the real stack, which greenlet copies
     "allocator_may_return_null=1",
     "abort_on_error=1",
-    "malloc_context_size=6",
 )
 COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
 SHORT = (
+    *("-m", "not (hypothesis or exhaustive or peers)"),
     "tests/unit/dataset",
     "tests/unit/implementations/test_same_outcome.py",
     "tests/unit/implementations/test_damaged_input.py",
@@ -39,15 +39,16 @@ SHORT = (
 
 
 def main(arguments: list[str]) -> int:
+    frames = 6  # of the stack at which each block was allocated; recording them is slow
     if arguments[:1] == ["short"]:
-        arguments = [*SHORT, *arguments[1:]]
+        arguments, frames = [*SHORT, *arguments[1:]], 0
     build()
     variables = {
         "PYTHONPATH": str(PACKAGES),
         "PYTHONMALLOC": "malloc",  # Python's own allocator would hide the bounds of small blocks
         # AddressSanitizer must be loaded first, and must find the C++ runtime that greenlet uses.
         "LD_PRELOAD": " ".join(map(library, ("libasan.so", "libstdc++.so.6"))),
-        "ASAN_OPTIONS": ":".join(ASAN_OPTIONS),
+        "ASAN_OPTIONS": ":".join((*ASAN_OPTIONS, f"malloc_context_size={frames}")),
         "UBSAN_OPTIONS": "print_stacktrace=1:abort_on_error=1",
     }
     # The default capture mode would lose the report of a process that aborts.
