@@ -15,7 +15,7 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.slot_plans import Move, plan_drain
-from shoal.cli.topology.views import LiveNode, Unreachable
+from shoal.cli.topology.views import LiveNode, Topology, Unreachable, node_address
 
 
 async def run_del_node(
@@ -32,7 +32,7 @@ async def run_del_node(
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         printer.step(f"Removing node {node_id} from cluster {seed}")
-        lost = next((each for each in view.unreachable if each.line.id == node_id.lower()), None)
+        lost = _find_unreachable(view, node_id)
         if lost is not None:
             _check_can_forget(cluster, lost)
             if dry_run:
@@ -67,6 +67,17 @@ async def run_del_node(
         expect_ok(await cluster.connection(node.id).call("CLUSTER", "RESET", "SOFT"), "resetting it")
         printer.document({"removed": node.id, **drained})
     return 0
+
+
+def _find_unreachable(view: Topology, text: str) -> Unreachable | None:
+    """Find a node that is down by its id, or by an address or port that no other node has."""
+    addresses = [node.address for node in view.nodes]
+    addresses += [node_address(each.line, view.seed) for each in view.unreachable]
+    named = [address for address in addresses if text in (str(address), str(address.port))]
+    for each in view.unreachable:
+        if each.line.id == text.lower() or named == [node_address(each.line, view.seed)]:
+            return each
+    return None
 
 
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
