@@ -52,17 +52,20 @@ def test_by_default_a_read_needs_no_replica():
 
 @pytest.mark.parametrize("command", [("DEL", KEY), ("GET", KEY)])
 def test_a_replaced_primary_does_not_answer_from_its_old_data(command):
-    cluster, old, *replicas = durable_cluster(cluster_durable_linearizable_reads=command[0] == "GET")
+    cluster, old, new, _ = durable_cluster(
+        cluster_node_timeout=15000, cluster_durable_linearizable_reads=command[0] == "GET"
+    )
     (client,) = plain_clients(cluster, old, 1)
-    old.pause()
-    cluster.run_until(lambda: any(node.server.is_primary for node in replicas), "a failover")
-    cluster.run(500)
-    cluster.ask(next(node for node in replicas if node.server.is_primary), "SET", KEY, "new")
     cluster.network.cut([old.host], [node.host for node in cluster.nodes])
+    cluster.ask(new, "CLUSTER", "FAILOVER", "FORCE")
+    cluster.run_until(lambda: new.server.is_primary, "a failover")
+    cluster.run(500)
+    cluster.ask(new, "SET", KEY, "new")
     client.send(command)
-    old.resume()
-    cluster.run(3000)
-    assert all(isinstance(reply, ReplyError) for reply in client.replies)
+    cluster.run(500)
+    cluster.network.heal()
+    cluster.run_until(cluster.is_settled, "it follows")
+    assert (client.replies, client.socket.is_open) == ([], False)
 
 
 @pytest.mark.parametrize(("mode", "barrier"), [("OFF", ("REPLY", "ON")), ("SKIP", ("ID",))])
