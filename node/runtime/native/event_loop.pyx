@@ -24,6 +24,8 @@ from shoal.node.server.native.attributes cimport Attribute, attribute, load, sto
 from shoal.node.server.native.client_input cimport NativeInput
 from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
 
+from time import perf_counter_ns
+
 from shoal.node.runtime.network import connection as connection_module
 from shoal.node.runtime.process import clock
 from shoal.node.server.active_expiry import EXPIRE_EVERY_MS
@@ -79,7 +81,8 @@ cdef class EventLoop:
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
         self._quick_writes = QuickWrites(reactor.server, reactor.node, native_input.dispatcher)
-        native_input.dispatcher.compiled_clock = _steady_ns
+        if reactor.server.context.clock_ns is perf_counter_ns:  # the same clock, without a Python call
+            native_input.dispatcher.compiled_clock = _steady_ns
 
     def serve(self, double seconds, bint lingers, others):
         """Run turns until the `OtherTasks` or a timer are due. Return whether to linger next time.

@@ -60,7 +60,11 @@ class WatchedDisk(Disk):
 
 
 class Rig:
-    """A node with a real AOF and one client. Each of the client's packets gets a turn of its own."""
+    """A node with a real AOF and one client. Each of the client's packets gets a turn of its own.
+
+    The server's clock for durations stands still. So a busy machine cannot use up the client's share of a
+    turn, which would end direct writing.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.disk = folder, WatchedDisk()
