@@ -23,7 +23,7 @@ from shoal.cluster.slots import SLOT_COUNT
 async def run_check(
     seed: Address, credentials: Credentials, printer: Printer, *, search_multiple_owners: bool
 ) -> int:
-    """Print the health report. Returns 0 if the cluster is sound and all its nodes answer."""
+    """Print the health report. Returns 0 if the cluster is sound, which it can be while a node is down."""
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         counts = await count_everywhere(cluster, range(SLOT_COUNT)) if search_multiple_owners else None
@@ -43,8 +43,8 @@ async def run_check(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
             )
         if view.unreachable:
-            printer.error("Not all nodes answer. Start them, or remove them with shoal del-node.")
-        sound = sound and not (view.unreachable or any(each.fails_check for each in durable))
+            printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
+        sound = sound and not any(each.fails_check for each in durable)
         sound = sound and not any(each.command for each in migrations)
         problems = [each.describe() for each in advice]
         findings: list[Json] = [

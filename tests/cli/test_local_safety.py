@@ -207,7 +207,7 @@ def test_a_cluster_restarts_with_the_nodes_that_were_added_and_without_those_rem
     local.succeeds("up", "--detach", "--primaries", 1, "--replicas", 2)
     local.ask("SET", "key", "value")
     assert local.on_node("kill", 2).status == 0
-    assert shoal("check", local.port).status == 1
+    assert (shoal("check", local.port).status, shoal("info", local.port).status) == (0, 1)
     assert shoal("del-node", local.port, local.port + 2).status == 0
     added = shoal_process(
         "add-node", local.port + 3, local.port, "--replica", "--start", "--dir", local.directory
