@@ -16,6 +16,8 @@ from shoal.node.replication.snapshot_framing import MalformedTransferError, Snap
 from shoal.node.resp.writer import encode_command
 
 MAX_LINE_BYTES = 64 * 1024
+READS_PADDED = b"padded"
+"""The capability of reading both forms of listpacks."""
 READS_REDIS_8 = b"rdb12"
 """A capability: the replica announces a Valkey version, but also reads Redis 8's RDB format.
 
@@ -210,7 +212,9 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     commands.append((b"REPLCONF", b"listening-port", b"%d" % introduction.listening_port))
     if introduction.announced_ip:
         commands.append((b"REPLCONF", b"ip-address", introduction.announced_ip.encode()))
-    commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", READS_REDIS_8))
+    commands.append(
+        (b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", READS_REDIS_8, b"capa", READS_PADDED)
+    )
     if introduction.version:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
     if introduction.primary_id:

@@ -6,7 +6,13 @@ from shoal.cluster.markers import parse_term
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
-from shoal.node.replication.psync_client import EXPECTS_PRIMARY, EXPECTS_SHARD, PROMISED_TERM, READS_REDIS_8
+from shoal.node.replication.psync_client import (
+    EXPECTS_PRIMARY,
+    EXPECTS_SHARD,
+    PROMISED_TERM,
+    READS_PADDED,
+    READS_REDIS_8,
+)
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.replication import marker_log
 from shoal.node.server.replication.failover import FailoverState
@@ -262,6 +268,7 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.knows_end_mark |= value.lower() == b"eof"
         replica.knows_second_id |= value.lower() == b"psync2"
         replica.reads_redis_8 |= value.lower() == READS_REDIS_8
+        replica.reads_both_listpacks |= value.lower() == READS_PADDED
         if value.startswith(EXPECTS_PRIMARY):
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
         elif value.startswith(EXPECTS_SHARD):

@@ -74,9 +74,10 @@ class FullSyncSender:
     def _needs_padding(self, replica: Replica) -> bool:
         """Redis announces no version, so it gets the form of this node's own files, as backup tools do.
 
-        Every version of Shoal reads minimal listpacks.
+        So does a Shoal that reads both, which lets it share a snapshot. An older one reads only minimal ones.
         """
-        if replica.wants_snapshot_only or not (replica.valkey_version or replica.reads_redis_8):
+        is_redis = not (replica.valkey_version or replica.reads_redis_8)
+        if is_redis or replica.reads_both_listpacks or replica.wants_snapshot_only:
             return self._context.keyspace.pads_listpacks
         return not replica.reads_redis_8 and not replica.needs_valkey_form
 
