@@ -22,7 +22,7 @@ from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, find_free_ports, require_free_ports
 from shoal.cli.local.processes import own_server
 from shoal.cli.local.state import LocalCluster, default_directory, load_state, save_state
-from shoal.cli.local.storage import switch
+from shoal.cli.local.storage_switch import switch
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, LOCAL_HOST, Address
 from shoal.cli.network.client import Client, Credentials, Links, connect, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of, for_each

@@ -23,7 +23,7 @@ from shoal.cli.local.state import (
     save_state,
     writing_to,
 )
-from shoal.cli.local.storage import switch
+from shoal.cli.local.storage_switch import switch
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of

@@ -8,21 +8,13 @@ node writes the other file itself. A new name for a file that holds data is refu
 
 from __future__ import annotations
 
-import math
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-import trio
-
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.state import CONFIG_FILE
-from shoal.cli.network.client import Client
-from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.discovery import expect_text
-from shoal.cli.topology.info_fields import parse_info
 
 UNUSED_AOF_SUFFIX = ".unused-"
 
@@ -89,36 +81,3 @@ def plan_switch(home: Path, earlier: Sequence[str], directives: Sequence[str]) -
 def start_directives(wanted: Storage | None) -> list[str]:
     """What a node needs to load its data, given the result of `plan_switch`."""
     return [] if wanted is None else ["--appendonly", "no" if wanted.uses_aof else "yes"]
-
-
-async def switch(link: Client, wanted: Storage) -> None:
-    """Turn the AOF on or off, and return when the file that the next start loads is complete."""
-    if wanted.uses_aof:
-        await link.call("CONFIG", "SET", "appendonly", "yes")
-        await _wait_for_aof(link)
-        return
-    await _save(link)  # if the node cannot save, it keeps its AOF
-    await link.call("CONFIG", "SET", "appendonly", "no")
-    if wanted.aof_folder.exists():  # it must never be taken for current again
-        wanted.aof_folder.rename(f"{wanted.aof_folder}{UNUSED_AOF_SUFFIX}{time.time_ns() // 1_000_000}")
-
-
-async def _wait_for_aof(link: Client) -> None:
-    while True:
-        state = parse_info(expect_text(await link.call("INFO", "persistence")))
-        if state.get("aof_last_bgrewrite_status") != "ok":
-            raise CliError(f"{link.address} cannot write its AOF; see its log. Its snapshot has the data.")
-        if state.get("aof_rewrite_in_progress") == state.get("aof_rewrite_scheduled") == "0":
-            return
-        await trio.sleep(POLL_SECONDS)
-
-
-async def _save(link: Client) -> None:
-    while True:
-        try:
-            await link.call("SAVE", timeout=math.inf)
-            return
-        except ReplyError as error:
-            if "in progress" not in str(error):
-                raise CliError(f"{link.address} cannot save; see its log. Its AOF has the data.") from error
-        await trio.sleep(POLL_SECONDS)

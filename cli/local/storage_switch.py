@@ -1,0 +1,48 @@
+"""Turns the AOF of a running node on or off, as `storage.py` has planned."""
+
+from __future__ import annotations
+
+import math
+import time
+
+import trio
+
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
+from shoal.cli.network.client import Client
+from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.info_fields import parse_info
+
+
+async def switch(link: Client, wanted: Storage) -> None:
+    """Turn the AOF on or off, and return when the file that the next start loads is complete."""
+    if wanted.uses_aof:
+        await link.call("CONFIG", "SET", "appendonly", "yes")
+        await _wait_for_aof(link)
+        return
+    await _save(link)  # if the node cannot save, it keeps its AOF
+    await link.call("CONFIG", "SET", "appendonly", "no")
+    if wanted.aof_folder.exists():  # it must never be taken for current again
+        wanted.aof_folder.rename(f"{wanted.aof_folder}{UNUSED_AOF_SUFFIX}{time.time_ns() // 1_000_000}")
+
+
+async def _wait_for_aof(link: Client) -> None:
+    while True:
+        state = parse_info(expect_text(await link.call("INFO", "persistence")))
+        if state.get("aof_last_bgrewrite_status") != "ok":
+            raise CliError(f"{link.address} cannot write its AOF; see its log. Its snapshot has the data.")
+        if state.get("aof_rewrite_in_progress") == state.get("aof_rewrite_scheduled") == "0":
+            return
+        await trio.sleep(POLL_SECONDS)
+
+
+async def _save(link: Client) -> None:
+    while True:
+        try:
+            await link.call("SAVE", timeout=math.inf)
+            return
+        except ReplyError as error:
+            if "in progress" not in str(error):
+                raise CliError(f"{link.address} cannot save; see its log. Its AOF has the data.") from error
+        await trio.sleep(POLL_SECONDS)
