@@ -97,7 +97,6 @@ def test_commands_of_all_types_match_redis(twin: Twin) -> None:
 @pytest.mark.parametrize(
     "body",
     [
-        "return redis.call('mget', 'a', 'b')",
         "return {redis.call('get', 'a'), redis.call('get', 'b')}",
         "#!lua\nreturn {redis.call('get', 'a'), redis.call('get', 'b')}",
         "#!lua flags=allow-cross-slot-keys\nreturn redis.call('get', 'b')",

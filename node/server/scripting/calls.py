@@ -222,11 +222,6 @@ class ScriptCalls:
             )
         if decision is Refusal.DOWN:
             raise CommandError("ERR Script attempted to execute a command while the cluster is down")
-        if decision is Refusal.CROSS_SLOT:
-            raise CommandError(
-                f"ERR Command '{entry.spec.full_name}' in script attempted to access keys that don't hash to"
-                " the same slot"
-            )
         if not isinstance(decision, Serve):
             raise CommandError("ERR Script attempted to access a non local key in a cluster node")
         slot = key_slot(keys[0])
