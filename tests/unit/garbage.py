@@ -9,6 +9,8 @@ from collections.abc import Callable
 def cyclic_garbage(action: Callable[[], object]) -> set[str]:
     """The types of the objects that `action` leaves in cycles."""
     gc.collect()
+    while gc.collect():  # the finalizers of an earlier test's coroutines keep its garbage for another round
+        pass
     gc.set_debug(gc.DEBUG_SAVEALL)
     try:
         action()

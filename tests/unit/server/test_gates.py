@@ -172,16 +172,15 @@ def test_server_flags_follow_random_conditions(seed):
 
 def test_served_slots_follow_random_slot_changes():
     rng, member, seen = Random(0), Member(A), set()
-    client, view, gates = member.client(), member.cluster.view, member.server.gates
+    view, gates = member.cluster.view, member.server.gates
     slots = (0, 1, 8000, 8001)
     changes = [
         f"SETSLOT {{}} {how}"
         for how in (f"MIGRATING {B}", f"IMPORTING {B}", f"NODE {A}", f"NODE {B}", "STABLE")
     ]
     for _ in range(200):
-        client(
-            "CLUSTER", *rng.choice([*changes, "DELSLOTS {}", "ADDSLOTS {}"]).format(rng.choice(slots)).split()
-        )
+        change = rng.choice([*changes, "DELSLOTS {}", "ADDSLOTS {}"]).format(rng.choice(slots))
+        member.client().send(f"CLUSTER {change}\r\n".encode())  # SETSLOT NODE may wait for the other node
         member.pass_time(20)
         member.cluster.step(Tick())
         for effect in member.server.take_effects():
