@@ -103,7 +103,9 @@ class ReplicationApplier:
                 if any(str(error).startswith(INTERNAL_ERROR) for error in errors):
                     cursor.committed = committed
                     self._end_batch()
-                    self._link.force_full_sync("A command of the primary has failed here. Syncing anew.")
+                    self._link.force_full_sync(
+                        "A command of the primary has failed here. Starting a full sync."
+                    )
                     return
             if self.cursor is not cursor:
                 return  # the command changed this node's role
