@@ -9,11 +9,11 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from shoal.node.implementation import IS_COMPILED
-from tests.bench.servers import PROGRAMS
+from tests.bench.servers import PROGRAMS, USUAL_SERVERS
 
 
 def argument_parser(
-    docstring: str, *, servers: Collection[str] = PROGRAMS, cases: Collection[str] = ()
+    docstring: str, *, servers: Collection[str] = USUAL_SERVERS, cases: Collection[str] = ()
 ) -> ArgumentParser:
     """A parser for a benchmark whose docstring starts with "`command`: "."""
     command, _, description = docstring.partition(": ")
@@ -37,14 +37,22 @@ def parse_options(parser: ArgumentParser) -> Namespace:
 
 
 class Table:
-    """Prints a column for each server, and Shoal's figure divided by that of Redis 7.0."""
+    """Prints a column for each server, and Shoal's figure divided by that of the server `reference`."""
 
-    def __init__(self, title: str, servers: Sequence[str], number_format: str = ".2f") -> None:
+    def __init__(
+        self,
+        title: str,
+        servers: Sequence[str],
+        number_format: str = ".2f",
+        *,
+        reference: str | None = "redis7",
+    ) -> None:
         self.missed: list[str] = []
         self._title = title
         self._servers = servers
         self._number_format = number_format
-        self._has_ratio = {"shoal", "redis7"} <= set(servers)
+        self._reference = reference
+        self._has_ratio = {"shoal", reference} <= set(servers)
         columns = [PROGRAMS[name].title for name in servers] + (["Ratio"] if self._has_ratio else [])
         print(f"\n| {title} | {' | '.join(columns)} |\n|---|{'--:|' * len(columns)}")
 
@@ -54,7 +62,7 @@ class Table:
         """Print a row. The limits are the target for its ratio."""
         cells = [format(figures[name], self._number_format) for name in self._servers]
         if self._has_ratio:
-            ratio = figures["shoal"] / figures["redis7"]
+            ratio = figures["shoal"] / figures[self._reference]
             cells.append(f"{ratio:.2f}")
             if ratio < at_least or (at_most is not None and ratio > at_most):
                 self.missed.append(f"{self._title}, {label}: ratio {ratio:.3f}, target {at_least or at_most}")

@@ -10,12 +10,12 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import islice
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import hiredis
 
 from tests.patience import DEADLINE_SECONDS
-from tests.peers import REDIS7_SERVER, REDIS82_SERVER, VALKEY9_SERVER
+from tests.peers import REDIS7_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER
 from tests.ports import HOST, free_port
 from tests.processes.nodes import ask, wait_until
 
@@ -37,8 +37,11 @@ PROGRAMS = {
     "pure": Program("Shoal, pure Python", ("env", "SHOAL_PURE=1", *SHOAL)),
     "redis7": Program("Redis 7.0", REDIS),
     "redis82": Program("Redis 8.2", (str(REDIS82_SERVER),)),
+    "redis88": Program("Redis 8.8", (str(REDIS88_SERVER),)),
     "valkey9": Program("Valkey 9.1", (str(VALKEY9_SERVER),)),
 }
+USUAL_SERVERS = ("shoal", "pure", "redis7", "redis82", "valkey9")
+NEWEST_SERVERS = ("shoal", "redis88", "valkey9")
 CLUSTER_MODE = ("--cluster-enabled", "yes")
 NO_SYNC_DELAY = ("--repl-diskless-sync-delay", "0")
 VALUE = "0123456789abcdef"
@@ -127,12 +130,18 @@ def send_all(connection: socket.socket, commands: Iterable[Sequence[bytes]]) -> 
     while batch := list(islice(rest, BATCH)):
         connection.sendall(b"".join(hiredis.pack_command(tuple(command)) for command in batch))
         for _ in batch:
-            while (reply := reader.gets()) is False:
-                if not (data := connection.recv(1 << 16)):
-                    raise ConnectionResetError("the server closed the connection")
-                reader.feed(data)
-            if isinstance(reply, hiredis.ReplyError):
-                raise reply
+            read_reply(connection, reader)
+
+
+def read_reply(connection: socket.socket, reader: hiredis.Reader) -> Any:
+    """Wait for the next reply. Raises it if it is an error."""
+    while (reply := reader.gets()) is False:
+        if not (data := connection.recv(1 << 16)):
+            raise ConnectionResetError("the server closed the connection")
+        reader.feed(data)
+    if isinstance(reply, hiredis.ReplyError):
+        raise reply
+    return reply
 
 
 def fill(port: int, numbers: range, value: str = VALUE) -> None:
@@ -140,3 +149,13 @@ def fill(port: int, numbers: range, value: str = VALUE) -> None:
     data = value.encode()
     with connected(port) as connection:
         send_all(connection, ((b"SET", b"key:%012d" % number, data) for number in numbers))
+
+
+def fill_until_eviction(port: int, value: bytes, *options: bytes) -> int:
+    """Like `fill`, but go on until the server has evicted a key. Returns the number of keys written."""
+    written = 0
+    with connected(port) as connection:
+        while info(port, "stats")["evicted_keys"] == "0":
+            numbers = range(written, written := written + 10 * BATCH)
+            send_all(connection, ((b"SET", b"key:%012d" % number, value, *options) for number in numbers))
+    return written
