@@ -6,19 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.cluster import (
-    election,
-    epochs,
-    followers,
-    gossip,
-    handoffs,
-    links,
-    manual_failover,
-    ownership,
-    setslot,
-    terms,
-)
-from shoal.cluster.context import AdminError, Context, Election
+from shoal.cluster.durable import followers, terms
 from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
     AddSlots,
@@ -40,10 +28,14 @@ from shoal.cluster.events import (
     SetSlotNode,
     SetSlotStable,
 )
-from shoal.cluster.history import Kind
-from shoal.cluster.names import bus_address
+from shoal.cluster.failover import election, manual_failover
+from shoal.cluster.membership import gossip, links
+from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
-from shoal.cluster.view import Node
+from shoal.cluster.state.context import AdminError, Context, Election
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.names import bus_address
+from shoal.cluster.state.view import Node
 
 BUS_PORT_OFFSET = 10000
 _OK = AnswerAdmin()

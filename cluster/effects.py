@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from enum import Enum
 
+from shoal.cluster.bus.messages import Message
 from shoal.cluster.events import SetSlot
-from shoal.cluster.messages import Message
 from shoal.lazy_dataclasses import dataclass
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from enum import Enum
 
-from shoal.cluster.handoff_records import Handoff
-from shoal.cluster.markers import Keeping, Marker
-from shoal.cluster.messages import Message
+from shoal.cluster.bus.messages import Message
+from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.markers import Keeping, Marker
 from shoal.lazy_dataclasses import dataclass
 
 

@@ -22,27 +22,9 @@ from itertools import chain
 from math import inf
 from random import Random
 
-from shoal.cluster import (
-    admin,
-    cluster_state,
-    election,
-    empty_restart,
-    failure_detection,
-    fast_failover,
-    gossip,
-    handoffs,
-    hostnames,
-    links,
-    manual_failover,
-    open_slots,
-    ownership,
-    packets,
-    releases,
-    replica_migration,
-    setslot,
-    terms,
-)
-from shoal.cluster.context import Context
+from shoal.cluster import admin, packets
+from shoal.cluster.bus.messages import Header, Publish
+from shoal.cluster.durable import terms
 from shoal.cluster.effects import Effect, TopologyChanged
 from shoal.cluster.events import (
     ClaimSlots,
@@ -67,11 +49,22 @@ from shoal.cluster.events import (
     Tick,
     WritesPaused,
 )
-from shoal.cluster.history import History
-from shoal.cluster.messages import Header, Publish
+from shoal.cluster.failover import (
+    cluster_state,
+    election,
+    empty_restart,
+    failure_detection,
+    fast_failover,
+    manual_failover,
+    replica_migration,
+)
+from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import ClusterSettings, Dataset
-from shoal.cluster.term_state import TermState
-from shoal.cluster.view import ClusterView, Node, SavedConfig, restore_view
+from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.history import History
+from shoal.cluster.state.term_state import TermState
+from shoal.cluster.state.view import ClusterView, Node, SavedConfig, restore_view
 
 CRON_MS = 100
 

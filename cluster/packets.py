@@ -6,22 +6,7 @@ after the sender's own role and slots are updated.
 
 from __future__ import annotations
 
-from shoal.cluster import (
-    election,
-    epochs,
-    failure_detection,
-    gossip,
-    links,
-    manual_failover,
-    ownership,
-    probes,
-    terms,
-    voting,
-)
-from shoal.cluster.context import Context, message_type
-from shoal.cluster.effects import DeliverPublish, Level
-from shoal.cluster.events import MessageReceived
-from shoal.cluster.messages import (
+from shoal.cluster.bus.messages import (
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -35,8 +20,15 @@ from shoal.cluster.messages import (
     Publish,
     Update,
 )
-from shoal.cluster.term_state import MODULE_ID
-from shoal.cluster.view import Link, Node
+from shoal.cluster.durable import terms
+from shoal.cluster.effects import DeliverPublish, Level
+from shoal.cluster.events import MessageReceived
+from shoal.cluster.failover import election, failure_detection, manual_failover, voting
+from shoal.cluster.membership import gossip, links, probes
+from shoal.cluster.slot_owners import epochs, ownership
+from shoal.cluster.state.context import Context, message_type
+from shoal.cluster.state.term_state import MODULE_ID
+from shoal.cluster.state.view import Link, Node
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""

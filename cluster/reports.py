@@ -15,10 +15,10 @@ from dataclasses import replace
 from operator import attrgetter, itemgetter
 from typing import TypeAlias, Union
 
-from shoal.cluster.config_file import format_node, format_open_slots
-from shoal.cluster.messages import MessageType
+from shoal.cluster.bus.messages import MessageType
+from shoal.cluster.nodes_conf.config_file import format_node, format_open_slots
 from shoal.cluster.routing import endpoint_of, port_of
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 
 Value: TypeAlias = Union[bytes, int, "list[Value]", "dict[bytes, Value]", None]

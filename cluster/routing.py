@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Protocol
 
 from shoal.cluster.slots import key_slot
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 
 

@@ -107,13 +107,31 @@ MOVED = {
     "dataset.victims": "dataset.eviction.pool",
 }
 
+CLUSTER_MODULES = {
+    "bus": "extensions link_secret messages wire",
+    "durable": "completeness followers terms",
+    "failover": "cluster_state election empty_restart failure_detection fast_failover manual_failover "
+    "replica_migration voting",
+    "membership": "gossip hostnames links probes",
+    "nodes_conf": "config_checks config_file",
+    "slot_owners": "epochs handoffs open_slots ownership releases setslot",
+    "state": "changes context handoff_records history invariants markers names shards term_state "
+    "unsaved view",
+}
+"""The modules that were released directly in `shoal.cluster`, by their present sub-package."""
+
+PATHS = {PACKAGE + former: PACKAGE + current for former, current in MOVED.items()} | {
+    f"shoal.cluster.{name}": f"shoal.cluster.{package}.{name}"
+    for package, names in CLUSTER_MODULES.items()
+    for name in names.split()
+}
+
 
 class MovedModuleImporter(Loader):
     """The last entry of `sys.meta_path`, so it sees only the names that no file has."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        is_moved = name.startswith(PACKAGE) and name.removeprefix(PACKAGE) in MOVED
-        return ModuleSpec(name, self) if is_moved else None
+        return ModuleSpec(name, self) if name in PATHS else None
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Use the default module type."""
@@ -121,4 +139,4 @@ class MovedModuleImporter(Loader):
     def exec_module(self, module: ModuleType) -> None:
         # An import returns what `sys.modules` holds after this call.
         name = module.__name__
-        sys.modules[name] = import_module(PACKAGE + MOVED[name.removeprefix(PACKAGE)])
+        sys.modules[name] = import_module(PATHS[name])

@@ -31,9 +31,9 @@ from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok, ope
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import other_databases, parse_info
 from shoal.cli.topology.reports import report
-from shoal.cluster.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
 
 _BATCH_KEYS = 200
 _CONFLICTS_NAMED = 10

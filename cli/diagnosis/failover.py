@@ -10,7 +10,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology.durability import find_durable_problems
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 
 _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
@@ -111,7 +111,7 @@ def _is_too_old(reading: Reading, own_reasons: list[str]) -> bool:
 
 
 def _validity_seconds(reading: Reading) -> float:
-    """How long a replica may be disconnected, or 0 if there is no limit. See `shoal.cluster.election`."""
+    """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.failover.election`."""
     factor = reading.number("cluster-replica-validity-factor")
     return factor and reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
 

@@ -10,7 +10,7 @@ from statistics import median_high
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.wording import duration, size
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 
 CLOCK_TOLERANCE_SECONDS = 5
 CLOCK_MEMORY_SECONDS = 600

@@ -10,7 +10,7 @@ from shoal.cli.errors import ConnectionLostError
 from shoal.cli.observe.reading import SILENT_SECONDS, Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 
 _LOGIN_ERROR = re.compile("NOAUTH|WRONGPASS|NOPERM|Unable to AUTH")
 

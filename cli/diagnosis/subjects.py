@@ -10,9 +10,9 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import obvious_address
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
-from shoal.cluster.history import Note
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.state.history import Note
 
 _MIN_ID_PREFIX = 8
 

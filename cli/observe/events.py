@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from shoal.cli.network.replies import Reply
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
 from shoal.cli.topology.views import NodeEntry
-from shoal.cluster import changes
-from shoal.cluster.history import CAPACITY, Kind, Note
 from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state import changes
+from shoal.cluster.state.history import CAPACITY, Kind, Note
 
 _KINDS = {kind.value: kind for kind in Kind}
 

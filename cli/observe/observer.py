@@ -19,7 +19,7 @@ from shoal.cli.observe.probe import Probe
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.timeline import Timeline
-from shoal.cluster.changes import state_changed
+from shoal.cluster.state.changes import state_changed
 
 INTERVAL_SECONDS = 1.0
 MAX_NODES = 2000

@@ -18,8 +18,8 @@ from shoal.cli.observe.traffic import SlotMeter, parse_hot_keys, smooth
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.migrations import Dialect, parse_migration
-from shoal.cluster.history import CAPACITY
 from shoal.cluster.slots import key_slot
+from shoal.cluster.state.history import CAPACITY
 
 TIMEOUT = 5.0
 RETRY_REFUSED_SECONDS = 30

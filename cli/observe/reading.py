@@ -11,7 +11,7 @@ from shoal.cli.observe.fields import as_number
 from shoal.cli.observe.traffic import HotKey
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import LiveNode, NodeEntry
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 
 CURRENT_SECONDS = 3
 """A node repeats the event of a lasting problem more often than this."""

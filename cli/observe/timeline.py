@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from shoal.cli.observe.events import NodeEvent
-from shoal.cluster.history import REPEATING, Kind, Note
+from shoal.cluster.state.history import REPEATING, Kind, Note
 
 CAPACITY = 4096
 MERGE_SECONDS = 10

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.timeline import Event
 from shoal.cli.topology.views import SlotRange
-from shoal.cluster.changes import state_changed
-from shoal.cluster.history import Kind
 from shoal.cluster.slot_sets import ranges_of
+from shoal.cluster.state.changes import state_changed
+from shoal.cluster.state.history import Kind
 
 _ITEMS_SHOWN = 5
 _TONES = {

@@ -11,8 +11,8 @@ from random import Random
 from typing import NoReturn
 
 from shoal.cluster.effects import Level, LogLine
-from shoal.cluster.history import Kind, Note
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.state.history import Kind, Note
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.server.config.config import Config

@@ -9,7 +9,7 @@ from collections.abc import Container
 from typing import TypeAlias
 
 from shoal.cluster.effects import Effect
-from shoal.cluster.view import Node
+from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.server.session import Session

@@ -10,11 +10,11 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from shoal.cluster.handoff_records import HANDOFFS_FIELD
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.view import SavedConfig
+from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
+from shoal.cluster.state.view import SavedConfig
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 from shoal.node.server.acl.access import AccessControl

@@ -28,7 +28,7 @@ def test_every_name_in_a_page_exists(page: Path) -> None:
 @pytest.mark.parametrize(
     ("template", "right", "wrong"),
     [
-        ("`{}`", "cluster/election.py", "cluster/elections.py"),
+        ("`{}`", "cluster/failover/election.py", "cluster/elections.py"),
         ("`{}`", "node/server/", "node/servers/"),
         ("`{}`", "tests/cli/test_*.py", "tests/cli/check_*.py"),
         ("```sh\ncat {}\n```", "deploy/shoal.conf", "deploy/redis.conf"),
@@ -111,7 +111,7 @@ def test_every_file_named_in_the_source_exists() -> None:
 
 
 def test_a_wrong_file_name_in_a_comment_is_found() -> None:
-    comment = "# See election.py, `cluster/wire.py`, node/wire.py and gone.lua."
+    comment = "# See election.py, `cluster/bus/wire.py`, node/wire.py and gone.lua."
     assert list(missing_files(comment)) == ["node/wire.py", "gone.lua"]
 
 

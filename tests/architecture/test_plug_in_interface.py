@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.node.moved_modules import MOVED, PACKAGE
+from shoal.node.moved_modules import PATHS
 
 INTERFACE = Path(__file__).with_name("plug_in_interface.txt")
 
@@ -23,8 +23,8 @@ def test_every_name_of_the_interface_exists():
 
 
 def test_a_former_path_gives_the_same_module():
-    for former, current in MOVED.items():
-        assert import_module(PACKAGE + former) is import_module(PACKAGE + current)
+    for former, current in PATHS.items():
+        assert import_module(former) is import_module(current)
 
 
 def test_a_path_that_never_existed_is_not_found():

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from shoal.cluster.messages import MessageType
+from shoal.cluster.bus.messages import MessageType
 from tests.cli.conftest import shoal_process
 from tests.processes.nodes import running_nodes, wait_until
 

@@ -19,9 +19,9 @@ import tempfile
 import threading
 from pathlib import Path
 
-from shoal.cluster.messages import MessageFlag, Ping, Unknown
+from shoal.cluster.bus.messages import MessageFlag, Ping, Unknown
+from shoal.cluster.bus.wire import MalformedPacket, PacketReader, decode
 from shoal.cluster.slots import key_slot
-from shoal.cluster.wire import MalformedPacket, PacketReader, decode
 from tests.cluster.real_cluster import form_cluster, is_ok, is_synced, real_nodes, wait_until
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER
 from tests.ports import free_ports

@@ -8,9 +8,7 @@ from typing import TypeVar
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.invariants import check
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.messages import (
+from shoal.cluster.bus.messages import (
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -22,8 +20,10 @@ from shoal.cluster.messages import (
     NodeFlag,
     Ping,
 )
+from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.view import SavedConfig, SavedNode
+from shoal.cluster.state.invariants import check
+from shoal.cluster.state.view import SavedConfig, SavedNode
 from tests.cluster.bitmaps import ranges_to_bitmap
 
 START_MS = 1_700_000_000_000

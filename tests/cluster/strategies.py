@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from shoal.cluster.messages import (
+from shoal.cluster.bus.messages import (
     Extensions,
     Fail,
     FailoverAuthAck,

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.messages import MessageType, NodeFlag, Ping
+from shoal.cluster.bus.messages import MessageType, NodeFlag, Ping
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, has_converged

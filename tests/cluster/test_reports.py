@@ -8,8 +8,8 @@ from typing import cast
 
 import pytest
 
-from shoal.cluster.config_file import parse_config
-from shoal.cluster.messages import MessageType
+from shoal.cluster.bus.messages import MessageType
+from shoal.cluster.nodes_conf.config_file import parse_config
 from shoal.cluster.reports import (
     LinkBuffer,
     Value,
@@ -21,7 +21,7 @@ from shoal.cluster.reports import (
     cluster_slots,
 )
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.view import ClusterView, Link, Node, restore_view
+from shoal.cluster.state.view import ClusterView, Link, Node, restore_view
 from tests.cluster.real_cluster import RealNode, form_cluster, real_nodes, wait_until
 from tests.peers import REDIS7_SERVER, needs
 

@@ -16,12 +16,12 @@ from typing import TypeVar
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.invariants import check
+from shoal.cluster.bus.messages import Message
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.messages import Message
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.view import ClusterView, Node, SavedConfig
+from shoal.cluster.state.invariants import check
+from shoal.cluster.state.view import ClusterView, Node, SavedConfig
 
 LATENCY_MS = 1
 START_MS = 1_700_000_000_000

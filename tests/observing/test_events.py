@@ -20,8 +20,8 @@ from shoal.cli.observe.events import NodeEvent, parse_events
 from shoal.cli.observe.observer import observing
 from shoal.cli.observe.timeline import Timeline
 from shoal.cli.observe.traffic import ROUNDS_PER_SWEEP, SlotMeter, parse_hot_keys
-from shoal.cluster.changes import failed
 from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.changes import failed
 from tests.cli.conftest import shoal
 from tests.cli.mock_server import mock_server, nodes_reply
 from tests.observing.tools import running

@@ -10,8 +10,8 @@ import argparse
 import sys
 from collections import Counter
 
+from shoal.cluster.bus.messages import Fail, FailoverAuthRequest
 from shoal.cluster.effects import Send
-from shoal.cluster.messages import Fail, FailoverAuthRequest
 from shoal.node.runtime.network.heartbeat import max_busy_seconds
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster

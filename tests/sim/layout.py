@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from random import Random
 
-from shoal.cluster.messages import NodeFlag
+from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import bits_of, ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.view import SavedConfig, SavedNode
+from shoal.cluster.state.view import SavedConfig, SavedNode
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 

@@ -7,26 +7,23 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from shoal.cluster import (
-    admin,
+from shoal.cluster import admin
+from shoal.cluster.durable import completeness, terms
+from shoal.cluster.failover import (
     cluster_state,
-    completeness,
     election,
     empty_restart,
-    epochs,
     failure_detection,
     manual_failover,
-    open_slots,
-    ownership,
-    terms,
     voting,
 )
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.markers import Keeping
 from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.slot_owners import epochs, open_slots, ownership
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.unsaved import Unsaved
-from shoal.cluster.view import ClusterView
+from shoal.cluster.state.markers import Keeping
+from shoal.cluster.state.unsaved import Unsaved
+from shoal.cluster.state.view import ClusterView
 from shoal.node.replication.history import History
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.disk.nodes_file import NodesFile

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.cluster import gossip, machine
+from shoal.cluster import machine
+from shoal.cluster.membership import gossip
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.runtime import node as runtime

@@ -3,7 +3,7 @@
 import pytest
 from hiredis import ReplyError
 
-from shoal.cluster.messages import MessageType
+from shoal.cluster.bus.messages import MessageType
 from shoal.node.server.durable import confirmations
 from tests.sim.test_durable import (
     KEY,

@@ -3,7 +3,7 @@
 import pytest
 from hiredis import ReplyError
 
-from shoal.cluster import followers
+from shoal.cluster.durable import followers
 from tests.sim.test_durable import KEY, cut_replication, durable_cluster, first_read, wait_for_members
 from tests.sim.test_durable_corners import set_mode
 

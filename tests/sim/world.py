@@ -12,9 +12,9 @@ from functools import partial
 from random import Random
 from unittest.mock import patch
 
-from shoal.cluster import cluster_state
 from shoal.cluster.effects import Effect, PersistConfig, Send
 from shoal.cluster.events import Event
+from shoal.cluster.failover import cluster_state
 from shoal.node.server.effects import RoleChanged
 from shoal.node.server.replication import primary_link
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver

@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 from shoal.node.runtime.main import main
 
-TERMS = "shoal.cluster.terms"
-TERM_STATE = "shoal.cluster.term_state.TermState"
+TERMS = "shoal.cluster.durable.terms"
+TERM_STATE = "shoal.cluster.state.term_state.TermState"
 
 # `patch` fails if a name is gone, so a renamed function cannot leave the server intact.
 PLANTED_BUGS = {

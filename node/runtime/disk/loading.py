@@ -10,8 +10,8 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from shoal.cluster.messages import NodeFlag
-from shoal.cluster.view import SavedConfig
+from shoal.cluster.bus.messages import NodeFlag
+from shoal.cluster.state.view import SavedConfig
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.replication.stream import render

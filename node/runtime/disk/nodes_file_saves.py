@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import (
     CloseLink,
     ClusterStateChanged,
@@ -14,8 +15,7 @@ from shoal.cluster.effects import (
     PersistConfig,
     TopologyChanged,
 )
-from shoal.cluster.messages import Header
-from shoal.cluster.unsaved import SavedIdentity, Unsaved
+from shoal.cluster.state.unsaved import SavedIdentity, Unsaved
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.server.effects import AppendToAof, FsyncAof
 
@@ -149,7 +149,7 @@ class NodesFileSaves:
                 self.cluster.apply(effect)
 
     def _failed(self, reason: str) -> None:
-        """Log the failure once, and hold back what depends on the save. See `shoal.cluster.unsaved`."""
+        """Log the failure once, and hold back what depends on the save. See `shoal.cluster.state.unsaved`."""
         if not self.cluster.save_error:
             self.log.warning(
                 f"Could not save {self.file.path}: {reason}. Going on, and trying again."

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.slices import SLICE_BYTES

@@ -13,7 +13,7 @@ from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 
 if TYPE_CHECKING:
-    from shoal.cluster.link_secret import LinkSigner
+    from shoal.cluster.bus.link_secret import LinkSigner
 
 HANDSHAKE_STEPS_PER_WAKE = 4
 

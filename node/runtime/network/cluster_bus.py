@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
+from shoal.cluster.bus.extensions import MalformedPacket
+from shoal.cluster.bus.messages import Message
+from shoal.cluster.bus.wire import MAX_PACKET_BYTES, FramingError, PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
-from shoal.cluster.extensions import MalformedPacket
-from shoal.cluster.messages import Message
 from shoal.cluster.reports import LinkBuffer
-from shoal.cluster.wire import MAX_PACKET_BYTES, FramingError, PacketReader, decode, encode
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.unknown_peers import UnknownPeers
 
 if TYPE_CHECKING:
-    from shoal.cluster.link_secret import LinkSigner
+    from shoal.cluster.bus.link_secret import LinkSigner
 
 READ_SIZE = 256 * 1024
 FIRST_PACKET_SECONDS = 5

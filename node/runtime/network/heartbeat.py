@@ -22,10 +22,10 @@ import time
 from collections.abc import Callable
 from threading import Thread
 
-from shoal.cluster.messages import Header, MessageFlag, Update
+from shoal.cluster.bus.messages import Header, MessageFlag, Update
+from shoal.cluster.bus.wire import encode
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import NO_SLOTS
-from shoal.cluster.wire import encode
 
 BEATS_PER_TIMEOUT = 8
 """Leaves a margin: one long call into C, such as sorting a million strings, blocks this thread too."""

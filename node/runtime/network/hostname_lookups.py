@@ -1,4 +1,4 @@
-"""Looks up the hostnames of nodes that are out of contact. The rule is in `cluster/hostnames.py`."""
+"""Looks up the hostnames of nodes that are out of contact. See `cluster/membership/hostnames.py`."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import trio
 
-from shoal.cluster import hostnames
 from shoal.cluster.events import Event, HostnameResolved
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.membership import hostnames
 from shoal.node.runtime.process.clock import steady_ms
 
 INTERVAL_SECONDS = 0.5

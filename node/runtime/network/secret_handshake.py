@@ -1,4 +1,4 @@
-"""The I/O of the handshake that `cluster/link_secret.py` describes. A failure raises OSError."""
+"""The I/O of the handshake that `cluster/bus/link_secret.py` describes. A failure raises OSError."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from shoal.cluster.link_secret import GREETING, GREETING_BYTES, NONCE_BYTES, TAG_BYTES, LinkSigner
+from shoal.cluster.bus.link_secret import GREETING, GREETING_BYTES, NONCE_BYTES, TAG_BYTES, LinkSigner
 
 _NO_SECRET = "the peer does not use cluster-secret"
 _WRONG_SECRET = "the peer has a different cluster-secret"

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from shoal.cluster.context import message_type
 from shoal.cluster.effects import (
     AnswerAdmin,
     BecomePrimary,
@@ -44,9 +43,10 @@ from shoal.cluster.events import (
     Tick,
     WritesPaused,
 )
-from shoal.cluster.handoffs import hidden_slots, paused_slots
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.view import ClusterView
+from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots
+from shoal.cluster.state.context import message_type
+from shoal.cluster.state.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 from shoal.node.server.context import ServerContext
 
 CLOCK_JUMP_MS = 2000

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cluster.slots import key_slot
-from shoal.cluster.view import Node
+from shoal.cluster.state.view import Node
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys

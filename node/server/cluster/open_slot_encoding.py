@@ -17,7 +17,7 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.view import Node
+from shoal.cluster.state.view import Node
 
 FIELD = b"cluster-slot-states"
 """The auxiliary RDB field. It has `5>id,` for a migrating slot and `6<id,` for an importing one."""

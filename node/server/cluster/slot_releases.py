@@ -1,8 +1,11 @@
-"""Delays the reply to SETSLOT NODE on a slot's owner until the slot has moved (see `cluster/releases.py`)."""
+"""Delays the reply to SETSLOT NODE on a slot's owner until the slot has moved.
+
+See `cluster/slot_owners/releases.py`.
+"""
 
 from __future__ import annotations
 
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients

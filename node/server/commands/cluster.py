@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster import reports
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.cluster.view import Node
+from shoal.cluster.state.view import Node
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag

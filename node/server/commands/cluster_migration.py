@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token

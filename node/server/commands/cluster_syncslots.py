@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from shoal.cluster.handoff_records import Handoff, Stage, format_handoffs
-from shoal.cluster.handoffs import recorded_slots
+from shoal.cluster.slot_owners.handoffs import recorded_slots
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.view import Node
+from shoal.cluster.state.handoff_records import Handoff, Stage, format_handoffs
+from shoal.cluster.state.view import Node
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.markers import parse_term
+from shoal.cluster.state.markers import parse_term
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Set as AbstractSet
 
+from shoal.cluster.durable.terms import nodes_in_shard
 from shoal.cluster.effects import Level
-from shoal.cluster.markers import Marker, Members, Term
-from shoal.cluster.term_state import TermState
-from shoal.cluster.terms import nodes_in_shard
-from shoal.cluster.view import ClusterView
+from shoal.cluster.state.markers import Marker, Members, Term
+from shoal.cluster.state.term_state import TermState
+from shoal.cluster.state.view import ClusterView
 from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.replica import Replica
 from shoal.node.server.replication.replication import Replication

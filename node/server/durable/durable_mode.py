@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.cluster.effects import Level
-from shoal.cluster.history import Kind
-from shoal.cluster.term_state import TermState
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.term_state import TermState
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.client_state import BlockReason
 from shoal.node.server.cluster.cluster_mode import ClusterMode
@@ -25,7 +25,7 @@ UNCONFIRMED = "Too few replicas have confirmed the latest writes of this shard"
 
 
 class DurableMode:
-    """Exists while `cluster-durable-replicas` is set, and on a follower (see `shoal.cluster.followers`)."""
+    """Exists with `cluster-durable-replicas`, and on a follower (see `shoal.cluster.durable.followers`)."""
 
     def __init__(
         self, context: ServerContext, cluster: ClusterMode, replication: Replication, blocked: BlockedClients

@@ -11,7 +11,7 @@ and writes have resumed, cannot lose any of them.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
-from shoal.cluster.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.replication.replica import Replica
 from shoal.node.server.server import Server

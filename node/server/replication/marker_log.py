@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.markers import Keeping, Marker, Term, parse_marker
+from shoal.cluster.state.markers import Keeping, Marker, Term, parse_marker
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.aof_state import AofState
@@ -63,7 +63,7 @@ class MarkerLog:
 
     @property
     def may_confirm(self) -> bool:
-        """False while a new marker would make nodes.conf wrong. See `shoal.cluster.completeness`."""
+        """False while a new marker would make nodes.conf wrong. See `shoal.cluster.durable.completeness`."""
         return not self.may_have_saved_position or self.keeping is Keeping.AOF or self.promised is None
 
     def send(self, marker: Marker) -> None:

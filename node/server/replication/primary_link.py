@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from shoal.cluster.effects import Level
-from shoal.cluster.history import Kind
+from shoal.cluster.state.history import Kind
 from shoal.node.persistence.errors import RdbError
 from shoal.node.replication.psync_client import (
     Continues,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
-from shoal.cluster.markers import Term
+from shoal.cluster.state.markers import Term
 from shoal.node.persistence.rdb_writer import has_expiring_fields
 from shoal.node.replication.stream import (
     PING,

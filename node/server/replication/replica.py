@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from shoal.cluster.markers import Term
+from shoal.cluster.state.markers import Term
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.session import Session
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.cluster.markers import Marker
+from shoal.cluster.state.markers import Marker
 from shoal.node.replication.history import History
 from shoal.node.replication.stream import (
     GETACK,

@@ -11,8 +11,8 @@ from struct import pack, pack_into, unpack_from
 
 import pytest
 
-from shoal.cluster.messages import MessageType
-from shoal.cluster.wire import HEADER_BYTES, MAX_PACKET_BYTES, PacketReader
+from shoal.cluster.bus.messages import MessageType
+from shoal.cluster.bus.wire import HEADER_BYTES, MAX_PACKET_BYTES, PacketReader
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import BUS_OFFSET
 from tests.processes.nodes import HOST, Node, form_cluster, running_node, wait_until

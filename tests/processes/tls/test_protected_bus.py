@@ -10,9 +10,9 @@ from random import Random
 import hiredis
 import pytest
 
-from shoal.cluster.link_secret import GREETING, NONCE_BYTES, TAG_BYTES
-from shoal.cluster.messages import Header, NodeFlag, Publish
-from shoal.cluster.wire import encode
+from shoal.cluster.bus.link_secret import GREETING, NONCE_BYTES, TAG_BYTES
+from shoal.cluster.bus.messages import Header, NodeFlag, Publish
+from shoal.cluster.bus.wire import encode
 from tests.certificates import CLUSTER, TLS_CLUSTER, Authority, tls_nodes
 from tests.ports import BUS_OFFSET, HOST
 from tests.processes.launcher import SHOAL

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from shoal.cluster.bus.messages import Message
 from shoal.cluster.events import Event
-from shoal.cluster.messages import Message
 
 if TYPE_CHECKING:
     from tests.sim.nodes.node import Ending, Node

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from shoal.cluster.invariants import check
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.view import ClusterView
-from shoal.cluster.view import Node as KnownNode
+from shoal.cluster.state.invariants import check
+from shoal.cluster.state.view import ClusterView
+from shoal.cluster.state.view import Node as KnownNode
 from tests.sim.checkers import Violation
 from tests.sim.checkers.datasets import database_of, is_in_sync, owns
 from tests.sim.nodes.node import Node

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from shoal.cluster.bus.messages import FailoverAuthAck, Message
 from shoal.cluster.events import Failover, Reset
-from shoal.cluster.messages import FailoverAuthAck, Message
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.nodes.node import Node
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.messages import Message
+from shoal.cluster.bus.messages import Message
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.nodes.node import Node
 

@@ -11,8 +11,8 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING
 
+from shoal.cluster.bus.messages import FailoverAuthRequest, Message, MessageFlag, Ping
 from shoal.cluster.events import MessageReceived, Reset
-from shoal.cluster.messages import FailoverAuthRequest, Message, MessageFlag, Ping
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import database_of
 from tests.sim.nodes.node import Node

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from shoal.cluster.bus.messages import FailoverAuthRequest, Message, MessageFlag
 from shoal.cluster.events import Reset
-from shoal.cluster.messages import FailoverAuthRequest, Message, MessageFlag
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import appends_of
 from tests.sim.nodes.node import Node

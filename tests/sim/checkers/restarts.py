@@ -6,7 +6,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from shoal.cli.torture.history import Operation, Outcome
-from shoal.cluster.markers import NO_POSITION, Position
+from shoal.cluster.state.markers import NO_POSITION, Position
 from tests.sim.checkers import Checker, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of
 from tests.sim.nodes.node import Ending, Node

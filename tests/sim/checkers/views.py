@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.invariants import check
+from shoal.cluster.state.invariants import check
 from tests.sim.checkers import Checker, Step, Violation
 
 CHECK_EVERY = 16

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
 from shoal.cli.torture.history import Operation, Outcome
 from shoal.cluster.events import Reset
-from shoal.cluster.handoffs import hidden_slots
+from shoal.cluster.slot_owners.handoffs import hidden_slots
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import Append, appends_of, database_of, owns
 from tests.sim.nodes.node import Ending, Node

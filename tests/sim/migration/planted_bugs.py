@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pytest import MonkeyPatch
 
-from shoal.cluster import config_file, handoffs
+from shoal.cluster.nodes_conf import config_file
+from shoal.cluster.slot_owners import handoffs
 from shoal.node.server.cluster.migration.completion import Completion
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.journal import Journal

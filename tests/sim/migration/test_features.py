@@ -8,8 +8,8 @@ from itertools import count
 import pytest
 from hiredis import ReplyError
 
-from shoal.cluster.config_file import NodesConfError, format_config, parse_config
-from shoal.cluster.messages import MessageType, Ping
+from shoal.cluster.bus.messages import MessageType, Ping
+from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.exporter import HURRY_ABOVE_BYTES, REST_FACTOR
 from shoal.node.server.effects import SendToPeer

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 
+from shoal.cluster.bus.wire import decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
-from shoal.cluster.wire import decode, encode
 from tests.sim.nodes.network import Network, Socket
 
 

@@ -7,7 +7,7 @@ from enum import Enum
 from random import Random
 from typing import Any
 
-from shoal.cluster.view import ClusterView
+from shoal.cluster.state.view import ClusterView
 from shoal.node.server.config.config import Config
 from shoal.node.server.effects import Shutdown
 from tests.sim.nodes.network import Network

@@ -7,14 +7,14 @@ from dataclasses import replace
 from functools import partial
 from random import Random
 
+from shoal.cluster.bus.messages import Message, NodeFlag, Ping
+from shoal.cluster.bus.wire import encode
 from shoal.cluster.effects import Connect, Send
 from shoal.cluster.events import Event, LinkClosed, MessageReceived, ReplicationProgress, Tick
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.messages import Message, NodeFlag, Ping
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.view import Link, SavedConfig, SavedNode
-from shoal.cluster.wire import encode
+from shoal.cluster.state.view import Link, SavedConfig, SavedNode
 from tests.sim.scheduler import Scheduler
 
 PORT, BUS_PORT = 6379, 16379

@@ -9,9 +9,9 @@ from dataclasses import replace
 import hiredis
 
 from shoal.cluster.effects import Level
-from shoal.cluster.handoff_records import Handoff, Stage
-from shoal.cluster.handoffs import hidden_slots, own_shard, peer_shard
+from shoal.cluster.slot_owners.handoffs import hidden_slots, own_shard, peer_shard
 from shoal.cluster.slot_sets import slots_of
+from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.node.server.cluster.migration import protocol, valkey_outcome
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal

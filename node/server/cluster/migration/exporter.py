@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import closing
 
-from shoal.cluster.handoff_records import Handoff, Stage
-from shoal.cluster.handoffs import recorded_slots
-from shoal.cluster.view import Node
+from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.view import Node
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from shoal.cluster.handoff_records import Handoff, Stage
-from shoal.cluster.view import Node
+from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.view import Node
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.cluster.migration import protocol

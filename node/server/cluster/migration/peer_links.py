@@ -10,7 +10,7 @@ from itertools import count
 import hiredis
 
 from shoal.cluster.routing import port_of
-from shoal.cluster.view import Node
+from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
 from shoal.node.server.cluster.settings import migrates_over_tls

@@ -12,11 +12,11 @@ from dataclasses import replace
 from functools import cached_property, partial
 
 from shoal.cluster.effects import Level
-from shoal.cluster.handoff_records import Stage
-from shoal.cluster.handoffs import paused_slots
-from shoal.cluster.history import Kind
-from shoal.cluster.shards import Shard
-from shoal.cluster.view import Node
+from shoal.cluster.slot_owners.handoffs import paused_slots
+from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.view import Node
 from shoal.node.replication.stream import Operations
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Generator
 
-from shoal.cluster.handoff_records import Handoff
 from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.state.handoff_records import Handoff
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration.peer_links import PeerLink
 

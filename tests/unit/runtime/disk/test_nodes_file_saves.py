@@ -11,7 +11,7 @@ import trio
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.messages import (
+from shoal.cluster.bus.messages import (
     FailoverAuthAck,
     FailoverAuthRequest,
     Message,

@@ -8,10 +8,10 @@ from collections.abc import Callable
 import pytest
 import trio
 
+from shoal.cluster.bus.messages import Header, NodeFlag, Publish
+from shoal.cluster.bus.wire import encode
 from shoal.cluster.effects import Send
 from shoal.cluster.events import Event, LinkClosed, MessageReceived
-from shoal.cluster.messages import Header, NodeFlag, Publish
-from shoal.cluster.wire import encode
 from shoal.node.runtime.network.cluster_bus import INBOUND_SEND_BUFFER_BYTES, UNKNOWN_PEER_PACKET_BYTES, Bus
 from tests.patience import DEADLINE_SECONDS
 

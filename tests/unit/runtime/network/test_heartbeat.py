@@ -9,10 +9,10 @@ from threading import Thread
 import trio
 import trio.testing
 
+from shoal.cluster.bus.messages import Header, Module, NodeFlag, Update
+from shoal.cluster.bus.wire import PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
-from shoal.cluster.messages import Header, Module, NodeFlag, Update
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.wire import PacketReader, decode, encode
 from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
 from shoal.node.runtime.network.heartbeat import MAX_BUSY_SECONDS, max_busy_seconds
 from tests.unit.runtime.network.test_cluster_bus import RecordingHandler, until

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
+from shoal.cluster.bus.messages import MessageType, NodeFlag, Publish
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.messages import MessageType, NodeFlag, Publish
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.view import SavedConfig
+from shoal.cluster.state.view import SavedConfig
 from tests.cluster.stage import STANDARD, A, B, C, D
 from tests.unit.server.client import NOW_MS, World
 from tests.unit.server.cluster.test_pubsub import Member

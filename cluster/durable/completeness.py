@@ -1,0 +1,45 @@
+"""Durable mode: a node that restarts with every write that it has confirmed is complete at once.
+
+How it arises: a node cannot tell from its data files alone whether they have all that it confirmed. They may
+be old, cut short or replaced.
+Why it matters: a node that is wrongly complete lets a replica win without a write. A node that is needlessly
+incomplete makes its shard wait for all its nodes.
+The rule: a complete node saves its position in nodes.conf when it shuts down, and keeps it there while every
+marker is fsynced before it counts. At startup, it is complete if its files reach that position. Before it
+confirms a marker that its files may lack, it removes the position (see `MarkerLog.may_confirm`).
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.markers import Keeping, SavedPosition
+from shoal.cluster.state.term_state import TermState
+
+REFRESH_MS = 1000
+"""How far the saved position may trail the AOF. It exposes an AOF that was replaced by an older one."""
+
+
+def restore(context: Context, state: TermState, keeping: Keeping) -> None:
+    """At startup. A position that describes the AOF says nothing about a snapshot."""
+    saved = context.view.saved_position
+    if saved is None:
+        return
+    if state.position >= saved.position and saved.keeping in (Keeping.SHUTDOWN, keeping):
+        state.complete_at, state.awaits_leader = state.position, True
+        context.log(Level.NOTICE, "Durable mode: the files have every write that this node has confirmed.")
+    else:
+        context.log(Level.WARNING, "Durable mode: the files may lack writes that this node has confirmed.")
+
+
+def save(context: Context, state: TermState) -> None:
+    """Keep the position in nodes.conf true. Runs after every event."""
+    saved, wanted = context.view.saved_position, None
+    if state.keeping in (Keeping.AOF, Keeping.SHUTDOWN) and state.is_complete and state.marker is not None:
+        wanted = SavedPosition(state.keeping, state.position)
+    if wanted == saved:
+        return
+    is_refresh = saved is not None and wanted is not None and saved.keeping is wanted.keeping is Keeping.AOF
+    if not is_refresh or context.now_ms >= state.position_saved_ms + REFRESH_MS:
+        context.view.saved_position, state.position_saved_ms = wanted, context.now_ms
+        context.persist(fsync=not is_refresh)

@@ -1,0 +1,90 @@
+"""Durable mode: a node without the directive follows its shard's terms, but never leads.
+
+How it arises: the directive was set with CONFIG SET alone and the node restarts, or a new replica lacks it.
+Why it matters: such a node needs no term. If it became the primary, or came back as one with old data, the
+others would copy it and discard confirmed writes.
+The rule: a node without the directive is a follower if nodes.conf has a promise, or if it hears that its
+shard is durable. A follower promises and confirms like any member. It starts no election, and as a primary it
+serves nothing, so that a replica with the directive replaces it.
+Why it ends: a replica leaves the mode when its primary has left. A primary leaves when no other node of the
+shard has the directive. A node that has left says so, and one that cannot say so sends no status.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import Level
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.markers import NO_POSITION, NO_TERM
+from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, REPORT, Status, TermState
+from shoal.cluster.state.view import Node
+
+QUIET_TIMEOUTS = 3
+"""A node in durable mode sends its status once per node timeout."""
+LACKS_DIRECTIVE = "the shard is in durable mode, and this node lacks cluster-durable-replicas"
+
+
+def is_follower(context: Context) -> bool:
+    return context.terms is not None and not context.terms.has_directive
+
+
+def begin(context: Context) -> None:
+    context.terms = TermState(context.myself.shard_id, context.marker, has_directive=False)
+
+
+def begin_if_durable(context: Context, sender: Node, status: Status) -> None:
+    """On a node outside the mode. While the mode is being turned on, only the primary's word counts."""
+    primary = context.myself.primary
+    if primary is None or status.shard != context.myself.shard_id or not status.has_directive:
+        return
+    if sender is primary or (primary.is_failing and status.position[0] != NO_TERM):
+        context.log(Level.WARNING, f"This node cannot take over: {LACKS_DIRECTIVE}.")
+        begin(context)
+
+
+def has_durable_primary(context: Context, state: TermState) -> bool:
+    primary = context.myself.primary
+    return primary is not None and not primary.is_failing and primary.id in state.statuses
+
+
+def may_leave(context: Context, state: TermState) -> bool:
+    """Whether the mode has ended for this follower. Runs after every event."""
+    me = context.myself
+    if me.is_replica:
+        return me.primary is not None and _has_left(context, state, me.primary)
+    others = [node for node in Shard.of(context.view, me).nodes if node is not me]
+    waits_for = [
+        node.id for node in others if not (_lacks_directive(context, state, node) and node.connected)
+    ]
+    state.obstacle = f"{LACKS_DIRECTIVE}, which {', '.join(sorted(waits_for))} may have" if waits_for else ""
+    return not waits_for
+
+
+def _lacks_directive(context: Context, state: TermState, node: Node) -> bool:
+    status = state.statuses.get(node.id)
+    return _has_left(context, state, node) or (status is not None and not status.has_directive)
+
+
+def _has_left(context: Context, state: TermState, node: Node) -> bool:
+    """Other servers do not say so. They keep sending packets, but no status."""
+    timeout_ms, heard_ms = context.settings.node_timeout_ms, node.data_received_ms
+    since_ms, last_ms = state.quiet.get(node.id, (0, 0))
+    if not since_ms or heard_ms > last_ms + 2 * timeout_ms:
+        since_ms = heard_ms  # a status may have been lost in the gap
+    state.quiet[node.id] = since_ms, heard_ms
+    return node.id in state.have_left or heard_ms > since_ms + QUIET_TIMEOUTS * timeout_ms
+
+
+def leave(context: Context) -> None:
+    """Turn the mode off on this node, and tell the shard."""
+    context.terms, context.view.promised_term, context.view.saved_position = None, NO_TERM, None
+    context.persist(fsync=True)
+    for node in Shard.of(context.view, context.myself).nodes:
+        report_mode_off(context, node)
+
+
+def report_mode_off(context: Context, node: Node) -> None:
+    nodes = frozenset([context.myself.id])
+    status = Status(NO_SHARD, NO_TERM, NO_POSITION, nodes, False, False, False, has_directive=False)
+    context.send(node.link, Module(context.header(), MODULE_ID, REPORT, status.encode()))

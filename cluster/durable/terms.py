@@ -1,0 +1,365 @@
+"""Durable mode: only a node with every confirmed write may lead its shard.
+
+How it arises: the voters of an election belong to other shards and do not know which replica has which write.
+A primary that restarts with old data needs no election at all.
+Why it matters: the shard copies its primary's data, so a write that the primary lacks is lost everywhere.
+The rule: a primary needs a term before it serves, and a replica needs one before it requests votes. To win a
+term, a node collects promises from a takeover quorum of nodes that are not ahead of it. A node that has
+promised a term confirms no write of an earlier one.
+Why it ends: the node with the greatest position can always win once it reaches a quorum. If that node is a
+replica and its primary is alive but behind, it forces an election.
+
+docs/internals/durable-mode.md has the whole argument. `node/server/durable/` confirms the writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set as AbstractSet
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.durable import completeness, followers
+from shoal.cluster.effects import Level
+from shoal.cluster.failover import cluster_state
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Keeping, Marker, Term
+from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, QUESTION, REPORT, Status, TermState
+from shoal.cluster.state.view import ClusterView, Node
+
+ASK_EVERY_MS = 200
+MINIMUM_PATIENCE_MS = 1000
+LOG_AFTER_MS = 2000
+
+
+# Events
+
+
+def apply_setting(context: Context) -> None:
+    """A primary that is already running when the mode is turned on has all of its shard's writes."""
+    state, has_directive = context.terms, bool(context.settings.durable_replicas)
+    if state is not None:
+        had_directive, state.has_directive = state.has_directive, has_directive
+        if had_directive and not has_directive and not followers.has_durable_primary(context, state):
+            followers.leave(context)
+    elif has_directive:
+        context.terms = TermState(context.myself.shard_id, context.marker)
+        if context.myself.is_primary and not context.view.awaiting_failover:
+            context.terms.complete_at = NO_POSITION
+    elif context.view.promised_term != NO_TERM:
+        followers.begin(context)
+
+
+def record_marker(context: Context, marker: Marker | None, keeping: Keeping) -> None:
+    """A full sync can move the dataset backwards. It is then incomplete until it has caught up again."""
+    context.marker, state = marker, context.terms
+    if state is not None:
+        if state.is_complete and state.marker is not None:
+            state.complete_at = state.position
+        state.dataset_marker = marker
+        if state.keeping is None:
+            completeness.restore(context, state, keeping)
+        state.keeping = keeping
+
+
+def receive(context: Context, sender: Node, message: Module) -> None:
+    try:
+        status = Status.decode(message.payload)
+    except ValueError:
+        return
+    if context.terms is None:
+        followers.begin_if_durable(context, sender, status)
+    if (state := context.terms) is None:
+        if message.kind == QUESTION:
+            followers.report_mode_off(context, sender)
+    elif status.shard == state.shard:
+        _record_status(context, state, sender, status)
+        if message.kind == QUESTION:
+            context.send(sender.link, _message(context, state, REPORT))
+    else:
+        state.statuses.pop(sender.id, None)
+        if status.shard == NO_SHARD and not state.has_directive:
+            state.have_left.add(sender.id)
+
+
+def _record_status(context: Context, state: TermState, sender: Node, status: Status) -> None:
+    state.statuses[sender.id] = status
+    state.have_left.discard(sender.id)
+    state.quiet.pop(sender.id, None)
+    state.answered.add(sender.id)
+    is_eligible = status.is_leading or (status.wants_to_lead and status.position >= state.position)
+    if is_eligible and status.promised.node == sender.id:
+        _promise(context, state, status.promised)
+    if status.is_leading and status.promised == context.view.promised_term:
+        if state.complete_at is None:
+            state.complete_at = max(status.position, (status.promised, 0))
+        me = context.myself
+        state.awaits_leader &= me.is_primary
+        if me.is_primary and not me.slot_count and sender.is_primary:
+            ownership.become_replica(context, sender)  # no loss of slots shows that we were replaced
+
+
+def advance(context: Context, state: TermState) -> None:
+    """Runs after every event, after the election."""
+    me = context.myself
+    if not state.has_directive and (me.shard_id != state.shard or followers.may_leave(context, state)):
+        context.log(Level.NOTICE, "Durable mode has ended for this node.")
+        followers.leave(context)
+        return
+    if me.shard_id != state.shard:
+        keeping, state = state.keeping, TermState(me.shard_id, state.dataset_marker)
+        context.terms, context.view.promised_term, state.keeping = state, NO_TERM, keeping
+    if context.topology_changed or not state.nodes:
+        update_nodes(context, state)
+    if state.marker is None:
+        has_synced = context.has_shard_data and context.primary_last_seen_ms is not None
+        state.has_keys = (me.is_primary or has_synced) and not context.dataset.is_empty()
+    _promise(context, state, state.position[0])
+    if me.is_primary and state.has_directive:
+        state.is_candidate = False
+        has_won = _win_term(context, state)
+        if state.force_at_ms:
+            _continue_takeover(context, state, has_won)
+    elif me.is_replica and not state.is_candidate:
+        state.proposed = state.won = None
+        state.waiting_since_ms, state.force_at_ms, state.obstacle = 0, 0, ""
+    state.leading = state.won if me.is_primary else None
+    completeness.save(context, state)
+    _announce(context, state)
+
+
+def update_nodes(context: Context, state: TermState) -> None:
+    """The save is durable, because a node that restarts without data must know whom to ask."""
+    nodes = frozenset(node.id for node in Shard.of(context.view, context.myself).nodes)
+    if nodes != state.nodes:
+        state.nodes = nodes
+        context.persist(fsync=True)
+    for node in state.statuses.keys() - nodes:
+        del state.statuses[node]
+
+
+def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:
+    """A node is in the shard if we or a reachable node think so. We may not have heard of a new one yet."""
+    return state.nodes.union(
+        *(status.nodes for node, status in state.statuses.items() if _is_reachable(view, node))
+    )
+
+
+def _is_reachable(view: ClusterView, node_id: str) -> bool:
+    return node_id in view.nodes and not view.nodes[node_id].is_failing
+
+
+# Elections
+
+
+def may_take_over(context: Context) -> bool:
+    """Whether this replica may request votes, or use them. In durable mode, it must win a term first."""
+    state = context.terms
+    if state is None:
+        return True
+    state.is_candidate = True
+    return state.shard == context.myself.shard_id and _win_term(context, state)
+
+
+def withdraw(context: Context) -> None:
+    """Stop being a candidate, unless `may_take_over` is called again in this step."""
+    if context.terms is not None:
+        context.terms.is_candidate = False
+
+
+def is_primary_behind(context: Context) -> bool:
+    """Whether our primary is waiting for a term, with older data than ours or without the directive."""
+    state, primary = context.terms, context.myself.primary
+    if state is None or primary is None or (status := state.statuses.get(primary.id)) is None:
+        return False
+    is_waiting = status.wants_to_lead and not status.is_leading
+    # A primary serves its replicas only while it leads, so a working link means that the status is outdated.
+    cannot_lead = status.position < state.position or not status.has_directive
+    return is_waiting and cannot_lead and not context.primary_link_up
+
+
+def begin_takeover(context: Context) -> None:
+    """CLUSTER FAILOVER TAKEOVER makes this node a primary at once. It then tries to win a term as usual."""
+    if (state := context.terms) is not None:
+        state.force_at_ms, state.waiting_since_ms = context.now_ms + _patience_ms(context), 0
+        state.awaits_leader = False
+        state.answered.clear()
+
+
+def _continue_takeover(context: Context, state: TermState, has_won: bool) -> None:
+    """Declare our data to be the shard's, if too few nodes answer and none of them is ahead.
+
+    One that is ahead replaces us. A forced term starts with this node as its only member. So does a term
+    that was won with too few members to confirm a write.
+    """
+    me = context.myself.id
+    reachable = {node for node in state.nodes - {me} if _is_reachable(context.view, node)}
+    heard = reachable & state.answered
+    if not has_won:
+        is_early = heard != reachable and context.now_ms < state.force_at_ms
+        if is_early or heard.intersection(state.nodes_ahead) or _is_quorum(context, state, heard):
+            return
+        _propose(context, state)
+        state.won, state.complete_at = state.proposed, state.position
+        context.log(Level.WARNING, "Durable mode: taking over without a quorum. Writes may be lost.")
+    members = state.marker.members if state.marker is not None else ()
+    if not (has_won and all(each.is_write_quorum({me, *heard}, state.nodes) for each in members)):
+        state.forced = state.won
+    state.force_at_ms = 0
+
+
+# Winning a term
+
+
+def _win_term(context: Context, state: TermState) -> bool:
+    """Take the next step towards a term. Returns whether we hold the greatest known one.
+
+    A proposal interrupts replication. So we ask for fresh statuses first, and propose only if we would win.
+    """
+    if state.won != (greatest := _greatest_term(context, state)):
+        if state.nodes_ahead:
+            state.won = None  # a later term has begun, and its leader may be our replica by now
+        if not state.waiting_since_ms:
+            state.waiting_since_ms = context.now_ms
+            state.answered.clear()
+        if state.proposed != greatest:
+            if _must_wait(context, state, greatest) or not _is_quorum(context, state, state.answered):
+                return False
+            _propose(context, state)
+        promised = {node for node, status in state.statuses.items() if status.promised == state.proposed}
+        if not _is_quorum(context, state, promised):
+            return False
+        state.won, state.complete_at, state.awaits_leader = state.proposed, state.position, False
+        context.log(Level.NOTICE, f"Durable mode: won term {context.view.promised_term.number}.")
+    state.waiting_since_ms, state.obstacle = 0, ""
+    return True
+
+
+def _greatest_term(context: Context, state: TermState) -> Term:
+    return max([context.view.promised_term, *(status.promised for status in state.statuses.values())])
+
+
+def _must_wait(context: Context, state: TermState, term: Term) -> bool:
+    """Give another node's proposal time to succeed. Otherwise two nodes could outbid each other for ever."""
+    if context.manual.replica is not None:
+        return True
+    rival = state.statuses.get(term.node)
+    has_given_up = rival is not None and rival.promised == term and not rival.wants_to_lead
+    if has_given_up or term.node == context.myself.id or term <= state.position[0]:
+        return False
+    if state.rival != term:
+        patience_ms = _patience_ms(context)
+        state.rival = term
+        state.rival_until_ms = context.now_ms + patience_ms + context.rng.randrange(patience_ms)
+    return context.now_ms < state.rival_until_ms and _is_active(context, term.node)
+
+
+def _patience_ms(context: Context) -> int:
+    return max(context.settings.node_timeout_ms // 4, MINIMUM_PATIENCE_MS)
+
+
+def _is_active(context: Context, node_id: str) -> bool:
+    """A primary that is back stays marked FAIL for a while, and competes all the same."""
+    node = context.view.nodes.get(node_id)
+    if node is None or not node.is_failing:
+        return node is not None
+    return not node.refused_ms and context.now_ms < node.data_received_ms + MINIMUM_PATIENCE_MS
+
+
+def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> bool:
+    """Whether these nodes show that we have every confirmed write that still exists.
+
+    A node that may have lost writes which it confirmed is no part of a takeover quorum until it has caught
+    up. If there are too many such nodes, we need all nodes instead: any write that has survived
+    is on one of them. That includes the nodes known only to a primary that is back but still marked FAIL.
+    """
+    me, marker, position = context.myself.id, state.marker, state.position
+    behind = [
+        node for node, status in state.statuses.items() if node in others and status.position <= position
+    ]
+    complete = {node for node in behind if state.statuses[node].is_complete}
+    if state.is_complete:
+        complete.add(me)
+    is_enough = marker is not None and all(members.is_takeover_quorum(complete) for members in marker.members)
+    if is_enough and not _may_be_replaced(context, state):
+        return True
+    everyone = nodes_in_shard(context.view, state).union(*(state.statuses[node].nodes for node in behind))
+    return everyone <= {me, *behind}
+
+
+def _may_be_replaced(context: Context, state: TermState) -> bool:
+    """A restarted primary first hears from the cluster. No quorum would tell it of a TAKEOVER."""
+    if not (state.awaits_leader and context.myself.is_primary):
+        return False
+    has_heard = context.view.has_heard_from_majority()
+    return not has_heard or cluster_state.may_be_replaced(context, context.now_ms)
+
+
+def _propose(context: Context, state: TermState) -> None:
+    state.proposed = Term(_greatest_term(context, state).number + 1, context.myself.id)
+    _promise(context, state, state.proposed)
+
+
+def _promise(context: Context, state: TermState, term: Term) -> None:
+    if term > context.view.promised_term:
+        context.view.promised_term = term
+        context.persist(fsync=True)
+        state.won = state.leading = None
+
+
+# Sending
+
+
+def _announce(context: Context, state: TermState) -> None:
+    """Send our status when it changes. Repeat it often while we wait for a term or for a primary."""
+    is_stranded = context.myself.is_replica and not context.primary_link_up
+    is_asking = bool(state.waiting_since_ms) or state.complete_at is None or is_stranded
+    known = context.view.nodes
+    news = (
+        context.view.promised_term,
+        state.nodes,
+        {node for node in state.nodes if node in known and known[node].connected},
+        state.has_directive,
+        state.leading,
+        state.is_candidate,
+        state.waiting_since_ms,
+    )
+    interval_ms = ASK_EVERY_MS if is_asking else max(context.settings.node_timeout_ms, ASK_EVERY_MS)
+    if news == state.announced and context.now_ms < state.announced_ms + interval_ms:
+        return
+    state.announced, state.announced_ms = news, context.now_ms
+    message = _message(context, state, QUESTION if is_asking or not state.has_directive else REPORT)
+    for node_id in sorted(nodes_in_shard(context.view, state) & context.view.nodes.keys()):
+        context.send(context.view.nodes[node_id].link, message)
+    if state.waiting_since_ms and context.now_ms >= state.waiting_since_ms + LOG_AFTER_MS:
+        _log_obstacle(context, state)
+
+
+def _message(context: Context, state: TermState, kind: int) -> Module:
+    is_primary = context.myself.is_primary
+    status = Status(
+        state.shard,
+        context.view.promised_term,
+        state.position,
+        state.nodes,
+        state.is_complete,
+        wants_to_lead=is_primary or state.is_candidate,
+        is_leading=is_primary and state.leading is not None,
+        has_directive=state.has_directive,
+    )
+    return Module(context.header(), MODULE_ID, kind, status.encode())
+
+
+def _log_obstacle(context: Context, state: TermState) -> None:
+    heard = {node for node in state.answered if _is_reachable(context.view, node)}
+    if ahead := state.nodes_ahead:
+        obstacle = f"there are newer writes on {', '.join(sorted(ahead))}"
+    elif silent := nodes_in_shard(context.view, state) - heard - {context.myself.id}:
+        obstacle = f"there is no answer from {', '.join(sorted(silent))}, which may have newer writes"
+    else:
+        obstacle = "another node is taking over"
+    if obstacle != state.obstacle:
+        state.obstacle = obstacle
+        context.log(Level.WARNING, f"Durable mode: cannot lead the shard, because {obstacle}.")
+        context.record_own(Kind.NO_ELECTION, f"cannot lead its shard in durable mode: {obstacle}")

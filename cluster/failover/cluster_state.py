@@ -1,0 +1,110 @@
+"""The cluster state, ok or fail: whether all slots are covered and this node reaches the majority."""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import ClusterStateChanged, Level
+from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state import changes
+from shoal.cluster.state.context import Context
+
+START_DELAY_MS = 2000
+MINIMUM_REJOIN_MS = 500
+MAXIMUM_REJOIN_MS = 5000
+
+
+def update_state(context: Context) -> None:
+    """Recompute the cluster state from this node's view.
+
+    A primary in a minority stops serving at once, because the majority may replace it. When it rejoins, it
+    waits before serving again, so that the result of any election reaches it before clients do. A primary
+    that restarts with slots waits for the same reason.
+    """
+    view = context.view
+    if context.awaits_majority or _may_seem_exited(context):
+        _wait_for_majority(context)
+    ok = _is_ok(context)
+    if ok == view.state_ok:
+        return
+    if ok and context.myself.is_primary and context.now_ms < writable_at_ms(context):
+        return
+    view.state_ok = ok
+    context.log(Level.NOTICE, f"Cluster state changed: {'ok' if ok else 'fail'}")
+    context.record(changes.state_changed(ok))
+    context.emit(ClusterStateChanged(ok))
+
+
+def writable_at_ms(context: Context) -> int:
+    """The earliest time at which a primary may serve again."""
+    delay = min(max(context.settings.node_timeout_ms, MINIMUM_REJOIN_MS), MAXIMUM_REJOIN_MS)
+    rejoined_ms = context.minority_seen_ms + delay if context.minority_seen_ms else 0
+    return max(context.not_writable_until_ms, rejoined_ms)
+
+
+def may_be_replaced(context: Context, now_ms: int) -> bool:
+    """Whether a replica may have taken over while this primary was down or cut off.
+
+    How it arises: a replaced primary finishes an import, defends an imported slot, or resolves a collision.
+    Each gives it a new config epoch without a vote.
+    Why it matters: that epoch counts for all its slots. It would win them back, and the shard would lose
+    every write since the failover.
+    The rule: the new epoch waits, just as clients do, until the result of any election has arrived.
+    """
+    if now_ms < context.yields_until_ms:
+        return context.myself.is_primary
+    is_waiting = context.awaits_majority or now_ms < writable_at_ms(context)
+    return is_waiting and not context.view.state_ok and bool(context.myself.replicas)
+
+
+def _is_ok(context: Context) -> bool:
+    view = context.view
+    failing = [node for node in view.nodes.values() if node.pfail or node.fail]
+    lost = [node for node in failing if node.votes and node.has_timed_out]
+    if view.size - len(lost) < view.quorum:
+        if view.size:
+            context.minority_seen_ms = context.now_ms
+        return False
+    if view.awaiting_failover or context.awaits_majority:
+        return False
+    if not context.settings.require_full_coverage:
+        return True
+    return view.assigned_bits == ALL_SLOTS and not any(node.fail for node in lost)
+
+
+def delay_start(context: Context) -> None:
+    """At startup: make a primary with slots wait before it serves, in case it was replaced."""
+    if context.myself.votes and len(context.view.nodes) > 1:
+        context.not_writable_until_ms = context.now_ms + START_DELAY_MS
+        context.awaits_majority = _has_quick_successor(context)
+
+
+def _has_quick_successor(context: Context) -> bool:
+    return context.settings.fast_failover != "no" and bool(context.myself.replicas)
+
+
+def _may_seem_exited(context: Context) -> bool:
+    """Whether this primary has lost its links to a replica and to enough voters to elect it.
+
+    How it arises: a proxy in front of this node restarts, or a firewall resets its connections. To the other
+    nodes, that looks like a process that has exited, and a replica takes over at once.
+    Why it matters: clients may reach us again before the bus does. Their writes would be lost.
+    The rule: the others do not wait for the node timeout, so neither do we. We stop serving, as at startup.
+    """
+    view, me = context.view, context.myself
+    if not (me.votes and _has_quick_successor(context)) or all(map(view.is_in_touch, me.replicas)):
+        return False
+    return view.size - _voters_in_touch(context) >= view.quorum
+
+
+def _voters_in_touch(context: Context) -> int:
+    view = context.view
+    return sum(node.votes and view.is_in_touch(node) for node in view.nodes.values())
+
+
+def _wait_for_majority(context: Context) -> None:
+    """Wait until a majority has had the time to correct our view.
+
+    When a cluster stops node by node, a replica replaces the first primary. If that primary is also the first
+    to start, no node can tell it so, and any write that it accepted would be lost.
+    """
+    context.awaits_majority = context.myself.votes and _voters_in_touch(context) < context.view.quorum
+    context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)

@@ -1,0 +1,335 @@
+"""The candidate's side of an election: a replica waits its turn, requests votes and replaces its primary.
+
+The voter's side is in voting.py.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from shoal.cluster.bus.messages import (
+    Fail,
+    FailoverAuthRequest,
+    Header,
+    MessageFlag,
+    MessageType,
+)
+from shoal.cluster.durable import followers, terms
+from shoal.cluster.effects import Level
+from shoal.cluster.membership import gossip
+from shoal.cluster.slot_owners import epochs, open_slots, ownership
+from shoal.cluster.state.context import Context, Election, Promotion
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.view import Node
+
+MAXIMUM_BASE_DELAY_MS = 500
+BASE_DELAY_DIVISOR = 30
+RANK_DELAY_MS = 1000
+SHARD_RANK_DELAY_MS = 500
+MINIMUM_VOTE_WAIT_MS = 2000
+RETRY_FACTOR = 2
+REPEAT_DELAY_MS = 100
+MAX_REQUESTS = 5
+REPEAT_REASON_MS = 10_000
+
+
+def advance(context: Context) -> None:
+    """Start, continue or abandon this replica's election. Runs after every event."""
+    primary, manual = context.myself.primary, context.manual
+    # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
+    # first, and by then the primary may be accepting writes again.
+    is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
+    must_rescue = terms.is_primary_behind(context)
+    terms.withdraw(context)
+    if primary is None or not (
+        must_rescue or ((primary.slot_count or context.view.handoffs) and (primary.fail or is_manual))
+    ):
+        _abandon_attempt(context)
+        return
+    if reason := _reason_to_stay(context, is_manual):
+        _log_obstacle(context, reason)
+        context.record_own(Kind.NO_ELECTION, f"cannot take over: {reason}")
+        _abandon_attempt(context)
+        return
+    if context.now_ms >= retry_at_ms(context):
+        _schedule(context, is_manual)
+    election = context.election
+    if not election.requested:
+        if context.now_ms < start_at_ms(context):
+            _log_obstacle(context, "waiting the delay before a new failover can start")
+        elif terms.may_take_over(context):
+            _request_votes(context, primary, is_manual or must_rescue)
+    elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
+        _log_obstacle(context, "the failover attempt expired")
+        votes = f"{len(election.votes[election.epoch])} of {context.view.quorum} required votes"
+        context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
+    elif not terms.may_take_over(context):
+        _log_obstacle(context, "waiting for a new term")
+    elif epoch := _won_epoch(context, primary):
+        _win(context, primary, epoch)
+    elif not is_manual and _should_ask_again(context, primary):
+        _request_votes(context, primary, must_rescue)
+    else:
+        _log_obstacle(context, "waiting for votes")
+
+
+def can_start(context: Context) -> bool:
+    """Whether this replica would start an election if its primary failed now."""
+    return _reason_ineligible(context) is None and context.now_ms >= retry_at_ms(context)
+
+
+def _should_ask_again(context: Context, primary: Node) -> bool:
+    """Whether to request votes in another epoch, without waiting for the attempt to expire.
+
+    How it arises: the replicas of two shards ask in the same epoch, a voter has already left our epoch, or
+    we claimed a slot that had just moved. Voters send no refusals.
+    Why it matters: the next attempt is four node timeouts away.
+    The rule: once we see a sign of one of these, we ask again after a short random wait. A voter may vote
+    for the same replica again. Redis does not, so late votes still count, each for its own epoch.
+    Why it ends: the wait doubles each time, and an attempt has only a few requests.
+    """
+    election = context.election
+    may_be_denied = (
+        election.rival_epoch >= election.epoch
+        or context.view.current_epoch > election.epoch
+        or election.claim != (primary.config_epoch, primary.slot_bits)
+    )
+    return may_be_denied and len(election.votes) < MAX_REQUESTS and context.now_ms >= election.repeat_at_ms
+
+
+def record_rival(context: Context, header: Header) -> None:
+    """Handle another replica's request for votes."""
+    context.election.rival_epoch = max(context.election.rival_epoch, header.current_epoch)
+
+
+def _abandon_attempt(context: Context) -> None:
+    """Drop the attempt. If it requested votes, keep it until voters may vote on this shard again."""
+    if not context.election.requested or context.now_ms >= retry_at_ms(context):
+        context.election = Election()
+
+
+def _reason_to_stay(context: Context, is_manual: bool) -> str | None:
+    """Why this replica must not run now.
+
+    When a durable cluster starts node by node, a replica may have to replace its primary before the voters
+    are up. A request that they miss would be repeated only after four node timeouts.
+    """
+    if is_manual and not followers.is_follower(context):
+        return None
+    if (reason := _reason_ineligible(context)) or context.terms is None or context.election.requested:
+        return reason
+    voters = sum(node.votes and node.connected for node in context.view.others())
+    return "a majority of the primaries is not connected" if voters < context.view.quorum else None
+
+
+def _reason_ineligible(context: Context) -> str | None:
+    if followers.is_follower(context):
+        return followers.LACKS_DIRECTIVE
+    if context.settings.replica_no_failover:
+        return "this replica is configured not to fail over"
+    if context.terms is not None and (context.terms.marker is not None or terms.is_primary_behind(context)):
+        return None  # the shard's other nodes will tell whether our data is recent enough
+    if not context.has_shard_data:
+        return "this replica does not have its primary's data yet"
+    if _data_too_old(context):
+        return "disconnected from the primary for longer than allowed"
+    return None
+
+
+def vote_wait_ms(context: Context) -> int:
+    """How long to wait for votes. Attempts are twice this far apart."""
+    return max(2 * context.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
+
+
+def start_at_ms(context: Context) -> int:
+    """Return when this replica will request votes, given its current rank.
+
+    How it arises: all replicas of a failed primary learn of the failure at about the same time, and several
+    primaries may fail at once.
+    Why it matters: without a delay, they request votes in the same epoch. Each voter has one vote per epoch,
+    so the vote splits, and the next attempt is several node timeouts away.
+    The rule: the delay has three parts.
+    - A short, partly random wait lets the FAIL message and the replicas' offsets spread. It ends as soon as
+      every reachable sibling has reported the failure, and with it its offset.
+    - One second per sibling with more data lets the most up-to-date replica go first.
+    - Half a second per failed shard with a smaller primary id puts simultaneous failovers in different
+      epochs.
+    Why it ends: ranks are recomputed during the wait, so our turn comes as soon as the shard ahead of ours
+    has a new primary. The number of nodes bounds the ranks.
+
+    Source: Redis Cluster specification, "Replica election and promotion"; Valkey 8.1 and 9.0.
+    """
+    election = context.election
+    if context.manual.active and context.manual.can_start:
+        return election.started_ms
+    return (
+        election.started_ms
+        + (0 if knows_final_offsets(context) else election.jitter_ms)
+        + election.rank * RANK_DELAY_MS
+        + _shard_rank(context) * SHARD_RANK_DELAY_MS
+    )
+
+
+def retry_at_ms(context: Context) -> float:
+    """When a new attempt may start: now if there is none, otherwise once voters may vote again."""
+    election = context.election
+    if not election.started_ms:
+        return 0
+    return election.requested_ms + RETRY_FACTOR * vote_wait_ms(context) if election.requested else inf
+
+
+def deadline_ms(context: Context) -> float:
+    """When `advance` must run next if no event arrives."""
+    if not context.election.started_ms or context.myself.primary is None:
+        return inf
+    if context.terms is not None and context.terms.waiting_since_ms:
+        return inf
+    return retry_at_ms(context) if context.election.requested else start_at_ms(context)
+
+
+def _schedule(context: Context, is_manual: bool) -> None:
+    siblings = _reachable_siblings(context)
+    context.election = Election(started_ms=context.now_ms)
+    if is_manual:
+        return
+    if siblings:
+        base = min(MAXIMUM_BASE_DELAY_MS, context.settings.node_timeout_ms // BASE_DELAY_DIVISOR)
+        context.election.jitter_ms = base + context.rng.randrange(base + 1)
+    context.election.rank = _rank(context)
+    delay = start_at_ms(context) - context.now_ms
+    context.log(
+        Level.NOTICE,
+        f"Start of election delayed for {delay} milliseconds "
+        f"(rank #{context.election.rank}, offset {context.offset}).",
+    )
+    for sibling in siblings:
+        gossip.send_ping(context, sibling, MessageType.PONG)
+
+
+def update_rank(context: Context) -> None:
+    """Recompute our rank after an offset changed. During the wait, the rank can only get worse."""
+    election = context.election
+    if election.started_ms and not election.requested and not context.manual.can_start:
+        election.rank = max(election.rank, _rank(context))
+
+
+def knows_final_offsets(context: Context) -> bool:
+    """Whether all reachable siblings have lost the primary too, so that their ranks no longer change."""
+    return all(sibling.has_lost_primary for sibling in _reachable_siblings(context))
+
+
+def _reachable_siblings(context: Context) -> list[Node]:
+    primary = context.myself.primary
+    replicas = primary.replicas if primary is not None else []
+    return [node for node in replicas if not node.is_myself and not node.is_failing]
+
+
+def _rank(context: Context) -> int:
+    """Count the siblings that go first: those with more data, or with as much and a smaller id.
+
+    A replica that has not been in sync with its primary since it started or was demoted goes after all
+    others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.
+    Such a replica is a candidate only with `cluster-replica-validity-factor 0`.
+    """
+    siblings = [node for node in _reachable_siblings(context) if not node.nofailover]
+    mine = (-context.offset, context.myself.id)
+    rank = sum((-node.replication_offset, node.id) < mine for node in siblings)
+    if siblings and context.primary_last_seen_ms is None:
+        rank += len(siblings) + 1
+    return rank
+
+
+def _shard_rank(context: Context) -> int:
+    """Count the failing shards that have a reachable replica and go before ours."""
+    mine = context.myself.primary
+    return sum(
+        node.votes and node.is_failing and node.id < mine.id and any(not r.is_failing for r in node.replicas)
+        for node in context.view.nodes.values()
+        if mine is not None and node is not mine
+    )
+
+
+def _data_too_old(context: Context) -> bool:
+    """Whether this replica has been disconnected from its primary for too long to take over.
+
+    One node timeout is not counted, because detecting the failure takes that long.
+    """
+    factor = context.settings.replica_validity_factor
+    if not factor:
+        return False
+    if context.primary_last_seen_ms is None:
+        return True
+    timeout = context.settings.node_timeout_ms
+    age = context.now_ms - context.primary_last_seen_ms
+    if age > timeout:
+        age -= timeout
+    return age > context.settings.repl_ping_replica_period_s * 1000 + timeout * factor
+
+
+def _log_obstacle(context: Context, reason: str) -> None:
+    if context.logged_obstacle == reason and context.now_ms - context.logged_obstacle_ms < REPEAT_REASON_MS:
+        return
+    context.logged_obstacle, context.logged_obstacle_ms = reason, context.now_ms
+    context.log(Level.NOTICE, f"Currently unable to failover: {reason}.")
+
+
+def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
+    """Request votes from all nodes in a new epoch, which is saved before it is announced.
+
+    A voter must itself have marked the primary FAIL. That message may still be in transit on another link, so
+    we send it again just before the request.
+
+    Running in an epoch counts as voting in it. Otherwise the winner, now a primary, could help a second
+    replica win the same epoch: in a manual failover the old primary votes too, so there are enough votes for
+    two winners.
+    """
+    epoch = context.view.last_vote_epoch = epochs.next_epoch(context)
+    election = context.election
+    wait_ms = REPEAT_DELAY_MS << len(election.votes)
+    election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
+    election.requested_ms = election.requested_ms or context.now_ms
+    election.epoch, election.votes[epoch] = epoch, set()
+    election.claim = primary.config_epoch, primary.slot_bits
+    context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
+    context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
+    if primary.fail:
+        context.broadcast(Fail(context.header(), primary.id))
+    context.broadcast(
+        FailoverAuthRequest(context.header(MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE))
+    )
+
+
+def receive_vote(context: Context, sender: Node, header: Header) -> None:
+    """Count a vote for the current attempt, once per epoch and primary with slots."""
+    if sender.votes and header.current_epoch in context.election.votes:
+        context.election.votes[header.current_epoch].add(sender.id)
+
+
+def _won_epoch(context: Context, primary: Node) -> int:
+    """The greatest epoch with a majority, or 0. A claim with it must beat the primary's, which may be new."""
+    won = [epoch for epoch, voters in context.election.votes.items() if len(voters) >= context.view.quorum]
+    return max((epoch for epoch in won if epoch > primary.config_epoch), default=0)
+
+
+def _win(context: Context, primary: Node, epoch: int) -> None:
+    context.log(Level.NOTICE, "Failover election won: I'm the new master.")
+    context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
+    context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
+    epochs.set_own(context, epoch)
+    replace_primary(context, primary)
+
+
+def replace_primary(context: Context, primary: Node) -> None:
+    """Take over the primary's slots and announce it. The caller must have set a winning config epoch."""
+    context.election = Election()
+    outsiders = frozenset(
+        node
+        for node in context.view.others()
+        if node.shard_primary.votes and node.shard_primary is not primary
+    )
+    context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
+    slots = primary.slot_bits
+    ownership.become_primary(context)
+    context.view.assign(slots, context.myself)
+    open_slots.drop_stale_marks(context)
+    gossip.broadcast_pong(context)

@@ -1,0 +1,211 @@
+"""Failure detection: setting and clearing the PFAIL and FAIL flags.
+
+PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voting primaries reported
+the same within a short window. Only FAIL starts a failover, so a node in a minority partition cannot cause
+one. For a process that has exited, fast_failover.py sets both flags before the node timeout.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.cluster.bus.messages import FAILING, Fail, GossipEntry
+from shoal.cluster.effects import Level
+from shoal.cluster.membership import gossip
+from shoal.cluster.state import changes
+from shoal.cluster.state.context import Context, name_of
+from shoal.cluster.state.view import Node
+
+REPORT_VALIDITY_FACTOR = 2
+UNDO_FACTOR = 2
+EARLY_UNDO_MS = 2000
+NOTIFIED_VOTERS = 4
+SHORTEST_TIMEOUT_MS = 100
+
+
+def timeout_at_ms(context: Context, node: Node) -> int:
+    """One node timeout after the pending ping or the node's last packet, whichever is later.
+
+    The timeout is at least SHORTEST_TIMEOUT_MS, the interval at which Redis checks. Test clusters with a node
+    timeout of one millisecond work in Redis and must work here too.
+    """
+    timeout_ms = max(context.settings.node_timeout_ms, SHORTEST_TIMEOUT_MS)
+    return max(node.ping_sent_ms, node.data_received_ms) + timeout_ms
+
+
+def suspect_at_ms(context: Context, node: Node) -> int | None:
+    """When `node` times out if it stays silent. None if no ping is pending or it has timed out already."""
+    if not node.ping_sent_ms or node.has_timed_out or node.handshake or node.is_myself:
+        return None
+    return timeout_at_ms(context, node)
+
+
+def detect(context: Context) -> None:
+    """Mark all nodes PFAIL that have timed out. An early flag becomes an ordinary one."""
+    if context.view.awaiting_failover:
+        return
+    suspects = [
+        node
+        for node in context.view.nodes.values()
+        if node.ping_sent_ms and (due_ms := suspect_at_ms(context, node)) and context.now_ms >= due_ms
+    ]
+    for node in suspects:
+        node.is_early = False
+        if node.fail:
+            context.persist()
+        elif not node.pfail:
+            suspect(context, node)
+    if any(node.pfail for node in suspects):
+        for node in suspects:
+            fail_if_quorum(context, node)
+        _notify_voters(context)
+
+
+def suspect(context: Context, node: Node) -> None:
+    """Mark `node` PFAIL."""
+    context.log(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
+    context.record(changes.suspected(node.id))
+    node.pfail = True
+    context.changed()
+
+
+def _notify_voters(context: Context) -> None:
+    """Report a new PFAIL now, instead of with the next routine ping.
+
+    All voters report to the same few, which then have a majority one round trip after the timeout. If each
+    reported to all, each would also broadcast the FAIL, and the packets would grow with the square of the
+    cluster's size.
+    """
+    if context.myself.votes:
+        voters = [node for node in context.view.others() if node.votes and not node.is_failing]
+        for node in sorted(voters, key=lambda node: node.id)[:NOTIFIED_VOTERS]:
+            gossip.send_ping(context, node)
+
+
+def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntry]) -> None:
+    """Record a voter's failure reports and check them for a quorum, or a replica's report on its primary."""
+    if sender.primary is not None:
+        primary_id = sender.primary.id
+        sender.has_lost_primary = any(entry.node == primary_id and entry.flags & FAILING for entry in entries)
+    if not sender.votes:
+        return
+    for entry in entries:
+        node = context.view.nodes.get(entry.node)
+        if node is None or node.is_myself:
+            continue
+        if entry.flags & FAILING:
+            node.fail_reports[sender.id] = context.now_ms
+            if not node.is_early:
+                fail_if_quorum(context, node)
+        else:
+            node.fail_reports.pop(sender.id, None)
+
+
+def count_reports(node: Node, now_ms: int, node_timeout_ms: int) -> int:
+    """How many nodes' failure reports about `node` are still valid; expired ones are dropped."""
+    oldest_ms = now_ms - REPORT_VALIDITY_FACTOR * node_timeout_ms
+    for reporter in [reporter for reporter, at_ms in node.fail_reports.items() if at_ms < oldest_ms]:
+        del node.fail_reports[reporter]
+    return len(node.fail_reports)
+
+
+def fail_if_quorum(context: Context, node: Node) -> None:
+    """Change PFAIL to FAIL if a majority of the voting primaries agrees.
+
+    How it arises: a node cannot distinguish a dead peer from a broken network path.
+    Why it matters: an isolated node would declare the majority failed and trigger failovers.
+    The rule: we must have marked the node PFAIL ourselves, and a majority of the primaries with slots
+    (including us, if we are one) must report it. Reports expire after two node timeouts, so they all refer to
+    about the same time. The FAIL is broadcast, and receivers accept it without counting again: each node's
+    window is different, and a replica gets votes only if the voters agree.
+
+    Source: Redis Cluster specification, "Failure detection".
+    """
+    if not node.pfail or node.fail:
+        return
+    if (
+        count_reports(node, context.now_ms, context.settings.node_timeout_ms) + context.myself.votes
+        < context.view.quorum
+    ):
+        return
+    context.log(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
+    own_report = [context.myself.id] if context.myself.votes else []
+    context.record(changes.failed(node.id, [*node.fail_reports, *own_report]))
+    _mark_failed(context, node)
+    context.broadcast(Fail(context.header(), node.id))
+
+
+def receive_fail(context: Context, sender: Node, node_id: str) -> None:
+    """Accept a FAIL message, unless it is about this node."""
+    node = context.view.nodes.get(node_id)
+    if node is None or node.is_myself or node.fail:
+        return
+    context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
+    context.record(changes.failed(node.id))
+    _mark_failed(context, node)
+
+
+def _mark_failed(context: Context, node: Node) -> None:
+    node.pfail, node.fail = False, True
+    node.failed_at_ms = context.now_ms
+    context.changed()
+    context.persist()
+
+
+def receive_pong(context: Context, node: Node) -> None:
+    """Handle a PONG on our link to `node`. It always clears PFAIL, and may clear FAIL."""
+    node.pong_received_ms = context.now_ms
+    node.ping_sent_ms = node.refused_ms = 0
+    for replica in node.replicas:
+        replica.has_lost_primary = False
+    if node.pfail:
+        context.record(changes.recovered(node.id))
+        node.pfail = node.is_early = False
+        context.changed()
+        context.persist()
+    elif node.fail:
+        _clear_failed(context, node)
+
+
+def _clear_failed(context: Context, node: Node) -> None:
+    """Clear FAIL for a node that is reachable again.
+
+    A node without slots is cleared at once, since no failover can depend on its flag. For a primary with
+    slots, an election may be in progress. It is cleared only if it still has its slots after two node
+    timeouts. An early FAIL is cleared sooner, because its election started at once.
+
+    Source: Redis Cluster specification, "Failure detection".
+    """
+    undo_ms = UNDO_FACTOR * context.settings.node_timeout_ms
+    if node.is_early:
+        undo_ms = min(undo_ms, EARLY_UNDO_MS)
+    if not node.votes:
+        what = "replica" if node.is_replica else "master without slots"
+        context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
+    elif context.now_ms - node.failed_at_ms > undo_ms:
+        context.log(
+            Level.NOTICE,
+            f"Clear FAIL state for node {name_of(node)}: "
+            "is reachable again and nobody is serving its slots after some time.",
+        )
+    else:
+        return
+    _mark_recovered(context, node)
+
+
+def clear_after_promotion(context: Context, node: Node) -> None:
+    """Clear a FAIL flag that `node` got as a replica. If it is still silent, it times out again.
+
+    When a partition heals, a replica can win an election before its PONG arrives. As a primary it would keep
+    the flag for two node timeouts, and its own replicas would replace it, one after the other.
+    """
+    if node.fail and not node.refused_ms:
+        context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: it has become a master.")
+        _mark_recovered(context, node)
+
+
+def _mark_recovered(context: Context, node: Node) -> None:
+    context.record(changes.recovered(node.id))
+    node.fail = node.is_early = False
+    context.changed()
+    context.persist()

@@ -1,0 +1,102 @@
+"""Failover without the node timeout, for a process that has exited.
+
+How it arises: a process crashes or stops on a machine that keeps running. The kernel closes its connections
+and refuses new ones. A paused process, a slow command and a lossy network do neither.
+Why it matters: the node timeout exists to tell a slow node from a dead one. Here it only prolongs the outage.
+The rule:
+- A peer has exited if our link to it was up, both links are now closed, and its bus port refuses us. We mark
+  it PFAIL at once, and voters report that to its shard. The flag is *early* until the node timeout passes.
+- Only a member of that shard turns early reports into FAIL, with the usual majority. For a primary, it must
+  be a replica that can take over now and misses no write that it knows of.
+- An early flag does not count for the cluster state or for replica migration, and it is not saved. So if no
+  replica takes over, the node still has the whole node timeout to restart.
+- A primary with an AOF may have writes that no replica has, and brings them back when it restarts. So with
+  `cluster-fast-failover auto`, a primary is suspected early only if its own headers have allowed that. It
+  allows it without an AOF, and in durable mode, where a replica has every acknowledged write.
+- A proxy can refuse for a node that runs on. That node has lost its links too, and stops serving (see
+  cluster_state.py).
+Why it ends: the node timeout runs all the while, and then the rules of failure_detection.py apply.
+
+The packets are ordinary gossip and FAIL messages. Redis and Valkey nodes vote in the election, but they send
+no early reports. Their headers allow nothing, so with `auto` they get the whole node timeout.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import MessageType
+from shoal.cluster.effects import Level
+from shoal.cluster.failover import election, failure_detection
+from shoal.cluster.membership import gossip
+from shoal.cluster.state.context import Context, name_of
+from shoal.cluster.state.view import Node
+
+SIBLING_WAIT_MS = 200
+"""How long a replica waits for the final offsets of its siblings. One may be paused, or be a Redis node."""
+SAME_EXIT_MS = 1000
+"""A primary link that closed this long before the bus link was already broken when the primary exited."""
+
+
+def suspect_if_exited(context: Context, node: Node) -> None:
+    """Mark `node` early if it has exited. A FAIL message about it may have arrived first."""
+    if node.is_early or not _has_exited(context, node):
+        return
+    if node.pfail or context.now_ms >= failure_detection.timeout_at_ms(context, node):
+        return
+    node.is_early = True
+    context.log(Level.NOTICE, f"Node {name_of(node)} has closed its links and refuses connections.")
+    if node.fail:
+        context.persist()
+    else:
+        failure_detection.suspect(context, node)
+    shard = _shard_of(node)
+    if context.myself.votes or context.myself in shard:
+        for member in shard:
+            gossip.send_ping(context, member, MessageType.PONG)
+
+
+def advance(context: Context) -> None:
+    """Mark the exited members of our own shard FAIL, if a majority agrees. Runs after every event."""
+    for node in _shard_of(context.myself):
+        if _has_exited(context, node):
+            suspect_if_exited(context, node)
+            if node.is_early and node.pfail and (node.is_replica or _can_replace(context, node)):
+                failure_detection.fail_if_quorum(context, node)
+
+
+def _shard_of(node: Node) -> list[Node]:
+    return [node.shard_primary, *node.shard_primary.replicas]
+
+
+def _has_exited(context: Context, node: Node) -> bool:
+    """Whether `node` refuses us and has no connection to us left.
+
+    A refusal alone proves nothing: a firewall or a full accept queue can cause one. And the primary link
+    closes only after we have read all of the replication stream, so our offset is then final.
+    """
+    return (
+        node.refused_ms > 0
+        and _may_skip_timeout(context, node)
+        and node.inbound_link not in context.view.links
+        and not (node is context.myself.primary and context.primary_link_up)
+        and not context.view.awaiting_failover
+    )
+
+
+def _may_skip_timeout(context: Context, node: Node) -> bool:
+    if context.settings.fast_failover == "auto":
+        return node.is_replica or node.allows_early_replacement
+    return context.settings.fast_failover == "yes"
+
+
+def _can_replace(context: Context, primary: Node) -> bool:
+    """Whether to take over now. If we lack writes, the primary gets its chance to restart with them."""
+    is_up_to_date = (
+        context.primary_link_lost_offset >= primary.replication_offset
+        and context.primary_link_lost_ms > primary.ping_sent_ms - SAME_EXIT_MS
+    )
+    return (
+        is_up_to_date
+        and context.may_take_over_early
+        and election.can_start(context)
+        and (election.knows_final_offsets(context) or context.now_ms >= primary.refused_ms + SIBLING_WAIT_MS)
+    )

@@ -1,0 +1,106 @@
+"""CLUSTER FAILOVER: a replica and its primary swap roles without losing a write.
+
+The replica asks its primary to pause writes (MFSTART), and the primary announces its final offset. Once the
+replica reaches that offset, it requests votes without delay. The FORCE_ACK flag lets voters grant them
+although the primary has not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the
+election.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
+from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
+from shoal.cluster.membership import gossip
+from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.view import Node
+
+PAUSE_FACTOR = 2
+
+
+def request(context: Context, *, force: bool) -> None:
+    """On the replica: start a manual failover, replacing any that is in progress."""
+    end(context)
+    context.manual = ManualFailover(
+        until_ms=context.now_ms + context.settings.manual_failover_timeout_ms, can_start=force
+    )
+    primary = context.myself.primary
+    if force or primary is None:
+        context.log(Level.WARNING, "Forced failover user request accepted.")
+        context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER FORCE")
+        return
+    context.log(Level.WARNING, "Manual failover user request accepted.")
+    context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER")
+    context.send(primary.link, ManualFailoverStart(context.header()))
+
+
+def receive_start(context: Context, sender: Node) -> None:
+    """On the primary: pause writes for well beyond the replica's deadline.
+
+    The offset is announced only after `WritesPaused`. Until then commands may still advance it, and a replica
+    that took over at the earlier offset would lose them. For the same reason, a second request extends the
+    pause without a break.
+    """
+    if sender.primary is not context.myself:
+        return
+    timeout = context.settings.manual_failover_timeout_ms
+    context.manual = ManualFailover(until_ms=context.now_ms + timeout, replica=sender)
+    context.log(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")
+    context.emit(PauseWrites(context.now_ms + PAUSE_FACTOR * timeout))
+
+
+def on_writes_paused(context: Context) -> None:
+    """On the primary: writes are paused, so our offset is final."""
+    if context.manual.replica is not None:
+        context.manual.offset_is_final = True
+        announce(context)
+
+
+def on_progress(context: Context) -> None:
+    """On the replica: start the election if our offset has caught up."""
+    if context.manual.active:
+        _start_when_caught_up(context)
+
+
+def announce(context: Context) -> None:
+    """On the paused primary: send the final offset to the replica. Repeated in every tick."""
+    if context.manual.offset_is_final and context.manual.replica is not None:
+        gossip.send_ping(context, context.manual.replica)
+
+
+def receive_offset(context: Context, sender: Node, header: Header) -> None:
+    """On the replica: record the first offset that the paused primary reports."""
+    manual = context.manual
+    if not manual.active or manual.replica is not None or sender is not context.myself.primary:
+        return
+    if manual.primary_offset is None and header.message_flags & MessageFlag.PAUSED:
+        manual.primary_offset = header.replication_offset
+        context.log(
+            Level.WARNING,
+            f"Received replication offset for paused master manual failover: {manual.primary_offset}",
+        )
+        _start_when_caught_up(context)
+
+
+def _start_when_caught_up(context: Context) -> None:
+    manual = context.manual
+    if manual.can_start or manual.primary_offset is None or manual.primary_offset != context.offset:
+        return
+    manual.can_start = True
+    context.election = Election()
+    context.log(Level.WARNING, "All master replication stream processed, manual failover can start.")
+
+
+def expire(context: Context) -> None:
+    if context.manual.active and context.now_ms >= context.manual.until_ms:
+        context.log(Level.WARNING, "Manual failover timed out.")
+        context.record_own(Kind.NO_ELECTION, "timed out in a manual failover")
+        end(context)
+
+
+def end(context: Context) -> None:
+    """End the manual failover, and resume writes if it paused them."""
+    paused = context.manual.replica is not None
+    context.manual = ManualFailover()
+    if paused:
+        context.emit(ResumeWrites())

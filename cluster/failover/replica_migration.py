@@ -1,0 +1,75 @@
+"""Replica migration: a spare replica moves to an orphaned primary, one that has lost all its replicas.
+
+After a few failures, replicas are spread unevenly. An orphaned primary is one failure away from losing its
+slots, while another primary may have spares.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import Node
+
+ORPHAN_WAIT_MS = 5000
+
+
+def watch_orphans(context: Context) -> None:
+    """Record when each primary that once had replicas lost its last reachable one."""
+    for node in context.view.nodes.values():
+        needs_replica = node.migrate_to and node.votes and not node.fail
+        if not needs_replica or not all(replica.has_timed_out for replica in node.replicas):
+            node.orphaned_since_ms = 0
+        elif not node.orphaned_since_ms:
+            node.orphaned_since_ms = context.now_ms
+
+
+def migrate(context: Context) -> None:
+    """Move to an orphaned primary if this replica is the designated one.
+
+    Why it matters: without a rule, every spare replica would move to the same orphan.
+    The rule: we move if
+    - the cluster state is ok;
+    - our primary has more than `migration_barrier` reachable replicas;
+    - the orphan has had no replica for five seconds, which gives a restarting one time to return;
+    - we have the smallest id among the replicas of the primaries with the most replicas.
+    All nodes pick the same replica unless gossip lags. If two move at once, the next imbalance moves one
+    back.
+
+    Source: Redis Cluster specification, "Replica migration".
+    """
+    me, view = context.myself, context.view
+    if me.primary is None or not context.settings.allow_replica_migration or not view.state_ok:
+        return
+    if context.terms is not None:
+        return  # in durable mode, we may hold the only other copy of a confirmed write
+    # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
+    if me.primary.fail or len(_reachable_replicas(me.primary)) <= max(1, context.settings.migration_barrier):
+        return
+    orphans = [node for node in view.nodes.values() if _is_orphan(context, node)]
+    if not orphans:
+        return
+    counts = {node.id: len(_reachable_replicas(node)) for node in view.nodes.values() if node.is_primary}
+    most = max(counts.values())
+    candidates = [
+        replica.id
+        for node in view.nodes.values()
+        if node.is_primary and counts[node.id] == most
+        for replica in _reachable_replicas(node)
+    ]
+    if me.id == min(candidates):
+        target = min(orphans, key=_id)
+        context.log(Level.NOTICE, f"Migrating to orphaned master {target.id}")
+        ownership.become_replica(context, target)
+
+
+def _is_orphan(context: Context, node: Node) -> bool:
+    return bool(node.orphaned_since_ms) and context.now_ms - node.orphaned_since_ms > ORPHAN_WAIT_MS
+
+
+def _reachable_replicas(node: Node) -> list[Node]:
+    return [replica for replica in node.replicas if not replica.is_failing]
+
+
+def _id(node: Node) -> str:
+    return node.id

@@ -1,0 +1,90 @@
+"""The voter's side of an election: a primary grants or denies its vote.
+
+The candidate's side is in election.py.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import (
+    FailoverAuthAck,
+    Header,
+    MessageFlag,
+)
+from shoal.cluster.effects import Level
+from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.state.context import Context, name_of
+from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.view import Link, Node
+
+REVOTE_FACTOR = 2
+
+
+def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
+    """Grant a vote to `sender`, or log why it is denied.
+
+    How it arises: any replica that believes its primary has failed may request votes, in any epoch and
+    repeatedly.
+    Why it matters: two winners of one epoch would have equal claims to the same slots. A replica that missed
+    a migration would take back slots that have moved.
+    The rule: only a primary with slots votes, and only if
+    - the epoch is not older than its own, and it has not voted in that epoch;
+    - it has marked the candidate's primary FAIL, or this is a manual failover;
+    - it has not voted for another replica of that primary within two node timeouts, which lets a winner
+      announce itself. A vote that is older than the primary's config epoch does not count;
+    - no slot that the candidate claims has an owner with a greater config epoch.
+    The vote is saved before it is sent, so a voter that restarts cannot vote twice.
+
+    Source: Redis Cluster specification, "Replica election and promotion".
+    """
+    view, me = context.view, context.myself
+    if not me.votes or view.awaiting_failover:
+        return
+    refusal = _reason_to_deny(context, sender, header)
+    candidacy = f"{sender.id} in epoch {header.current_epoch}"
+    if refusal:
+        context.record(Note(Kind.VOTE_REFUSED, sender.id, f"{me.id} refused {candidacy}: {refusal}"))
+        context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
+        return
+    view.last_vote_epoch = view.current_epoch
+    if sender.primary is not None:
+        sender.primary.voted_about_ms = context.now_ms
+        sender.primary.voted_for, sender.primary.voted_in_epoch = sender.id, view.current_epoch
+    context.persist(fsync=True)
+    link = sender.link if sender.link is not None and sender.link.connected else arrived_on
+    context.send(link, FailoverAuthAck(context.header()))
+    context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
+    context.record(Note(Kind.VOTE, sender.id, f"{me.id} voted for {candidacy}"))
+
+
+def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:
+    view, primary = context.view, sender.primary
+    if header.current_epoch < view.current_epoch:
+        return f"reqEpoch ({header.current_epoch}) < curEpoch({view.current_epoch})"
+    if view.last_vote_epoch == view.current_epoch:
+        return f"already voted for epoch {view.current_epoch}"
+    if sender.is_primary:
+        return "it is a master node"
+    if primary is None:
+        return "I don't know its master"
+    if not primary.fail and not header.message_flags & MessageFlag.FORCE_ACK:
+        return "its master is up"
+    wait = primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms
+    voted_for_sibling = primary.voted_for not in ("", sender.id)
+    if voted_for_sibling and wait > 0 and primary.voted_in_epoch >= primary.config_epoch:
+        return f"can't vote about this master before {wait} milliseconds"
+    claimed = bitmap_to_bits(header.slots)
+    for owner in view.nodes.values():
+        if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
+            return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
+    return None
+
+
+def _defended_slots(context: Context, owner: Node) -> int:
+    """The slots of `owner` that a candidate with an older config epoch must not claim.
+
+    A slot that its owner has stopped announcing must not block a failover for ever. It still counts for one
+    node timeout: it may have moved, with its keys, to a third node whose claim has not arrived yet.
+    """
+    if context.now_ms - owner.dropped_claim_ms < context.settings.node_timeout_ms:
+        return owner.slot_bits
+    return owner.slot_bits & ~context.view.unclaimed_bits

@@ -1,0 +1,4 @@
+"""How nodes find each other and stay in contact. Start with links.py, then gossip.py.
+
+hostnames.py and probes.py find nodes whose addresses have changed.
+"""

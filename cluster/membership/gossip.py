@@ -1,0 +1,356 @@
+"""Gossip: which nodes to ping, what the packets contain, and how received gossip changes the view.
+
+Every PING, PONG and MEET carries the sender's state and entries about other nodes. With n nodes, a packet has
+n/10 random entries (at least three). Within one failure detection window, nearly every node then gets every
+other node's opinion of any third. PFAIL nodes are always included.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import (
+    FAILING,
+    Extensions,
+    ForgottenNode,
+    GossipEntry,
+    MessageFlag,
+    MessageType,
+    NodeFlag,
+    Ping,
+)
+from shoal.cluster.effects import Level
+from shoal.cluster.membership import links, probes
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.names import safe_human_name
+from shoal.cluster.state.view import Node
+
+RANDOM_PING_EVERY_MS = 1000
+RANDOM_PING_SAMPLE = 5
+FRESH_MS = 2000
+FRESH_ENTRIES = 10
+ANNOUNCE_INTERVAL_MS = 50
+CLOCK_SKEW_MS = 500
+
+
+# Sending pings
+
+
+def on_connected(context: Context, link_id: int) -> None:
+    """Send the first packet on a new outbound link: MEET after CLUSTER MEET, otherwise PING."""
+    link = context.view.links.get(link_id)
+    if link is None or link.node is None:
+        return
+    link.connected = link.node.was_connected = True
+    send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
+
+
+def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING) -> None:
+    """Send a PING, PONG or MEET on our link to `node`. A pending ping keeps its timestamp."""
+    if node.link is None or not node.link.connected:
+        return
+    if context.view.awaiting_failover:
+        if kind is not MessageType.PONG:
+            probes.send(context, node)
+        return
+    if kind is MessageType.PING:
+        node.link.pinged_ms = context.now_ms
+        node.ping_sent_ms = node.ping_sent_ms or context.now_ms
+    elif kind is MessageType.MEET:
+        node.meet_sent_ms = context.now_ms
+    context.send(node.link, build_ping(context, node, kind))
+
+
+def broadcast_pong(context: Context) -> None:
+    """Announce our current state to all nodes. A PONG needs no reply."""
+    context.announcement_pending = False
+    context.announced_ms = context.now_ms
+    for node in context.view.nodes.values():
+        if node.link is not None and not node.handshake:
+            send_ping(context, node, MessageType.PONG)
+
+
+def announcement_due_ms(context: Context) -> int:
+    """The earliest time for the next announcement. The interval grows with the size of the cluster."""
+    return context.announced_ms + max(ANNOUNCE_INTERVAL_MS, 2 * len(context.view.nodes))
+
+
+def announce_changes(context: Context) -> None:
+    """Announce a change of ours or a new node without waiting for the next routine ping.
+
+    Announcements are rate-limited. In a burst of changes, such as creating a cluster, the first is announced
+    at once and the rest at the end of each interval.
+    """
+    if context.announcement_pending and context.now_ms >= announcement_due_ms(context):
+        broadcast_pong(context)
+
+
+def ping_random_node(context: Context) -> None:
+    """Sample a few nodes. Of those without a pending ping, ping the one with the oldest PONG."""
+    members = [node for node in context.view.others() if not node.handshake]
+    sample = context.rng.sample(members, min(RANDOM_PING_SAMPLE, len(members)))
+    idle = [node for node in sample if node.connected and not node.ping_sent_ms]
+    if idle:
+        send_ping(context, min(idle, key=_last_pong))
+
+
+def repeat_meet(context: Context) -> None:
+    """Send MEET to known nodes that do not seem to know us.
+
+    How it arises: one side of a handshake timed out because its replies were lost. Or we learned of a node by
+    gossip, but it never learned of us.
+    Why it matters: the node answers our pings, as every node does, but ignores their content. It stays
+    outside a cluster that counts it as a member until an operator notices.
+    The rule: if a node that we met since startup has not shown on its own link that it knows us, we send it a
+    MEET every two handshake timeouts. A PING within the first handshake timeout is no proof, because it may
+    be part of the handshake.
+    Why it ends: a MEET makes the node connect to us. One proof is enough, so a node that later forgets us on
+    purpose gets no further MEET.
+
+    Source: Valkey 8.0, "reliable meet".
+    """
+    if context.view.awaiting_failover:
+        return
+    interval_ms = 2 * links.handshake_timeout_ms(context)
+    for node in context.view.others():
+        if node.knows_us or node.handshake or not node.connected:
+            continue
+        if context.now_ms - max(node.created_ms, node.meet_sent_ms) >= interval_ms:
+            send_ping(context, node, MessageType.MEET)
+
+
+def record_inbound(context: Context, node: Node, kind: MessageType) -> None:
+    """Handle a packet on `node`'s own link. A PONG, or a PING after the handshake, proves it knows us."""
+    is_past_handshake = context.now_ms - max(node.created_ms, node.meet_sent_ms) > links.handshake_timeout_ms(
+        context
+    )
+    if kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake):
+        node.knows_us = True
+
+
+def _last_pong(node: Node) -> int:
+    return node.pong_received_ms
+
+
+def ping_quiet_nodes(context: Context) -> None:
+    """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time."""
+    if context.probing:  # each answer has only a few random addresses, so ask often
+        ping_random_node(context)
+    interval = context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
+    for node in context.view.others():
+        if node.ping_sent_ms:
+            _repeat_lost_ping(context, node)
+        elif node.connected and context.now_ms - node.pong_received_ms > interval:
+            send_ping(context, node)
+
+
+def _repeat_lost_ping(context: Context, node: Node) -> None:
+    """Ping again if a node keeps sending packets but has not answered for a node timeout.
+
+    How it arises: its machine received our ping, lost power before the PONG left, and is back.
+    Why it matters: our link looks open until we send on it, and we send no ping while one is pending. The
+    node's own packets keep us from replacing the link. So no PONG would ever clear a FAIL flag, and our next
+    message would be lost.
+    Why it ends: the machine answers the new ping with a reset, and we reconnect.
+    """
+    link = node.link
+    if link is None or context.view.awaiting_failover:
+        return
+    if link.pinged_ms < min(node.data_received_ms, context.now_ms - context.settings.node_timeout_ms):
+        send_ping(context, node)
+
+
+# Building packets
+
+
+def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Ping:
+    """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
+    return Ping(
+        kind,
+        context.header(),
+        tuple(_entry(context, node) for node in _select_nodes(context, receiver)),
+        _extensions_for(context, receiver),
+    )
+
+
+def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
+    """Select a few random nodes, all PFAIL nodes, our primary if it has failed, and recently added nodes."""
+    nodes = [node for node in context.view.others() if node is not receiver and _is_gossip_candidate(node)]
+    wanted = max(3, len(context.view.nodes) // 10)
+    if len(nodes) <= wanted:
+        return nodes
+    fresh = [node for node in nodes if context.now_ms - node.created_ms < FRESH_MS][-FRESH_ENTRIES:]
+    chosen = {node.id: node for node in context.rng.sample(nodes, wanted)}
+    primary = context.myself.primary
+    chosen.update((node.id, node) for node in nodes if node.pfail or (node.fail and node is primary))
+    chosen.update((node.id, node) for node in fresh)
+    return list(chosen.values())
+
+
+def _is_gossip_candidate(node: Node) -> bool:
+    return not (
+        node.handshake or node.noaddr or (node.link is None and not node.slot_count and not node.pfail)
+    )
+
+
+def _entry(context: Context, node: Node) -> GossipEntry:
+    tls = context.settings.tls_cluster
+    return GossipEntry(
+        node=node.id,
+        ping_sent=context.view.unix_ms(node.ping_sent_ms) // 1000,
+        pong_received=context.view.unix_ms(node.pong_received_ms) // 1000,
+        ip=node.ip,
+        port=node.tls_port if tls else node.tcp_port,
+        bus_port=node.bus_port,
+        flags=node.flags,
+        secondary_port=node.tcp_port if tls else node.tls_port,
+    )
+
+
+def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
+    """Build our extensions, if the receiver has advertised support for them."""
+    if receiver is None or not receiver.extensions_supported:
+        return Extensions()
+    me = context.myself
+    receiver.has_our_extensions = True
+    return Extensions(
+        hostname=context.settings.announce_hostname or None,
+        human_name=context.settings.announce_human_name or None,
+        shard_id=me.shard_id,
+        forgotten=tuple(_unsent_forgotten(context, receiver)),
+    )
+
+
+def _unsent_forgotten(context: Context, receiver: Node) -> list[ForgottenNode]:
+    """Return the forgotten nodes that `receiver` has not been sent yet.
+
+    Redis 7.2.0 crashes when asked to forget a node twice. So each peer gets an entry once, and again only if
+    its gossip shows that it still knows the node.
+    """
+    unsent = []
+    for node_id, until_ms in context.view.forgotten_until_ms.items():
+        sent_to = context.forgotten_sent_to.setdefault(node_id, set())
+        remaining_s = (until_ms - context.now_ms) // 1000
+        if remaining_s > 0 and receiver.id not in sent_to:
+            sent_to.add(receiver.id)
+            unsent.append(ForgottenNode(node_id, remaining_s))
+    return unsent
+
+
+# Receiving gossip
+
+
+def receive(context: Context, sender: Node, message: Ping) -> None:
+    """Apply a known node's gossip and extensions. For failure reports, see failure_detection.py."""
+    for entry in message.gossip:
+        node = context.view.nodes.get(entry.node)
+        if node is None:
+            _add_node(context, entry, sender)
+        elif not node.is_myself and node is not sender:
+            _update_node(context, node, entry)
+    _receive_names(context, sender, message)
+    _receive_extensions(context, sender, message.extensions)
+    if sender.extensions_supported and not sender.has_our_extensions:
+        # Until then it makes up our shard id. If it replaced us with that id, we would not follow it.
+        send_ping(context, sender, MessageType.PONG)
+
+
+def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
+    """Add a node that we first see in gossip, and connect to it."""
+    if entry.flags & (NodeFlag.NOADDR | NodeFlag.HANDSHAKE) or not (entry.ip and entry.bus_port):
+        return
+    if is_forgotten(context, entry.node):
+        context.forgotten_sent_to.get(entry.node, set()).discard(sender.id)
+        return
+    node = Node(entry.node, created_ms=context.now_ms, ip=entry.ip)
+    node.is_replica = bool(entry.flags & NodeFlag.REPLICA)
+    node.is_primary = not node.is_replica
+    node.data_received_ms = context.now_ms
+    links.learn_ports(context, node, entry.port, entry.bus_port, entry.secondary_port)
+    context.view.add(node)
+    links.connect(context, node)
+    context.changed(announce=True)
+    context.persist()
+
+
+def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
+    """Update a known node's last PONG or its address from gossip.
+
+    A reported PONG saves us a ping, unless we have a pending ping or failure reports for the node. A reported
+    address is accepted only if the sender can reach the node and we cannot.
+    """
+    if entry.flags & FAILING:
+        return
+    if node.is_failing:
+        moved = (entry.ip, entry.bus_port) != (node.ip, node.bus_port)
+        if moved and entry.ip and entry.bus_port and not (entry.ping_sent or entry.flags & NodeFlag.NOADDR):
+            links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
+        return
+    pong_ms = entry.pong_received * 1000 - context.view.unix_offset_ms
+    is_plausible = node.pong_received_ms < pong_ms <= context.now_ms + CLOCK_SKEW_MS
+    if is_plausible and not node.ping_sent_ms and not node.fail_reports:
+        node.pong_received_ms = pong_ms
+
+
+def _receive_names(context: Context, sender: Node, message: Ping) -> None:
+    """A restarted node omits all extensions until it knows that we support them. It keeps its names."""
+    extensions = message.extensions
+    if MessageFlag.EXT_DATA in message.header.message_flags and extensions == Extensions():
+        return
+    hostname, human_name = extensions.hostname or "", safe_human_name(extensions.human_name or "")
+    if (sender.hostname, sender.human_name) != (hostname, human_name):
+        sender.hostname, sender.human_name = hostname, human_name
+        context.changed()
+        context.persist()
+
+
+def _receive_extensions(context: Context, sender: Node, extensions: Extensions) -> None:
+    # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
+    # a failover from a slot that moved to another shard.
+    shard_id = extensions.shard_id or sender.shard_primary.shard_id or context.random_id()
+    if sender.shard_id != shard_id:
+        sender.shard_id = shard_id
+        context.persist()
+    adopt_shard_id(context)
+    for forgotten in extensions.forgotten:
+        node = context.view.nodes.get(forgotten.node)
+        if node is not None and not node.is_myself and context.myself.primary is not node:
+            context.log(Level.NOTICE, f"Node {node.id} was forgotten by {sender.id}, forgetting it as well")
+            forget_node(context, node, forgotten.ttl_seconds)
+
+
+def adopt_shard_id(context: Context) -> None:
+    """A replica belongs to its primary's shard.
+
+    If our primary has become a replica, its shard id may be that of data which we do not have yet. We keep
+    ours, so that `become_replica` sees the difference.
+    """
+    primary = context.myself.primary
+    if primary is not None and primary.is_primary and primary.shard_id not in ("", context.myself.shard_id):
+        context.myself.shard_id = primary.shard_id
+        context.changed(announce=True)
+        context.persist()
+
+
+# Forgetting
+
+
+def is_forgotten(context: Context, node_id: str) -> bool:
+    """Whether `node_id` was forgotten too recently to be added again by gossip."""
+    until_ms = context.view.forgotten_until_ms.get(node_id)
+    if until_ms is None:
+        return False
+    if context.now_ms < until_ms:
+        return True
+    del context.view.forgotten_until_ms[node_id]
+    context.forgotten_sent_to.pop(node_id, None)
+    return False
+
+
+def forget_node(context: Context, node: Node, ttl_s: int) -> None:
+    """Remove a node and ignore gossip about it for `ttl_s`.
+
+    Otherwise, any peer that still knows the node would add it again.
+    """
+    links.forget(context, node)
+    context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000
+    context.changed(announce=True)
+    context.persist(fsync=True)

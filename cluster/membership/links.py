@@ -1,0 +1,295 @@
+"""Outbound links, node addresses and handshakes.
+
+Every node keeps one outbound link to each other node and sends the first packet on it. Only a PONG on that
+link proves that the peer is reachable. An inbound packet shows only that the peer can reach us.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import Header
+from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
+from shoal.cluster.events import LinkClosed
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address
+from shoal.cluster.state.view import Link, Node
+
+MINIMUM_HANDSHAKE_MS = 1000
+STABLE_LINK_MS = 100
+
+
+def connect_missing(context: Context) -> None:
+    """Open a link to every node that has an address and no link."""
+    if context.view.awaiting_failover and not context.probing:
+        return
+    for node in context.view.others():
+        if node.link is None and not node.noaddr and node.bus_port:
+            connect(context, node)
+
+
+def connect(context: Context, node: Node) -> None:
+    """Open a link. The node timeout runs from now, because the attempt may hang for minutes."""
+    if not node.ping_sent_ms and not node.handshake:
+        node.ping_sent_ms = context.now_ms
+    context.last_link += 1
+    node.link = Link(context.last_link, node, context.now_ms)
+    context.view.links[node.link.id] = node.link
+    context.emit(Connect(node.link.id, node.id, node.ip, node.bus_port))
+
+
+def on_closed(context: Context, event: LinkClosed) -> Node | None:
+    """Handle a closed link in either direction. Return its peer, if that is known."""
+    link = context.view.links.pop(event.link, None)
+    if link is None or link.node is None:
+        return None
+    if link.node.link is link:
+        _on_outbound_closed(context, link.node, link, event)
+    return link.node
+
+
+def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClosed) -> None:
+    """Reconnect at once if the link had been up for a while, otherwise in the next tick.
+
+    The node timeout starts now, even if no ping was pending.
+    """
+    node.link = None
+    if event.refused and node.was_connected and not (node.refused_ms or node.handshake):
+        node.refused_ms = context.now_ms
+    if (error := event.error) and not node.handshake:
+        context.record(Note(Kind.BUS, node.id, f"No link to bus port {node.bus_port} of {node.id}: {error}"))
+    if node.ping_sent_ms == 0 and not node.handshake:
+        node.ping_sent_ms = context.now_ms
+    was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS
+    if was_stable and not context.view.awaiting_failover:
+        connect(context, node)
+
+
+def close(context: Context, node: Node) -> None:
+    """Close our link to `node`. The next tick reconnects if the node has an address."""
+    if node.link is not None:
+        context.view.links.pop(node.link.id, None)
+        context.emit(CloseLink(node.link.id))
+        node.link = None
+
+
+def recycle_stalled(context: Context) -> None:
+    """Close links with no reply for half the node timeout, in case only the connection is broken.
+
+    Packets from the node spare an open link, whose PONG may be queued behind a large message. They do not
+    spare an attempt to connect, which TCP may repeat only a minute after a partition has healed.
+    """
+    timeout = context.settings.node_timeout_ms
+    for node in context.view.others():
+        link = node.link
+        if (
+            link is not None
+            and context.now_ms - link.created_ms > timeout
+            and node.ping_sent_ms
+            and context.now_ms - node.ping_sent_ms > timeout // 2
+            and (context.now_ms - node.data_received_ms > timeout // 2 or not link.connected)
+        ):
+            close(context, node)
+
+
+def end_silence(context: Context) -> None:
+    """Rejoin the cluster bus after a silent start (see empty_restart.py), on new connections.
+
+    On the old connections, the peers' pings would stay unanswered. Our own packets count as signs of life, so
+    a peer would neither reconnect nor ping again, and would never get the PONG that clears its PFAIL. Our
+    outbound links have carried only probes, so they restart too, as do all handshakes.
+    """
+    if not context.view.awaiting_failover:
+        return
+    context.view.awaiting_failover = context.probing = False
+    for link_id in context.view.links:
+        context.emit(CloseLink(link_id))
+    context.view.links.clear()
+    for node in context.view.others():
+        node.link, node.ping_sent_ms, node.refused_ms = None, 0, 0
+        if node.handshake:
+            # The other side may have given up its half of the handshake meanwhile.
+            node.created_ms, node.meet = context.now_ms, True
+
+
+def forget(context: Context, node: Node) -> None:
+    """Remove a node and every link to or from it."""
+    for link in [link for link in context.view.links.values() if link.node is node]:
+        del context.view.links[link.id]
+        context.emit(CloseLink(link.id))
+    node.link = None
+    context.view.remove(node)
+
+
+def start_handshake(context: Context, ip: str, port: int, bus_port: int, *, meet: bool) -> bool:
+    """Start a handshake with an address, unless one is in progress. Return False if it is invalid.
+
+    The node has a random id until its reply gives us the real one.
+    """
+    if not (ip and 0 < port < 65536 and 0 < bus_port < 65536):
+        return False
+    for node in context.view.nodes.values():
+        if node.handshake and (node.ip, node.bus_port) == (ip, bus_port):
+            return True
+    node = Node(
+        context.random_id(), created_ms=context.now_ms, ip=ip, bus_port=bus_port, handshake=True, meet=meet
+    )
+    _set_port(context, node, port)
+    context.view.add(node)
+    connect(context, node)
+    return True
+
+
+def handshake_timeout_ms(context: Context) -> int:
+    return max(context.settings.node_timeout_ms, MINIMUM_HANDSHAKE_MS)
+
+
+def expire_handshakes(context: Context) -> None:
+    """Drop handshakes that timed out. A silent node keeps them, since it has sent no MEET yet."""
+    if context.view.awaiting_failover:
+        return
+    limit = handshake_timeout_ms(context)
+    for node in [node for node in context.view.others() if node.handshake]:
+        if context.now_ms - node.created_ms > limit:
+            advice = (
+                "It accepted the connection but did not answer."
+                if node.connected
+                else "Check that the node runs and that its cluster bus port can be reached from here."
+            )
+            context.log(
+                Level.WARNING,
+                f"Handshake with {node.ip}:{node.bus_port} timed out after {limit} ms. {advice}",
+            )
+            forget(context, node)
+
+
+def complete_handshake(context: Context, node: Node, header: Header) -> bool:
+    """Give `node` the id in its reply. Return False if we already know a node with that id."""
+    known = context.view.nodes.get(header.sender)
+    if known is not None:
+        context.log(
+            Level.VERBOSE, f"Handshake: we already know node {header.sender}, updating the address if needed."
+        )
+        ip, port, bus_port = (
+            header.ip or node.ip,
+            node.tls_port if context.settings.tls_cluster else node.tcp_port,
+            node.bus_port,
+        )
+        forget(context, node)
+        if not known.is_myself:
+            set_address(context, known, ip, port, bus_port, header)
+        return False
+    context.view.rename(node, header.sender)
+    _set_secondary_port(context, node, header.secondary_port)
+    node.handshake = node.meet = False
+    node.is_primary = header.replica_of is None
+    node.is_replica = not node.is_primary
+    node.data_received_ms = context.now_ms
+    context.log(Level.DEBUG, f"Handshake with node {node.id} completed.")
+    context.changed(announce=True)
+    context.persist()
+    return True
+
+
+def clear_address(context: Context, node: Node) -> None:
+    """Clear the address of `node`, because a different node answers there."""
+    context.log(Level.DEBUG, f"The address of node {node.id} is now used by another node")
+    node.noaddr, node.ip = True, ""
+    if not context.settings.resolve_hostnames:  # otherwise we need the ports when we find it by name
+        node.tcp_port = node.tls_port = node.bus_port = 0
+    close(context, node)
+    context.persist()
+
+
+def learn_address(context: Context, node: Node, header: Header, link: Link | None, peer_ip: str) -> None:
+    """Update a node's address from a packet on an inbound link."""
+    if link is None or link is node.link:
+        return
+    set_address(context, node, header.ip or peer_ip, header.port, header.bus_port, header)
+
+
+def set_address(
+    context: Context, node: Node, ip: str, port: int, bus_port: int, header: Header | None = None
+) -> None:
+    """Record an address. If it changed, reconnect the bus link and, for our primary, the primary link."""
+    known_port = node.tls_port if context.settings.tls_cluster else node.tcp_port
+    known_ports = node.tcp_port, node.tls_port
+    if header is not None:
+        _set_secondary_port(context, node, header.secondary_port)
+    is_same = known_port == port and known_ports == (node.tcp_port, node.tls_port)
+    if is_same and (node.ip, node.bus_port) == (ip, bus_port):
+        return
+    node.ip, node.bus_port, node.noaddr = ip, bus_port, False
+    node.was_connected, node.refused_ms = False, 0
+    _set_port(context, node, port)
+    close(context, node)
+    connect(context, node)
+    context.log(Level.NOTICE, f"Address updated for node {node.id}, now {ip}:{port}")
+    if context.myself.primary is node:
+        follow(context, node)
+    context.changed()
+    context.persist()
+
+
+def apply_announced_ip(context: Context) -> None:
+    """Use `cluster-announce-ip` as far as possible. Without it, the next packet shows our address."""
+    announced = context.settings.announce_ip
+    if announced != context.announced_ip:
+        context.announced_ip, context.bus_ip = announced, bus_address(announced)
+        context.myself.ip = announced if is_address(announced) else ""
+
+
+def warn_of_announced_ip(context: Context) -> None:
+    """Log it if other nodes will not see the value of `cluster-announce-ip`."""
+    announced = context.settings.announce_ip
+    if not is_address(announced):
+        context.log(
+            Level.WARNING,
+            f"cluster-announce-ip {announced!a} is ignored: it is neither an IP address nor a host name. "
+            "Correct it or remove it.",
+        )
+    elif len(announced) > MAX_ADDRESS_LENGTH:
+        context.log(
+            Level.WARNING,
+            f"cluster-announce-ip is longer than the {MAX_ADDRESS_LENGTH} characters that the cluster bus "
+            "carries, so other nodes use this node's IP address. To send clients to a long name, set "
+            "cluster-announce-hostname and 'cluster-preferred-endpoint-type hostname'.",
+        )
+
+
+def learn_own_ip(context: Context, local_ip: str) -> None:
+    """Learn our own address from the local end of a peer's connection."""
+    me = context.myself
+    if (context.announced_ip and is_address(context.announced_ip)) or not local_ip or me.ip == local_ip:
+        return
+    me.ip = local_ip
+    context.log(Level.NOTICE, f"IP address for this node updated to {local_ip}")
+    context.changed()
+    context.persist()
+
+
+def learn_ports(context: Context, node: Node, port: int, bus_port: int, secondary_port: int) -> None:
+    """Record ports from gossip or a header. `port` is the TLS port with `tls-cluster`, else the TCP port."""
+    _set_port(context, node, port)
+    _set_secondary_port(context, node, secondary_port)
+    node.bus_port = bus_port
+
+
+def follow(context: Context, primary: Node) -> None:
+    """Start replicating from `primary`, if its address is known."""
+    if primary.ip:
+        port = primary.tls_port if context.settings.tls_replication else primary.tcp_port
+        context.emit(FollowPrimary(primary.id, primary.ip, port))
+
+
+def _set_port(context: Context, node: Node, port: int) -> None:
+    if context.settings.tls_cluster:
+        node.tls_port = port
+    else:
+        node.tcp_port = port
+
+
+def _set_secondary_port(context: Context, node: Node, port: int) -> None:
+    if context.settings.tls_cluster:
+        node.tcp_port = port
+    else:
+        node.tls_port = port

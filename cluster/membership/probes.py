@@ -1,0 +1,56 @@
+"""How a silent primary (see empty_restart.py) finds its replicas when all addresses have changed.
+
+How it arises: all nodes of a cluster without persistence restart at new addresses, and an operator sends
+CLUSTER MEET. Each primary stays silent until its replicas report that they are empty too.
+Why it matters: the replicas cannot find their primary, so the cluster is down for five node
+timeouts. The primary must not just send or answer the MEET either. Every packet with its id is a sign of
+life, so a script that repeats the MEET would prevent the failover to a replica that does have the data.
+The rule: after a MEET, requested or received, a silent primary sends probes. A probe is a PING under a random
+id. Redis, Valkey and Shoal answer the PING of an unknown node and change nothing. The primary takes only
+addresses and replication offsets from the answers. Its open handshakes start again when the silence ends.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.bus.messages import GossipEntry, MessageType, NodeFlag, Ping
+from shoal.cluster.effects import Send
+from shoal.cluster.membership import links
+from shoal.cluster.slot_sets import NO_SLOTS
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import Node
+
+_UNREACHABLE = NodeFlag.PFAIL | NodeFlag.FAIL | NodeFlag.NOADDR
+
+
+def send(context: Context, node: Node) -> None:
+    """Send a probe instead of a PING or MEET."""
+    if context.probing and node.link is not None:
+        header = context.header()._replace(
+            sender=context.random_id(), slots=NO_SLOTS, flags=NodeFlag.HANDSHAKE
+        )
+        node.ping_sent_ms = context.now_ms
+        context.view.messages_sent[MessageType.PING] += 1
+        context.emit(Send(node.link.id, Ping(MessageType.PING, header, ())))
+
+
+def receive_reply(context: Context, probed: Node, sender: Node | None, answer: Ping) -> None:
+    """Learn addresses from the reply to a probe. The caller has recorded the offset of `sender`."""
+    if sender is None:
+        return
+    if sender is probed:
+        probed.ping_sent_ms, probed.pong_received_ms = 0, context.now_ms
+    elif probed.handshake:
+        links.complete_handshake(context, probed, answer.header)
+    else:
+        ip = answer.header.ip or probed.ip
+        links.clear_address(context, probed)
+        links.set_address(context, sender, ip, answer.header.port, answer.header.bus_port)
+    for entry in filter(_is_reached, answer.gossip):
+        node = context.view.nodes.get(entry.node)
+        if node is not None and not node.is_myself and not node.data_received_ms:
+            links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
+
+
+def _is_reached(entry: GossipEntry) -> bool:
+    """Whether the sender reaches the node at this address, as opposed to only having it in nodes.conf."""
+    return bool(entry.ip and entry.bus_port) and not entry.ping_sent and not entry.flags & _UNREACHABLE

@@ -1,0 +1,250 @@
+"""Slot ownership at the end of an atomic migration.
+
+The server moves the data and decides when to write a record (handoff_records.py). This module applies the
+records to claims, and notices when both shards know the new owner. docs/internals/slot-migration.md explains
+the whole protocol.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from shoal.cluster.bus.messages import Header, Update
+from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
+from shoal.cluster.membership import gossip
+from shoal.cluster.slot_owners import epochs, open_slots
+from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
+from shoal.cluster.state.context import AdminError, Context
+from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
+from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.view import ClusterView, Link, Node
+
+
+def own_shard(view: ClusterView) -> Shard:
+    return Shard.of(view, view.myself)
+
+
+def peer_shard(view: ClusterView, handoff: Handoff) -> Shard:
+    return Shard(view, handoff.peer, handoff.peer_shard)
+
+
+def recorded_slots(view: ClusterView, *stages: Stage) -> int:
+    """The slots that have a record in one of these stages."""
+    slots = 0
+    for handoff in view.handoffs.values():
+        if handoff.stage in stages:
+            slots |= handoff.slots
+    return slots
+
+
+def hidden_slots(view: ClusterView) -> int:
+    """The slots whose keys are here only as the copy of a migration."""
+    return recorded_slots(view, *Stage) & ~view.myself.shard_primary.slot_bits & ~view.importing_bits
+
+
+def paused_slots(view: ClusterView) -> int:
+    """The slots that neither side may serve, because they are about to change their owner."""
+    if not view.myself.is_primary:
+        return 0
+    owned = view.myself.slot_bits
+    return recorded_slots(view, *YIELDING) & owned | recorded_slots(view, Stage.ACCEPTED) & ~owned
+
+
+def refuse_if_recorded(context: Context, slots: int) -> None:
+    """Raise AdminError if an operator's change would interfere with a migration."""
+    if context.view.handoffs and (busy := slots & recorded_slots(context.view, *Stage)):
+        raise AdminError(f"Slot {next(slots_of(busy))} is part of an atomic slot migration in progress")
+
+
+# Records
+
+
+def handle(context: Context, event: HandoffEvent) -> None:
+    match event:
+        case RecordHandoff(handoff):
+            _record(context, handoff)
+        case DropHandoff(name):
+            _drop(context, name)
+        case HandoffsCopied(handoffs):
+            drop_all(context)
+            for handoff in handoffs:
+                _record(context, handoff)
+        case ClaimSlots(slots):
+            epochs.set_own(context, epochs.next_epoch(context))
+            context.view.assign(slots, context.myself)
+            open_slots.drop_stale_marks(context)
+
+
+def _record(context: Context, handoff: Handoff) -> None:
+    if not context.view.handoffs:
+        context.announced_slots = context.myself.shard_primary.slot_bits
+    context.view.handoffs[handoff.name] = handoff
+    epochs.observe(context, handoff.epoch)
+    context.changed()
+    context.persist(fsync=True)
+
+
+def _drop(context: Context, name: str) -> None:
+    context.view.handoffs.pop(name, None)
+    if not context.view.handoffs:
+        context.last_headers.clear()
+    context.changed()
+    context.persist(fsync=True)
+
+
+def drop_all(context: Context) -> None:
+    for name in list(context.view.handoffs):
+        _drop(context, name)
+
+
+# Claims
+
+
+def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested: int, won: int) -> int:
+    """Adjust the slots `won` by a claim from the other side of a handoff.
+
+    How it arises: before the target's claim arrives, the source's shard takes a greater epoch, in a failover
+    or for an import of its own.
+    Why it matters: the slots would return to the source, which lacks the writes that the target accepted.
+    The rule: the source yields to any claim that the target made after the grant, and to no earlier one. The
+    target does not yield to the source, and raises its epoch to convince the other nodes.
+    Why it ends: the source stops claiming the slots once it receives the target's claim.
+    """
+    view = context.view
+    for handoff in view.handoffs.values():
+        if claimant not in peer_shard(view, handoff) or claimant in own_shard(view):
+            continue  # a source that has given away its last slots joins the target's shard
+        disputed = handoff.slots & contested & own_shard(view).slots
+        if handoff.stage in YIELDING:
+            won = won | disputed if config_epoch > handoff.epoch else won & ~disputed
+        elif handoff.stage is Stage.ACCEPTED:
+            if won & disputed & view.myself.slot_bits:
+                epochs.bump_without_consensus(context)
+            won &= ~disputed
+    return won
+
+
+def given_to(view: ClusterView, claimant: Node) -> int:
+    """The slots whose keys `claimant` has received from this shard."""
+    slots = 0
+    for handoff in view.handoffs.values():
+        if handoff.stage in YIELDING and claimant in peer_shard(view, handoff):
+            slots |= handoff.slots
+    return slots
+
+
+# Progress
+
+
+def receive_header(context: Context, sender: Node, header: Header, link: Link) -> None:
+    """Remember what a node reports, and pass the target's claim on to a replica that has missed it.
+
+    If the target failed right after its claim, that replica would get no votes with the old epoch.
+    """
+    context.last_headers[sender.id] = header
+    target = sender.primary
+    if target is not None and header.config_epoch < target.config_epoch and given_to(context.view, target):
+        context.send(link, Update(context.header(), target.config_epoch, target.id, target.bitmap))
+
+
+def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
+    """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those."""
+    if node is not view.myself.primary:
+        return False
+    expected = own_shard(view).slots | view.importing_bits | recorded_slots(view, Stage.ACCEPTED)
+    return bool(bitmap_to_bits(slots) & view.assigned_bits & ~expected)
+
+
+def advance(context: Context) -> None:
+    """Announce a change of owner without delay, and update the records. Runs after every event."""
+    me = context.myself
+    if context.announced_slots != me.shard_primary.slot_bits:
+        context.announced_slots = me.shard_primary.slot_bits
+        gossip.broadcast_pong(context)
+    if me.is_primary and not context.view.awaiting_failover:
+        for handoff in list(context.view.handoffs.values()):
+            if handoff.stage in YIELDING:
+                _advance_source(context, handoff)
+            elif handoff.stage is Stage.ACCEPTED:
+                _advance_target(context, handoff)
+
+
+def _advance_source(context: Context, handoff: Handoff) -> None:
+    view = context.view
+    if handoff.stage is Stage.LEAVING:
+        if handoff.slots & peer_shard(view, handoff).slots:
+            handoff = replace(handoff, stage=Stage.GIVEN)
+            _record(context, handoff)
+        elif _exclude_reassigned(context, handoff):
+            return
+    if _has_moved(view, handoff) and not _uninformed(context, handoff):
+        _record(context, replace(handoff, stage=Stage.TRIMMING))
+
+
+def _advance_target(context: Context, handoff: Handoff) -> None:
+    view = context.view
+    if _exclude_reassigned(context, handoff):
+        return
+    if _has_moved(view, handoff) and not _uninformed(context, handoff):
+        source = peer_shard(view, handoff).primary
+        if source is not None and source.config_epoch > view.myself.config_epoch:
+            epochs.bump_without_consensus(context)  # its old claim may still be in transit
+        _drop(context, handoff.name)
+
+
+def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
+    """Leave out the slots that an operator has forced on a third shard. Returns whether there were any.
+
+    That shard lacks their keys, so they are kept for `shoal fix`.
+    """
+    view = context.view
+    taken = handoff.slots & view.assigned_bits & ~own_shard(view).slots & ~peer_shard(view, handoff).slots
+    if not taken:
+        return False
+    if taken == handoff.slots:
+        _drop(context, handoff.name)
+    else:
+        _record(context, replace(handoff, slots=handoff.slots & ~taken))
+    for owner in view.nodes.values():
+        open_slots.keep_lost_keys(context, owner, taken & owner.slot_bits)
+    return True
+
+
+def _has_moved(view: ClusterView, handoff: Handoff) -> bool:
+    if handoff.stage is Stage.GIVEN:
+        return not handoff.slots & (view.myself.slot_bits | ~view.assigned_bits)
+    return handoff.stage is Stage.ACCEPTED and not handoff.slots & ~view.myself.slot_bits
+
+
+def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
+    """The nodes of both shards that have yet to report the new owner. The records stay until there are none.
+
+    A replica's header has its primary's slots as the replica knows them, which are those that it would claim
+    after a failover. A header from before the claim has an epoch that is too small.
+    """
+    view = context.view
+    ours, theirs = own_shard(view), peer_shard(view, handoff)
+    source, target = (ours, theirs) if handoff.is_export else (theirs, ours)
+    moved = handoff.slots & target.slots
+    nodes = [*source.working_replicas, *target.working_replicas]
+    peer = theirs.primary
+    if peer is not None and (handoff.is_export or not (peer.fail or peer.noaddr)):
+        nodes.append(peer)
+    epoch = max(handoff.epoch + 1, view.myself.config_epoch)
+
+    def is_informed(node: Node) -> bool:
+        header = context.last_headers.get(node.id)
+        if header is None or header.current_epoch < epoch:
+            return False
+        return bitmap_to_bits(header.slots) & moved == (moved if node in target else 0)
+
+    return [node for node in nodes if not node.is_myself and not is_informed(node)]
+
+
+def ping_uninformed(context: Context) -> None:
+    """Ask for the headers that a handoff waits for. The next routine ping may be seconds away."""
+    for handoff in context.view.handoffs.values():
+        if context.myself.is_primary and _has_moved(context.view, handoff):
+            for node in _uninformed(context, handoff):
+                if not node.ping_sent_ms:
+                    gossip.send_ping(context, node)

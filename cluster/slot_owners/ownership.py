@@ -1,0 +1,407 @@
+"""Slot ownership and roles: which claim wins a slot, and what a node does when it loses slots.
+
+Every packet carries a claim: the sender's slots and config epoch, or its primary's if it is a replica. In a
+stable cluster the claim matches our view, and handling it costs one comparison of 2,048 bytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.cluster.bus.messages import Header, Update
+from shoal.cluster.effects import BecomePrimary, Level
+from shoal.cluster.failover import failure_detection, manual_failover
+from shoal.cluster.membership import gossip, links
+from shoal.cluster.slot_owners import epochs, handoffs, open_slots
+from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.state.context import Context, Election
+from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.view import Link, Node
+
+
+def receive_claim(context: Context, sender: Node, header: Header, link: Link) -> None:
+    """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
+    claimant = sender.shard_primary
+    if context.view.handoffs:
+        handoffs.receive_header(context, sender, header, link)
+    if context.imported_bits:
+        open_slots.confirm_imports(context, sender, bitmap_to_bits(header.slots))
+    if header.slots == claimant.bitmap and not claimant.slot_bits & context.view.unclaimed_bits:
+        return
+    claimed = bitmap_to_bits(header.slots)
+    if sender.is_primary:
+        _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
+        _resolve_claim(context, sender, header.config_epoch, claimed)
+    _send_update(context, sender, header.config_epoch, claimed & ~sender.shard_primary.slot_bits)
+
+
+def inherit_slots(context: Context, sender: Node) -> None:
+    """Take over slots that our old primary acquired before it knew that we had replaced it.
+
+    How it arises: a primary finishes importing a slot. Its replica is promoted before it learns of that, and
+    claims only the slots it knows.
+    Why it matters: the old primary keeps a slot and stays a primary. Two primaries then hold the shard's
+    data, and a repair tool may pick the older values.
+    The rule: a promoted replica takes over all slots of its shard's earlier primaries. The shard id alone
+    does not identify them, because a Redis replica keeps it when it is reset and starts a new shard.
+    Why it ends: the old primary receives the claim and becomes a replica. Any slot it gets later comes with a
+    greater epoch than that of our promotion.
+    """
+    me, promotion = context.myself, context.promotion
+    if promotion is None or not me.is_primary or sender in promotion.outsiders:
+        return
+    if sender is promotion.predecessor and sender.is_replica:
+        promotion.predecessor = None
+    epoch = me.config_epoch if sender is promotion.predecessor else promotion.epoch
+    if sender.votes and sender.config_epoch < epoch and sender.is_in_shard_of(me):
+        context.view.assign(sender.slot_bits, me)
+        open_slots.drop_stale_marks(context)
+        context.changed(announce=True)
+        context.persist(fsync=True)
+
+
+def _record_dropped_claims(
+    context: Context, owner: Node, config_epoch: int, claimed: int, link: Link
+) -> None:
+    """Mark the slots that their owner has stopped claiming. Any claim wins those, whatever its epoch.
+
+    How it arises: there are two links to each node, one opened by each side, and packets are ordered only
+    within a link. A packet sent before a slot moved to `owner` may arrive after one that claims the slot.
+    Why it matters: if the stale packet counted, the slot's old owner, or a replica elected in its place,
+    would get the slot back without its keys.
+    The rule: a missing slot counts only on the link where the owner last claimed slots that were new to us.
+    Why it ends: both links carry packets regularly, and the restriction ends when that link closes.
+    """
+    view = context.view
+    if claimed & ~owner.slot_bits:
+        owner.claimed_on = link.id
+    is_latest = owner.claimed_on == link.id or owner.claimed_on not in view.links
+    if is_latest and config_epoch >= owner.config_epoch:
+        _mark_unclaimed(context, owner, claimed)
+
+
+def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
+    dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
+    if dropped:
+        context.view.unclaimed_bits |= dropped
+        owner.dropped_claim_ms = context.now_ms
+
+
+def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed: int) -> None:
+    """Assign to `claimant` the slots that its claim wins.
+
+    How it arises: after a failover or a migration, the old and the new owner both claim a slot until the old
+    one learns of the change.
+    Why it matters: if the last packet won, the owner would flap with the order of packets.
+    The rule: a claim wins a slot if the slot has no owner, if its owner has stopped claiming it, or if the
+    claim's config epoch is strictly greater than the owner's. An unclaimed slot stays assigned to its last
+    owner, because some node must be responsible for it until the next claim.
+    Why it ends: config epochs only grow, and no two primaries keep the same one (see epochs.py).
+
+    Source: Redis Cluster specification, "UPDATE messages" and "hash slots configuration propagation".
+    """
+    me = context.myself
+    if claimant is me:
+        return
+    view = context.view
+    view.unclaimed_bits &= ~(claimant.slot_bits & claimed)
+    contested = claimed & ~claimant.slot_bits
+    if not contested:
+        return
+    won = contested & (~view.assigned_bits | view.unclaimed_bits)
+    for owner in view.nodes.values():
+        if owner.slot_bits & contested and owner.config_epoch < config_epoch:
+            won |= owner.slot_bits & contested
+    won = open_slots.adjust_for_migration(context, claimant, contested, won)
+    won = handoffs.adjust_claim(context, claimant, config_epoch, contested, won)
+    if won:
+        reassign_slots(context, claimant, won)
+
+
+def reassign_slots(context: Context, claimant: Node, won: int) -> None:
+    """Give slots to `claimant`, and change our role if our primary lost its last slot.
+
+    A primary that loses its last slot was failed over or drained, so it and its replicas follow the new
+    owner. The exception is a node with keys in the lost or importing slots. The new owner may lack those
+    keys, and a full sync would delete them.
+
+    If another node of our shard has slots, we follow that node, even if a third node took the last slot. This
+    happens when the source of a migration is failed over: its successor and the target share its slots, and
+    either claim may arrive first.
+    """
+    me = context.myself
+    shard_primary = me.shard_primary
+    lost = shard_primary.slot_bits & won
+    context.view.assign(won, claimant)
+    open_slots.update_marks(context, claimant, won)
+    context.changed()
+    context.persist(fsync=True)
+    if not lost:
+        return
+    if claimant.is_in_shard_of(me):
+        context.imported_bits.clear()  # a replaced primary must not defend its last slots
+    successor = None if shard_primary.slot_count else _successor(context, claimant)
+    if successor is None:
+        not_copied = lost & ~handoffs.given_to(context.view, claimant)
+        open_slots.keep_lost_keys(context, claimant, not_copied)
+        is_importing = handoffs.recorded_slots(context.view, Stage.ARRIVING, Stage.ACCEPTED)
+        if is_importing or open_slots.holds_keys_of_others(context, not_copied):
+            return
+        may_change_shard = context.settings.allow_replica_migration or lost == claimant.slot_bits
+        if shard_primary.slot_count or not may_change_shard:
+            return
+    _follow_new_owner(context, successor or claimant)
+
+
+def _follow_new_owner(context: Context, primary: Node) -> None:
+    context.log(
+        Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
+    )
+    become_replica(context, primary)
+
+
+def _successor(context: Context, claimant: Node) -> Node | None:
+    """Find our shard's new primary after the old one lost its last slot."""
+    members = [
+        node
+        for node in context.view.nodes.values()
+        if node.slot_count and node.is_in_shard_of(context.myself)
+    ]
+    return claimant if claimant in members else max(members, key=lambda node: node.config_epoch, default=None)
+
+
+def _send_update(context: Context, sender: Node, config_epoch: int, outdated: int) -> None:
+    """Send an UPDATE to a node that claims a slot whose owner has a greater epoch.
+
+    A primary that was failed over returns with its old claim. Without an UPDATE, it would find out only when
+    the new owner pings it. One owner per packet is enough, because the sender's next packet is checked too.
+    """
+    outdated &= ~context.view.unclaimed_bits
+    if not outdated or sender.link is None:
+        return
+    for owner in context.view.nodes.values():
+        if owner is not sender and owner.slot_bits & outdated and owner.config_epoch > config_epoch:
+            context.send(sender.link, Update(context.header(), owner.config_epoch, owner.id, owner.bitmap))
+            return
+
+
+def receive_update(context: Context, message: Update) -> None:
+    """Handle an UPDATE: a third node reports an owner's newer claim."""
+    node = context.view.nodes.get(message.node)
+    if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
+        _accept_indirect_claim(context, node, message.config_epoch, message.slots)
+
+
+def _accept_indirect_claim(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
+    """Apply a claim made on behalf of `node` if its epoch is newer than the one we know.
+
+    Claims about this node are ignored: it decides its own role, slots and epoch.
+    """
+    if node.is_myself or node.handshake or node.config_epoch >= config_epoch:
+        return
+    if node.is_replica:
+        _record_promotion(context, node, config_epoch, slots)
+    node.config_epoch = config_epoch
+    epochs.observe(context, config_epoch)
+    context.changed()
+    context.persist(fsync=True)
+    claimed = bitmap_to_bits(slots)
+    _mark_unclaimed(context, node, claimed)
+    _resolve_claim(context, node, config_epoch, claimed)
+
+
+# Roles
+
+
+def predates_promotion(context: Context, sender: Node, header: Header, link: Link) -> bool:
+    """Whether a primary sent this packet while it was still a replica.
+
+    How it arises: packets are ordered only within a link. After a pause, a node may read a new primary's
+    claim on one link before its older packets on the other.
+    Why it matters: the node would demote the primary, unassign its slots and refuse clients.
+    The rule: a demotion with an older config epoch counts only on the link that brought the claim.
+    Why it ends: a real demotion arrives on that link too, and the restriction ends when the link closes.
+    """
+    return (
+        header.replica_of is not None
+        and header.config_epoch < sender.config_epoch
+        and bool(sender.slot_bits & bitmap_to_bits(header.slots))
+        and sender.claimed_on != link.id
+        and sender.claimed_on in context.view.links
+    )
+
+
+def receive_role(context: Context, sender: Node, header: Header, shard_id: str | None) -> None:
+    """Accept the role that a node reports for itself.
+
+    When a primary becomes a replica, the same packet carries the slots of its new primary. Applying that
+    claim first means that the slots are never without an owner.
+    """
+    if header.replica_of is None:
+        if not sender.is_primary:
+            _record_promotion(context, sender, header.config_epoch, header.slots, shard_id)
+            # As a replica it announced its primary's epoch. After a reset, its own may be lower.
+            sender.config_epoch = header.config_epoch
+            context.changed()
+            context.persist()
+        return
+    primary = context.view.nodes.get(header.replica_of)
+    if sender.is_primary:
+        if primary is not None:
+            _accept_indirect_claim(context, primary, header.config_epoch, header.slots)
+        context.view.unassign(sender.slot_bits)
+        sender.is_primary, sender.is_replica = False, True
+        sender.migrate_to = False
+        context.view.count_voters()
+        context.changed()
+        context.persist()
+    if primary is not None and primary is not sender and sender.primary is not primary:
+        context.view.make_replica(sender, primary)
+        if primary.is_primary:
+            open_slots.follow_failover(context, primary)
+        context.changed()
+        context.persist()
+    if primary is not None and primary.is_primary:
+        open_slots.correct_marks_of_replica(context, sender, primary)
+
+
+def _record_promotion(
+    context: Context, node: Node, config_epoch: int, slots: bytes, shard_id: str | None = None
+) -> None:
+    """Record that a replica became a primary. Open slots follow it only if it took over its shard.
+
+    How it arises: CLUSTER RESET also makes a primary of a replica, and deletes its data. By the time we
+    notice, an epoch collision may have given it a newer epoch, just as an election would.
+    Why it matters: ASK would send clients to a node that lacks the migrated keys.
+    The rule: a successor claims slots of its shard. If the shard has none yet, a successor has a newer epoch
+    or some slot, and announces no other shard id.
+    """
+    predecessor, claimed = node.primary, bitmap_to_bits(slots)
+    context.view.make_primary(node)
+    failure_detection.clear_after_promotion(context, node)
+    shard_slots = 0
+    for other in context.view.nodes.values():
+        if other is predecessor or other.is_in_shard_of(node):
+            shard_slots |= other.slot_bits
+    if shard_slots:
+        took_over = bool(claimed & shard_slots)
+    else:
+        is_newer = predecessor is None or config_epoch > predecessor.config_epoch
+        took_over = (is_newer or bool(claimed)) and shard_id in (None, node.shard_id)
+    if took_over:
+        open_slots.follow_failover(context, node, predecessor)
+        if predecessor is context.myself:
+            context.yields_until_ms = context.now_ms + context.settings.node_timeout_ms
+
+
+def follow_grandparent(context: Context) -> None:
+    """If our primary became a replica, follow its primary. A cluster has no chained replication."""
+    primary = context.myself.primary
+    if primary is None or not primary.is_replica or primary.primary is None:
+        return
+    if primary.primary.is_primary and not primary.primary.is_myself:
+        become_replica(context, primary.primary)
+
+
+def follow_successor(context: Context) -> None:
+    """Step down if we were replaced during our first import. We have no slots whose loss would show it."""
+    me = context.myself
+    if me.is_primary and not me.slot_count and not open_slots.holds_keys_of_others(context, 0):
+        successor = handoffs.own_shard(context.view).primary
+        if successor is not None and successor.config_epoch > me.config_epoch:
+            become_replica(context, successor)
+
+
+def recognize_successor(context: Context, sender: Node, shard_id: str | None) -> None:
+    """Follow a primary that turns out to be our shard's only after it has taken the slots.
+
+    How it arises: a replica joins our shard and takes over while we are down. Its claim reaches us before its
+    shard id, so the slots seem to have moved to another shard without their keys.
+    Why it matters: we would keep our outdated keys for ever, and a repair would merge them back.
+    The rule: once our primary has no slots, we follow a newer owner that announces our shard id.
+    """
+    former = context.myself.shard_primary
+    is_replaced = former.is_primary and not former.slot_count and sender.config_epoch > former.config_epoch
+    if is_replaced and sender.votes and shard_id == context.myself.shard_id:
+        _follow_new_owner(context, sender)
+        open_slots.update_marks(context, sender, sender.slot_bits)
+
+
+def become_replica(context: Context, primary: Node) -> None:
+    """Start replicating from `primary`, and end any manual failover.
+
+    Within a shard, the dataset and its open slots stay valid. After a move to another shard, we have no
+    usable data until the first full sync.
+    """
+    me, view = context.myself, context.view
+    if me.is_primary:
+        view.unassign(me.slot_bits)
+        me.migrate_to = False
+    if not primary.is_in_shard_of(me):
+        view.close_all_slots()
+        handoffs.drop_all(context)
+        context.has_shard_data = False
+        context.offset = 0
+        context.persist(fsync=True)  # before we follow: see unsaved.py
+    elif view.awaiting_failover:
+        context.has_shard_data = False  # we restarted empty
+    view.make_replica(me, primary)
+    links.end_silence(context)
+    context.election = Election()
+    gossip.adopt_shard_id(context)
+    links.follow(context, primary)
+    context.changed(announce=True)
+    context.persist(fsync=True)
+    manual_failover.end(context)
+
+
+def become_primary(context: Context) -> None:
+    """Stop replicating. The caller assigns the slots and the epoch."""
+    context.view.make_primary(context.myself)
+    context.yields_until_ms = 0
+    context.primary_link_up = False
+    context.primary_last_seen_ms = None
+    context.emit(BecomePrimary())
+    context.changed(announce=True)
+    context.persist(fsync=True)
+    manual_failover.end(context)
+
+
+# Startup
+
+
+def reconcile_with_dataset(context: Context, slots: Iterable[int]) -> None:
+    """Reconcile slot ownership with the keys loaded at startup.
+
+    How it arises: the data files and nodes.conf come from different directories or different backups.
+    Why it matters: clients cannot reach keys in a slot that is unassigned or belongs to another node.
+    The rule: we take an unassigned slot, and mark another node's slot as importing. Its keys are then
+    reachable with ASKING, `shoal check` reports it, and an operator can move or delete them. A replica does
+    nothing, because its primary decides what it holds.
+
+    Source: what redis-server does after loading ("I have keys for slot").
+    """
+    view, changed = context.view, False
+    if context.myself.is_replica:
+        return
+    hidden = handoffs.hidden_slots(view)
+    for slot in slots:
+        owner = view.slot_owner[slot]
+        if owner is context.myself or slot in view.importing or hidden >> slot & 1:
+            continue
+        changed = True
+        if owner is None:
+            context.log(
+                Level.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it."
+            )
+            view.assign(1 << slot, context.myself)
+        else:
+            context.log(
+                Level.WARNING,
+                f"I have keys for slot {slot}, but the slot is assigned to another node."
+                " Setting it to importing state.",
+            )
+            view.mark_importing(slot, owner)
+    if changed:
+        context.changed(announce=True)
+        context.persist(fsync=True)

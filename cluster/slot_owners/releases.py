@@ -1,0 +1,51 @@
+"""SETSLOT NODE on the owner of a slot: giving the slot to another node.
+
+How it arises: a tool sends NODE to the target and then to the source. The target's claim may still be waiting
+for its next announcement.
+Why it matters: if the source released the slot at once and the target died before announcing its claim, the
+slot would have no owner. The target's replicas do not yet know that it is theirs.
+The rule: the source marks the slot as migrating and pings the target. The answer normally has the claim. If
+it has none, the tool has addressed the source first, and we assign the slot as we were told. The server
+delays the command's reply until then.
+Why it ends: without an answer within the node timeout, the request fails and the slot stays migrating.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.membership import gossip
+from shoal.cluster.membership.links import handshake_timeout_ms
+from shoal.cluster.slot_owners import ownership
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import Node, Release
+
+
+def begin(context: Context, slot: int, target: Node) -> None:
+    release = context.view.releases[slot] = Release(target, context.now_ms + handshake_timeout_ms(context))
+    _ask(context, release)
+
+
+def advance(context: Context) -> None:
+    """Runs after every event."""
+    view = context.view
+    for slot, release in list(view.releases.items()):
+        is_wanted = (
+            view.slot_owner[slot] is view.myself
+            and view.migrating.get(slot) is release.target
+            and not context.dataset.count_keys_in_slot(slot)
+        )
+        is_answered = release.link is not None and release.link.pongs >= release.ping
+        if not is_wanted or is_answered or context.now_ms >= release.until_ms:
+            del view.releases[slot]
+            context.changed()
+            if is_wanted and is_answered:
+                ownership.reassign_slots(context, release.target, 1 << slot)
+        elif release.link is not release.target.link:
+            _ask(context, release)
+
+
+def _ask(context: Context, release: Release) -> None:
+    """The answer to an earlier ping does not count: it may be older than the target's claim."""
+    link = release.target.link
+    if link is not None and link.connected:
+        gossip.send_ping(context, release.target)
+        release.link, release.ping = link, link.pings

@@ -1,0 +1,115 @@
+"""CLUSTER SETSLOT: the steps that move a slot from one primary to another.
+
+A tool opens the slot on both sides (IMPORTING on the target, MIGRATING on the source) and moves its keys. It
+then sends NODE to the target and to the source. Only NODE changes the owner.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
+from shoal.cluster.failover import cluster_state
+from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, releases
+from shoal.cluster.state.context import AdminError, Context
+from shoal.cluster.state.view import Node
+
+
+def set_slot(context: Context, request: SetSlot) -> None:
+    """Execute one SETSLOT. Raises AdminError with Redis's error text.
+
+    The save skips fsync, or moving a thousand slots would wait for thousands of fsyncs on every node. After a
+    power failure the node may have an older slot table, which claims with greater epochs correct. If the
+    target takes a new epoch, that is still durable before it is announced (see epochs.py).
+    """
+    if context.myself.is_replica:
+        raise AdminError("Please use SETSLOT only with masters.")
+    if _changes_nothing(context, request):
+        return
+    handoffs.refuse_if_recorded(context, 1 << request.slot)
+    context.view.releases.pop(request.slot, None)
+    match request:
+        case SetSlotMigrating(slot, node_id):
+            _set_migrating(context, slot, node_id)
+        case SetSlotImporting(slot, node_id):
+            _set_importing(context, slot, node_id)
+        case SetSlotStable(slot):
+            context.view.close_slot(slot)
+        case SetSlotNode():
+            _set_node(context, request)
+    context.changed()
+    context.persist()
+
+
+def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
+    """Whether a primary that may have been replaced must delay the end of an import.
+
+    Once the majority has timed out, the request runs, so that an operator can repair what is left.
+    """
+    return (
+        cluster_state.may_be_replaced(context, now_ms)
+        and not context.minority_seen_ms
+        and request == SetSlotNode(request.slot, context.myself.id)
+        and request.slot in context.view.importing
+    )
+
+
+def _changes_nothing(context: Context, request: SetSlot) -> bool:
+    """Whether a tool names another node as the owner of a slot, and its claim has already arrived."""
+    owner = context.view.slot_owner[request.slot]
+    if not isinstance(request, SetSlotNode) or owner is None or owner.is_myself:
+        return False
+    return owner.id == request.node and not context.view.unclaimed_bits
+
+
+def _set_migrating(context: Context, slot: int, node_id: str) -> None:
+    if context.view.slot_owner[slot] is not context.myself:
+        raise AdminError(f"I'm not the owner of hash slot {slot}")
+    context.view.mark_migrating(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
+    open_slots.unprotect_import(context, slot)
+
+
+def _set_importing(context: Context, slot: int, node_id: str) -> None:
+    if context.view.slot_owner[slot] is context.myself:
+        raise AdminError(f"I'm already the owner of hash slot {slot}")
+    context.view.mark_importing(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
+
+
+def _set_node(context: Context, request: SetSlotNode) -> None:
+    """Assign a slot as the operator requests, first on the target and then on the source.
+
+    When the target finishes the import, it takes an epoch above all others. Its claim must beat the source's,
+    and no election has raised its epoch.
+    """
+    slot, node_id = request.slot, request.node
+    view, me = context.view, context.myself
+    node = _primary(context, node_id, f"Unknown node {node_id}")
+    if view.slot_owner[slot] is me and node is not me:
+        _give_away(context, slot, node, may_wait=request.may_wait)
+        return
+    view.assign(1 << slot, node)
+    if node is me and slot in view.importing:
+        open_slots.protect_import(context, slot, view.importing[slot])
+        view.mark_importing(slot, None)
+        epochs.bump_without_consensus(context)
+    context.changed(announce=node is me)
+
+
+def _give_away(context: Context, slot: int, node: Node, *, may_wait: bool) -> None:
+    if context.dataset.count_keys_in_slot(slot):
+        raise AdminError(
+            f"Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
+        )
+    context.view.mark_migrating(slot, node)
+    open_slots.unprotect_import(context, slot)
+    if may_wait:
+        releases.begin(context, slot, node)
+    else:
+        ownership.reassign_slots(context, node, 1 << slot)
+
+
+def _primary(context: Context, node_id: str, unknown: str) -> Node:
+    node = context.view.nodes.get(node_id)
+    if node is None or node.handshake:
+        raise AdminError(unknown)
+    if node.is_replica:
+        raise AdminError("Target node is not a master")
+    return node

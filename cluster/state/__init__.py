@@ -1,0 +1,9 @@
+"""What a node knows about the cluster. The rules change it through the `Context`.
+
+Start with view.py, then context.py.
+
+- The view: view, shards, names, invariants.
+- A step and its save: context, unsaved.
+- Values that outlive a restart: handoff_records (slot migrations); markers and term_state (durable mode).
+- Events for operators: history, changes.
+"""

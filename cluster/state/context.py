@@ -1,0 +1,299 @@
+"""The state that all cluster rules share: the view, the settings and the effects of the current step.
+
+A rule is a function that takes the `Context`, changes the view and emits effects. The context gives two
+guarantees. A message reflects the view at the time it is sent, and a message that depends on unsaved state is
+sent after the save (see `persist`).
+"""
+
+from __future__ import annotations
+
+from dataclasses import field
+from random import Random
+
+from shoal.cluster.bus.messages import (
+    Fail,
+    FailoverAuthAck,
+    FailoverAuthRequest,
+    Header,
+    ManualFailoverStart,
+    Message,
+    MessageFlag,
+    MessageType,
+    Module,
+    Ping,
+    Publish,
+    Update,
+)
+from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
+from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.state.changes import Outline, differences
+from shoal.cluster.state.history import History, Kind, Note
+from shoal.cluster.state.markers import Marker
+from shoal.cluster.state.term_state import TermState
+from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.lazy_dataclasses import dataclass
+
+_SAVE = PersistConfig(fsync=False)
+_TYPE_OF = {
+    Fail: MessageType.FAIL,
+    FailoverAuthRequest: MessageType.FAILOVER_AUTH_REQUEST,
+    FailoverAuthAck: MessageType.FAILOVER_AUTH_ACK,
+    Update: MessageType.UPDATE,
+    ManualFailoverStart: MessageType.MFSTART,
+    Module: MessageType.MODULE,
+}
+
+
+def message_type(message: Message) -> MessageType | None:
+    """The type under which a message is counted, or None for an unknown type."""
+    if isinstance(message, Ping):
+        return message.kind
+    if isinstance(message, Publish):
+        return MessageType.PUBLISHSHARD if message.sharded else MessageType.PUBLISH
+    return _TYPE_OF.get(type(message))
+
+
+class AdminError(Exception):
+    """A CLUSTER subcommand was refused and changed nothing. The message is the reply without `ERR `."""
+
+
+@dataclass(slots=True)
+class Promotion:
+    """How this node last took over its shard."""
+
+    epoch: int
+    predecessor: Node | None
+    """The primary that we replaced, until it reports that it is a replica."""
+    outsiders: frozenset[Node]
+    """The nodes that belonged to other primaries with slots, whatever their shard ids."""
+
+
+@dataclass(slots=True)
+class Election:
+    """A replica's attempt to replace its primary. `started_ms` is 0 if there is none.
+
+    `jitter_ms` is drawn once, and the rest of the delay is recomputed during the wait. Once `requested` is
+    true, `votes` has the voters of each epoch in which we asked, and `epoch` is the last of those epochs.
+    """
+
+    started_ms: int = 0
+    jitter_ms: int = 0
+    rank: int = 0
+    requested_ms: int = 0
+    epoch: int = 0
+    votes: dict[int, set[str]] = field(default_factory=dict)
+    rival_epoch: int = 0
+    """The greatest epoch in which another replica has requested votes."""
+    repeat_at_ms: int = 0
+    claim: tuple[int, int] = (0, 0)
+    """The config epoch and the slots in our last request."""
+
+    @property
+    def requested(self) -> bool:
+        return self.requested_ms > 0
+
+
+@dataclass(slots=True)
+class ManualFailover:
+    """A CLUSTER FAILOVER in progress. On the primary `replica` is set, on the replica it is None."""
+
+    until_ms: int = 0
+    replica: Node | None = None
+    offset_is_final: bool = False
+    primary_offset: int | None = None
+    can_start: bool = False
+
+    @property
+    def active(self) -> bool:
+        return self.until_ms > 0
+
+
+class Context:
+    """The cluster state of one node, with the methods that rules use to emit effects."""
+
+    def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
+        self.view = view
+        self.settings = settings
+        self.rng = rng
+        self.dataset = dataset
+        self.now_ms = 0
+        self.effects: list[Effect] = []
+        self.history = History()
+        self._outlines = _outline(view)
+        self._has_unrecorded_changes = False
+
+        self.offset = 0
+        self.has_shard_data = True
+        """Whether the dataset is this shard's. False for a new replica until its first full sync."""
+        self.promotion: Promotion | None = None
+        self.yields_until_ms = 0
+        """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
+        self.imported_bits: dict[Node, int] = {}
+        """Slots that we imported and that their source may still claim, by source."""
+        self.last_headers: dict[str, Header] = {}
+        """During a handoff: the header of each node's latest ping."""
+        self.announced_slots = 0
+        """During a handoff: the slots of our shard when we last announced them."""
+        self.primary_link_up = False
+        self.primary_link_lost_ms = 0
+        self.primary_link_lost_offset = 0
+        self.may_take_over_early = True
+        self.primary_last_seen_ms: int | None = None
+
+        self.election = Election()
+        self.manual = ManualFailover()
+        self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
+        """None without durable mode."""
+        self.marker: Marker | None = None
+        """The dataset's last marker, which it keeps while the mode is off."""
+        self.logged_obstacle = ""
+        self.logged_obstacle_ms = 0
+        self.forgotten_sent_to: dict[str, set[str]] = {}
+
+        self.minority_seen_ms = 0
+        self.not_writable_until_ms = 0
+        self.awaits_majority = False
+        """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
+        self.awaiting_failover_until_ms = 0
+        self.probing = False
+        """Whether this node is silent and a MEET has made it look for its replicas (see probes.py)."""
+        self.announced_ip = ""
+        """The value of `cluster-announce-ip` that was applied last."""
+        self.bus_ip = ""
+        """The address in our headers. If it is empty, peers use the address of the connection."""
+        self.has_seen_own_ip = False
+        """Whether a connection has shown our address since startup."""
+        self.announced_ms = 0
+        self.last_link = 0
+
+        self.announcement_pending = False
+        self.topology_changed = False
+        self._save_needed = False
+        self._barrier_at: int | None = None
+
+    @property
+    def myself(self) -> Node:
+        return self.view.myself
+
+    # Steps
+
+    def begin(self, now_ms: int) -> None:
+        self.now_ms = now_ms
+        self.effects = []
+        self.topology_changed = False
+        self._save_needed = False
+        self._barrier_at = None
+
+    def finish(self) -> list[Effect]:
+        """Return the effects of this step, with the save inserted at its position."""
+        effects, self.effects = self.effects, []
+        if self._barrier_at is not None:
+            effects.insert(self._barrier_at, PersistConfig(fsync=True))
+        elif self._save_needed:
+            effects.append(_SAVE)
+        return effects
+
+    def emit(self, effect: Effect) -> None:
+        self.effects.append(effect)
+
+    def log(self, level: Level, text: str) -> None:
+        self.effects.append(LogLine(level, text))
+
+    def record(self, note: Note) -> None:
+        """Add a note to the history, after the changes that led to it."""
+        self.record_changes()
+        self.history.add(note, self.now_ms)
+
+    def record_own(self, kind: Kind, predicate: str) -> None:
+        """Record a sentence whose subject is this node."""
+        self.record(Note(kind, self.myself.id, f"{self.myself.id} {predicate}"))
+
+    def record_changes(self) -> None:
+        """Record how the view has changed. Not done in every step, because a reshard has thousands."""
+        if self._has_unrecorded_changes:
+            self._has_unrecorded_changes = self.topology_changed  # this step may not be complete
+            before, self._outlines = self._outlines, _outline(self.view)
+            for note in differences(before, self._outlines):
+                self.history.add(note, self.now_ms)
+
+    def persist(self, *, fsync: bool = False) -> None:
+        """Request a save of nodes.conf in this step.
+
+        A save writes the state at the end of the step, so one save covers all requests. It is placed at the
+        first request with `fsync`. Earlier messages reflect the older state, and later ones wait for the
+        disk.
+        """
+        self._has_unrecorded_changes = True
+        if not fsync:
+            self._save_needed = True
+        elif self._barrier_at is None:
+            self._barrier_at = len(self.effects)
+
+    def changed(self, *, announce: bool = False) -> None:
+        """Record a topology change. With `announce`, also broadcast it soon."""
+        self.topology_changed = self._has_unrecorded_changes = True
+        self.announcement_pending = self.announcement_pending or announce
+
+    # Sending
+
+    def header(self, message_flags: MessageFlag = MessageFlag.NONE) -> Header:
+        """Build a header from the current view. A replica reports its primary's slots and config epoch."""
+        me, settings = self.view.myself, self.settings
+        primary = me.shard_primary
+        if self.manual.offset_is_final and me.is_primary:
+            message_flags |= MessageFlag.PAUSED
+        if settings.allows_early_replacement:
+            message_flags |= MessageFlag.REPLACE_EARLY
+        return Header(
+            sender=me.id,
+            current_epoch=self.view.current_epoch,
+            config_epoch=primary.config_epoch,
+            replication_offset=self.offset,
+            slots=primary.bitmap,
+            replica_of=me.primary.id if me.primary is not None else None,
+            ip=self.bus_ip,
+            port=settings.tls_port if settings.tls_cluster else settings.tcp_port,
+            bus_port=settings.bus_port,
+            secondary_port=settings.tcp_port if settings.tls_cluster else settings.tls_port,
+            flags=me.flags,
+            cluster_ok=self.view.state_ok,
+            message_flags=message_flags | MessageFlag.EXT_DATA,
+        )
+
+    def send(self, link: Link | None, message: Message) -> None:
+        """Send a message, unless the link is down or this node is silent (see empty_restart.py)."""
+        if link is None or not link.connected or self.view.awaiting_failover:
+            return
+        kind = message_type(message)
+        if kind is not None:
+            self.view.messages_sent[kind] += 1
+        link.pings += kind in (MessageType.PING, MessageType.MEET)
+        self.effects.append(Send(link.id, message))
+
+    def broadcast(self, message: Message) -> None:
+        """Send a message to every connected node that has completed its handshake."""
+        for node in self.view.nodes.values():
+            if node.link is not None and not node.handshake:
+                self.send(node.link, message)
+
+    def random_id(self) -> str:
+        """A fresh 40-character node id."""
+        return f"{self.rng.getrandbits(160):040x}"
+
+
+def _outline(view: ClusterView) -> dict[str, Outline]:
+    return {
+        node.id: Outline(
+            f"{node.ip}:{node.tcp_port or node.tls_port}" if node.ip else "",
+            node.primary.id if node.primary is not None else "",
+            node.config_epoch,
+            node.slot_bits,
+        )
+        for node in view.nodes.values()
+        if not node.handshake
+    }
+
+
+def name_of(node: Node) -> str:
+    """Format a node for the log: its id, then its human-readable name in parentheses."""
+    return f"{node.id} ({node.human_name})"

@@ -1,0 +1,48 @@
+"""Finds the current members of a shard in a view, even in the middle of a failover."""
+
+from __future__ import annotations
+
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.lazy_dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Shard:
+    """The shard that the node `node_id` belonged to when its shard id was `shard_id`."""
+
+    view: ClusterView
+    node_id: str
+    shard_id: str
+
+    @classmethod
+    def of(cls, view: ClusterView, node: Node) -> Shard:
+        return cls(view, node.shard_primary.id, node.shard_id)
+
+    def __contains__(self, node: Node) -> bool:
+        return self._matches(node) or self._matches(node.shard_primary)
+
+    def _matches(self, node: Node) -> bool:
+        return node.id == self.node_id or (bool(self.shard_id) and node.shard_id == self.shard_id)
+
+    @property
+    def nodes(self) -> list[Node]:
+        return [node for node in self.view.nodes.values() if node in self]
+
+    @property
+    def slots(self) -> int:
+        """The slots of all members. Two of them can have slots while a failover spreads."""
+        return sum(node.slot_bits for node in self.nodes)
+
+    @property
+    def primary(self) -> Node | None:
+        """The node that leads the shard, as far as we know. None if all members were forgotten."""
+        return max(
+            (node.shard_primary for node in self.nodes),
+            key=lambda node: (node.is_primary, self._matches(node), node.votes, node.config_epoch),
+            default=None,
+        )
+
+    @property
+    def working_replicas(self) -> list[Node]:
+        """The replicas that may take over. One that is only suspected (PFAIL) may reach the majority."""
+        return [node for node in self.nodes if node.is_replica and not (node.fail or node.noaddr)]

@@ -1,0 +1,137 @@
+"""A node's part in choosing its shard's term, and the status that it sends to the shard's other nodes."""
+
+from __future__ import annotations
+
+from shoal.cluster.state.markers import (
+    NO_POSITION,
+    NO_TERM,
+    UNMARKED_KEYS,
+    Keeping,
+    Marker,
+    Position,
+    Term,
+    format_ids,
+    parse_ids,
+    parse_number,
+    parse_term,
+)
+from shoal.lazy_dataclasses import dataclass
+
+MODULE_ID = int.from_bytes(b"ShoalDur")
+"""A status travels as a MODULE message, which other servers ignore."""
+REPORT, QUESTION = 0, 1
+"""The kinds of that message. The receiver of a question replies with its own status."""
+NO_SHARD = "-"
+"""The shard in the status of a node that is not in durable mode."""
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    shard: str
+    promised: Term
+    position: Position
+    nodes: frozenset[str]
+    """The nodes of the shard in the sender's view."""
+    is_complete: bool
+    wants_to_lead: bool
+    is_leading: bool
+    has_directive: bool = True
+
+    def encode(self) -> bytes:
+        flags = "".join("01"[flag] for flag in (self.is_complete, self.wants_to_lead, self.is_leading))
+        fields = (self.shard, self.promised, *self.position, format_ids(self.nodes), flags)
+        return " ".join(map(str, (*fields, int(self.has_directive)))).encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> Status:
+        """Raises ValueError. Later versions may add fields."""
+        shard, promised, term, sequence, nodes, flags, *more = payload.decode("ascii").split()
+        is_complete, wants_to_lead, is_leading = (flag == "1" for flag in flags)
+        position = parse_term(term), parse_number(sequence)
+        return cls(
+            shard,
+            parse_term(promised),
+            position,
+            parse_ids(nodes),
+            is_complete,
+            wants_to_lead,
+            is_leading,
+            has_directive=more[:1] != ["0"],
+        )
+
+
+class TermState:
+    """What a restart or a move to another shard discards. The promise itself is saved with the view."""
+
+    def __init__(self, shard: str, marker: Marker | None = None, *, has_directive: bool = True) -> None:
+        self.shard = shard
+        self.has_directive = has_directive
+        """False on a follower. See followers.py."""
+        self.dataset_marker = marker
+        """The dataset's last marker. It may be from another shard."""
+        self.has_keys = False
+        """Whether the dataset has keys of this shard. This matters only without a marker."""
+        self.complete_at: Position | None = None
+        """The position that includes every write which this node may have confirmed. None if unknown."""
+        self.awaits_leader = False
+        """Whether this node restarted complete, and has neither won a term since nor heard from a leader."""
+        self.keeping: Keeping | None = None
+        """None until the server first reports it."""
+        self.position_saved_ms = 0
+        self.statuses: dict[str, Status] = {}
+        """The latest status of each of the other nodes."""
+        self.nodes: frozenset[str] = frozenset()
+        """The nodes of the shard in our view, including this one."""
+        self.have_left: set[str] = set()
+        """The nodes that have told this follower that they are not in durable mode."""
+        self.quiet: dict[str, tuple[int, int]] = {}
+        """For a follower: the times of each node's first and last packet since its latest status."""
+
+        self.is_candidate = False
+        """Whether this replica's election needs a term now."""
+        self.proposed: Term | None = None
+        self.won: Term | None = None
+        self.forced: Term | None = None
+        """The term that an operator imposed with TAKEOVER."""
+        self.force_at_ms = 0
+        """During a TAKEOVER: when to stop waiting for silent nodes."""
+        self.leading: Term | None = None
+        """The term in which this primary may send markers now."""
+        self.waiting_since_ms = 0
+        """Since when this node has been trying to win a term, or 0."""
+        self.answered: set[str] = set()
+        """The nodes whose status has arrived since then."""
+        self.obstacle = ""
+        """What this node is waiting for, if that takes long."""
+        self.rival = NO_TERM
+        self.rival_until_ms = 0
+        """Another node's proposal, and how long we let it try."""
+
+        self.announced: tuple[object, ...] = ()
+        self.announced_ms = 0
+
+    @property
+    def marker(self) -> Marker | None:
+        marker = self.dataset_marker
+        return marker if marker is not None and marker.shard == self.shard else None
+
+    @property
+    def position(self) -> Position:
+        if (marker := self.marker) is not None:
+            return marker.position
+        return UNMARKED_KEYS if self.has_keys else NO_POSITION
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether this node still has every write that it ever confirmed for this shard."""
+        return self.complete_at is not None and self.position >= self.complete_at
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the shard may have moved on without this node."""
+        return self.awaits_leader or not self.is_complete
+
+    @property
+    def nodes_ahead(self) -> list[str]:
+        position = self.position
+        return [node for node, status in self.statuses.items() if status.position > position]

@@ -1,0 +1,141 @@
+"""The limits on a node while nodes.conf cannot be saved.
+
+How it arises: the disk is full or broken. This may last for hours and affect all nodes on a machine.
+Why it matters: stopping would take down every node on that disk although their data is intact. Ignoring the
+error is unsafe after a restart: the node could vote twice in one epoch, or forget an election that it won,
+return as a replica and lose the writes that it accepted.
+
+The rule: a node commits itself to only two things, a vote and its own config epoch. Until they are on disk,
+
+- it sends no votes and no requests for votes. To other nodes, this looks like packet loss.
+- its other packets describe it as nodes.conf does, so it stays a member in its old role.
+- it postpones role changes. They happen in order once the save succeeds.
+
+What it knows about other nodes need not be durable, because gossip restores that after a crash. So it may
+follow another primary at once, unless an earlier role change is pending. A primary that joins another shard
+waits too: it would restart as a primary with a copy of that shard's keys, which a repair would merge back.
+
+Why it ends: the save is retried until it succeeds. Meanwhile elections proceed without this node, and a
+winner has a greater epoch than any that this node took but could not save.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TypeVar
+
+from shoal.cluster.bus.messages import (
+    FailoverAuthAck,
+    FailoverAuthRequest,
+    Header,
+    ManualFailoverStart,
+    Message,
+    Module,
+    NodeFlag,
+    Update,
+)
+from shoal.cluster.effects import (
+    BecomePrimary,
+    Effect,
+    FollowPrimary,
+    Send,
+)
+from shoal.cluster.state.view import ClusterView
+from shoal.lazy_dataclasses import dataclass
+
+Other = TypeVar("Other")
+_ROLES = NodeFlag.PRIMARY | NodeFlag.REPLICA
+_NEED_SAVE = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Module, Update)
+"""An UPDATE may carry this node's own epoch, and a MODULE message its promised term. A manual failover ends
+in a request for votes.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class SavedIdentity:
+    """This node's id, shard, role, epochs and slots as saved in nodes.conf."""
+
+    sender: str
+    shard_id: str
+    own_epoch: int
+    current_epoch: int
+    config_epoch: int
+    slots: bytes
+    replica_of: str | None
+    role: NodeFlag
+
+    @classmethod
+    def of(cls, view: ClusterView) -> SavedIdentity:
+        """Capture the identity in a view that has just been saved."""
+        me = view.myself
+        return cls(
+            sender=me.id,
+            shard_id=me.shard_id,
+            own_epoch=me.config_epoch,
+            current_epoch=view.current_epoch,
+            config_epoch=me.shard_primary.config_epoch,
+            slots=me.shard_primary.bitmap,
+            replica_of=me.primary.id if me.primary is not None else None,
+            role=me.flags & _ROLES,
+        )
+
+    def restrict(self, message: Message) -> Message | None:
+        """Remove unsaved state from a message. Return None if the message must not be sent."""
+        if isinstance(message, _NEED_SAVE):
+            return None
+        if message.header is None or message.header.flags & NodeFlag.HANDSHAKE:  # a probe stays anonymous
+            return message
+        return replace(message, header=self.correct(message.header))
+
+    def correct(self, header: Header) -> Header:
+        """Replace unsaved state in a header with the saved state.
+
+        A replica's header has its primary's config epoch, which the primary has saved, so that may stay.
+        """
+        epoch = min(header.current_epoch, self.current_epoch)
+        is_saved = header.replica_of is not None or (
+            self.role & NodeFlag.PRIMARY and header.config_epoch == self.own_epoch
+        )
+        if header.sender == self.sender and is_saved:
+            return header._replace(current_epoch=epoch)
+        return header._replace(
+            sender=self.sender,
+            current_epoch=epoch,
+            config_epoch=self.config_epoch,
+            slots=self.slots,
+            replica_of=self.replica_of,
+            flags=header.flags & ~_ROLES | self.role,
+        )
+
+
+class Unsaved:
+    """Filters effects from the time a durable save fails until one succeeds."""
+
+    def __init__(self, saved: SavedIdentity | None, view: ClusterView) -> None:
+        self._view = view
+        self._saved = saved
+        """None if this node has never been saved. It must then send nothing."""
+        self.waiting: list[Effect] = []
+        """Postponed changes of role, to be performed in order once the save succeeds."""
+
+    def correct(self, header: Header) -> Header | None:
+        """Return the header that may be sent, if any."""
+        return self._saved.correct(header) if self._saved is not None else None
+
+    def admit(self, effect: Other) -> Other | Effect | None:
+        """Return the effect to perform now, if any. Effects from outside the cluster pass unchanged."""
+        match effect:
+            case Send(link, message):
+                allowed = self._saved.restrict(message) if self._saved is not None else None
+                return Send(link, allowed) if allowed is not None else None
+            case BecomePrimary():
+                self.waiting.append(effect)
+                return None
+            case FollowPrimary() if self.waiting or self._is_saved_as_primary_of_another_shard():
+                self.waiting.append(effect)
+                return None
+        return effect
+
+    def _is_saved_as_primary_of_another_shard(self) -> bool:
+        saved = self._saved
+        return saved is not None and saved.replica_of is None and saved.shard_id != self._view.myself.shard_id

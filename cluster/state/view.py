@@ -1,0 +1,527 @@
+"""One node's view of the cluster: the nodes, the slot owners and the epochs.
+
+`ClusterView` is plain state. Its methods keep the parts consistent (a slot has one owner, a primary lists its
+replicas) but make no decisions. Reports and routing read it, and only the state machine changes it. Slot sets
+are integers (see slot_sets.py).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import field, replace
+
+from shoal.cluster.bus.messages import FAILING, MessageType, NodeFlag, node_flags
+from shoal.cluster.slot_sets import (
+    FEW_SLOTS,
+    NO_SLOTS,
+    bits_to_bitmap,
+    ranges_of,
+    ranges_to_bits,
+    slots_of,
+    without,
+)
+from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
+from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.markers import NO_TERM, SavedPosition, Term
+from shoal.lazy_dataclasses import dataclass
+
+
+@dataclass(slots=True, eq=False)
+class Link:
+    """One connection on the cluster bus.
+
+    The machine gives outbound links positive ids, and the driver gives inbound links negative ids. `node` is
+    None while the peer of an inbound link is unknown. `sender_id` is the id in the peer's last header.
+    `is_identified` is set once the peer can tell that an outbound link is ours (see `machine._publish`).
+    """
+
+    id: int
+    node: Node | None
+    created_ms: int
+    connected: bool = False
+    sender_id: str = ""
+    is_identified: bool = False
+    has_input: bool = False
+    pinged_ms: int = 0
+    pings: int = 0
+    pongs: int = 0
+    """How many of the `pings` on an outbound link have been answered. A MEET counts as a ping."""
+
+    @property
+    def is_outbound(self) -> bool:
+        return self.id > 0
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class Node:
+    """A cluster member as this node sees it. Times use the machine's `now_ms`, and 0 means never.
+
+    - A node in handshake has no role.
+    - `shard_id` is empty until it is known.
+    - `ping_sent_ms` is 0 when no ping is pending.
+    - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
+    - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
+    - `claimed_on` is the link on which it last claimed slots that were new to us, or 0.
+    - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
+    - `inbound_link` is the newest link that it has opened to us, or 0.
+    - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
+      first refused connection since its last PONG.
+    - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
+    - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
+    - `has_lost_primary` is set while this replica reports its primary as failing.
+    - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
+    """
+
+    id: str
+    created_ms: int = 0
+    ip: str = ""
+    tcp_port: int = 0
+    tls_port: int = 0
+    bus_port: int = 0
+    hostname: str = ""
+    human_name: str = ""
+    shard_id: str = ""
+
+    is_myself: bool = False
+    is_primary: bool = False
+    is_replica: bool = False
+    pfail: bool = False
+    fail: bool = False
+    handshake: bool = False
+    noaddr: bool = False
+    meet: bool = False
+    migrate_to: bool = False
+    nofailover: bool = False
+    extensions_supported: bool = False
+    has_our_extensions: bool = False
+    knows_us: bool = False
+    light_header_publish: bool = False
+    was_connected: bool = False
+    is_early: bool = False
+    allows_early_replacement: bool = False
+    has_lost_primary: bool = False
+
+    primary: Node | None = None
+    replicas: list[Node] = field(default_factory=list)
+    config_epoch: int = 0
+    replication_offset: int = 0
+    slot_bits: int = 0
+    slot_count: int = 0
+    bitmap: bytes = NO_SLOTS
+
+    ping_sent_ms: int = 0
+    pong_received_ms: int = 0
+    data_received_ms: int = 0
+    meet_sent_ms: int = 0
+    failed_at_ms: int = 0
+    refused_ms: int = 0
+    voted_about_ms: int = 0
+    voted_for: str = ""
+    voted_in_epoch: int = 0
+    orphaned_since_ms: int = 0
+    dropped_claim_ms: int = 0
+    fail_reports: dict[str, int] = field(default_factory=dict)
+    link: Link | None = None
+    inbound_link: int = 0
+    claimed_on: int = 0
+    resolved_ip: str = ""
+    resolved_ms: int = 0
+
+    def __repr__(self) -> str:
+        return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"
+
+    @property
+    def flags(self) -> NodeFlag:
+        """The flags as the wire and `CLUSTER NODES` carry them."""
+        return node_flags(
+            self.is_primary
+            | self.is_replica << 1
+            | self.pfail << 2
+            | self.fail << 3
+            | self.is_myself << 4
+            | self.handshake << 5
+            | self.noaddr << 6
+            | self.meet << 7
+            | self.migrate_to << 8
+            | self.nofailover << 9
+            | self.extensions_supported << 10
+            | self.light_header_publish << 11
+        )
+
+    @property
+    def votes(self) -> bool:
+        """Whether this node counts in failure detection and elections. Only primaries with slots do."""
+        return self.is_primary and self.slot_count > 0
+
+    @property
+    def is_failing(self) -> bool:
+        return self.fail or self.pfail
+
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the node is failing, and its time for a quick restart is over."""
+        return (self.fail or self.pfail) and not self.is_early
+
+    @property
+    def connected(self) -> bool:
+        """Whether our outbound link to the node is up. Always true for `myself`."""
+        return self.is_myself or (self.link is not None and self.link.connected)
+
+    @property
+    def shard_primary(self) -> Node:
+        """The primary of this node's shard: itself unless it follows one."""
+        return self.primary if self.is_replica and self.primary is not None else self
+
+    def is_in_shard_of(self, other: Node) -> bool:
+        """Whether both nodes belong to one shard. A failover does not change this."""
+        return self is other or (bool(self.shard_id) and self.shard_id == other.shard_id)
+
+    def slots(self) -> Iterator[int]:
+        """The slots this node owns, ascending."""
+        return bitmap_to_slots(self.bitmap)
+
+    def slot_ranges(self) -> tuple[tuple[int, int], ...]:
+        """The slots this node owns as inclusive ranges."""
+        return ranges_of(self.slot_bits)
+
+
+@dataclass(slots=True)
+class Release:
+    """A slot that waits for the answer to ping number `ping` on `link` (see releases.py)."""
+
+    target: Node
+    until_ms: int
+    link: Link | None = None
+    ping: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SavedNode:
+    """One line of nodes.conf. `primary` is an id; `slots` are inclusive ranges."""
+
+    id: str
+    ip: str = ""
+    tcp_port: int = 0
+    tls_port: int = 0
+    bus_port: int = 0
+    hostname: str = ""
+    human_name: str = ""
+    shard_id: str = ""
+    flags: NodeFlag = NodeFlag.NONE
+    primary: str | None = None
+    ping_sent_ms: int = 0
+    pong_received_ms: int = 0
+    config_epoch: int = 0
+    connected: bool = False
+    slots: tuple[tuple[int, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class SavedConfig:
+    """The content of nodes.conf. Exactly one node has the MYSELF flag.
+
+    `migrating` and `importing` are (slot, id of the other node) pairs.
+    """
+
+    nodes: tuple[SavedNode, ...]
+    current_epoch: int = 0
+    last_vote_epoch: int = 0
+    migrating: tuple[tuple[int, str], ...] = ()
+    importing: tuple[tuple[int, str], ...] = ()
+    handoffs: tuple[Handoff, ...] = ()
+    promised_term: Term = NO_TERM
+    saved_position: SavedPosition | None = None
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class ClusterView:
+    """The cluster as one node sees it. Epochs only grow, except in CLUSTER RESET HARD.
+
+    `migrating` and `importing` map this shard's open slots to the node at the other end (see open_slots.py).
+    Change them only through the methods.
+    """
+
+    myself: Node
+    nodes: dict[str, Node] = field(default_factory=dict)
+    slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
+    assigned_bits: int = 0
+    unclaimed_bits: int = 0
+    migrating: dict[int, Node] = field(default_factory=dict)
+    importing: dict[int, Node] = field(default_factory=dict)
+    migrating_bits: int = 0
+    importing_bits: int = 0
+    releases: dict[int, Release] = field(default_factory=dict)
+    changed_marks: set[int] = field(default_factory=set)
+    handoffs: dict[str, Handoff] = field(default_factory=dict)
+    """This shard's atomic slot migrations, by name (see handoffs.py)."""
+    current_epoch: int = 0
+    last_vote_epoch: int = 0
+    promised_term: Term = NO_TERM
+    """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
+    saved_position: SavedPosition | None = None
+    state_ok: bool = False
+    size: int = 0
+    awaiting_failover: bool = False
+    unix_offset_ms: int = 0
+    """Unix time minus the machine's monotonic `now_ms`."""
+    forgotten_until_ms: dict[str, int] = field(default_factory=dict)
+    links: dict[int, Link] = field(default_factory=dict)
+    messages_sent: Counter[MessageType] = field(default_factory=Counter)
+    messages_received: Counter[MessageType] = field(default_factory=Counter)
+
+    def __post_init__(self) -> None:
+        self.nodes.setdefault(self.myself.id, self.myself)
+
+    @property
+    def quorum(self) -> int:
+        """How many voting primaries are a majority."""
+        return self.size // 2 + 1
+
+    def has_heard_from_majority(self) -> bool:
+        """Whether a majority of the voters has sent a packet since this node started."""
+        heard = [node for node in self.nodes.values() if node.is_myself or node.data_received_ms]
+        return sum(node.votes for node in heard) >= self.quorum
+
+    def is_in_touch(self, node: Node) -> bool:
+        """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
+        return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
+
+    def count_voters(self) -> None:
+        """Recompute `size`, the number of primaries with slots."""
+        self.size = sum(node.votes for node in self.nodes.values())
+
+    def others(self) -> Iterator[Node]:
+        """Every node but myself."""
+        return (node for node in self.nodes.values() if not node.is_myself)
+
+    # Slots
+
+    def assign(self, bits: int, node: Node) -> None:
+        """Make `node` the owner of the slots in `bits`, taking them from their current owners."""
+        self.unassign(without(bits, node.slot_bits))
+        node.slot_bits |= bits
+        self.assigned_bits |= bits
+        self._mark_owner(bits, node)
+        self._refresh(node)
+
+    def unassign(self, bits: int) -> None:
+        """Leave the slots in `bits` without an owner."""
+        bits &= self.assigned_bits
+        if not bits:
+            return
+        for node in self.nodes.values():
+            if node.slot_bits & bits:
+                node.slot_bits = without(node.slot_bits, bits)
+                self._refresh(node)
+        self.assigned_bits ^= bits
+        self._mark_owner(bits, None)
+
+    def _mark_owner(self, bits: int, node: Node | None) -> None:
+        self.unclaimed_bits = without(self.unclaimed_bits, bits)
+        if bits.bit_count() <= FEW_SLOTS:
+            for slot in slots_of(bits):
+                self.slot_owner[slot] = node
+        else:
+            for first, last in ranges_of(bits):
+                self.slot_owner[first : last + 1] = [node] * (last + 1 - first)
+
+    def _refresh(self, node: Node) -> None:
+        node.bitmap = bits_to_bitmap(node.slot_bits)
+        had_slots, node.slot_count = node.slot_count > 0, node.slot_bits.bit_count()
+        if not (had_slots and node.slot_count):
+            self.count_voters()
+
+    # Open slots
+
+    def mark_migrating(self, slot: int, target: Node | None) -> None:
+        """Mark a slot as migrating to `target`. None removes the mark."""
+        self.migrating_bits = self._mark(self.migrating, self.migrating_bits, slot, target)
+
+    def mark_importing(self, slot: int, source: Node | None) -> None:
+        """Mark a slot as importing from `source`. None removes the mark."""
+        self.importing_bits = self._mark(self.importing, self.importing_bits, slot, source)
+
+    def _mark(self, marks: dict[int, Node], bits: int, slot: int, peer: Node | None) -> int:
+        if marks.get(slot) is not peer:
+            self.changed_marks.add(slot)
+        if peer is None:
+            marks.pop(slot, None)
+            return without(bits, 1 << slot)
+        marks[slot] = peer
+        return bits | 1 << slot
+
+    def close_slot(self, slot: int) -> None:
+        """Remove both marks."""
+        self.mark_migrating(slot, None)
+        self.mark_importing(slot, None)
+
+    def close_all_slots(self) -> None:
+        """Remove all marks."""
+        for slot in [*self.migrating, *self.importing]:
+            self.close_slot(slot)
+
+    # Roles
+
+    def make_primary(self, node: Node) -> None:
+        """Make `node` a primary and detach it from its old primary.
+
+        A promoted replica comes from a shard that had replicas, so it is a target for replica migration
+        (`migrate_to`). `myself` gets that flag only once it has a replica of its own.
+        """
+        node.migrate_to = node.migrate_to or (node.primary is not None and not node.is_myself)
+        self._detach(node)
+        node.is_replica, node.is_primary = False, True
+        self.count_voters()
+
+    def make_replica(self, node: Node, primary: Node) -> None:
+        """Make `node` a replica of `primary`. The caller must have unassigned its slots."""
+        self._detach(node)
+        node.is_primary, node.is_replica, node.primary = False, True, primary
+        primary.replicas.append(node)
+        primary.migrate_to = True
+        self.count_voters()
+
+    def _detach(self, node: Node) -> None:
+        if node.primary is not None:
+            node.primary.replicas.remove(node)
+            node.primary = None
+
+    # Members
+
+    def add(self, node: Node) -> None:
+        self.nodes[node.id] = node
+
+    def rename(self, node: Node, new_id: str) -> None:
+        """Change a node's id, after a handshake or a hard reset."""
+        del self.nodes[node.id]
+        node.id = new_id
+        self.nodes[new_id] = node
+
+    def remove(self, node: Node) -> None:
+        """Remove `node` with its slots and its failure reports. The caller closes its links."""
+        self.unassign(node.slot_bits)
+        del self.nodes[node.id]
+        for replica in node.replicas:
+            replica.primary = None
+        node.replicas.clear()
+        self._detach(node)
+        for other in self.nodes.values():
+            other.fail_reports.pop(node.id, None)
+        for marks, mark in ((self.migrating, self.mark_migrating), (self.importing, self.mark_importing)):
+            for slot in [slot for slot, peer in marks.items() if peer is node]:
+                mark(slot, None)
+        self.count_voters()
+
+    # Saving
+
+    def saved(self) -> SavedConfig:
+        """Return the state to save. Nodes in handshake are left out, because their ids are temporary."""
+        return SavedConfig(
+            nodes=tuple(self._to_save(node) for node in self.nodes.values() if not node.handshake),
+            current_epoch=self.current_epoch,
+            last_vote_epoch=self.last_vote_epoch,
+            migrating=tuple((slot, node.id) for slot, node in sorted(self.migrating.items(), key=_slot_of)),
+            importing=tuple((slot, node.id) for slot, node in sorted(self.importing.items(), key=_slot_of)),
+            handoffs=tuple(self.handoffs.values()),
+            promised_term=self.promised_term,
+            saved_position=self.saved_position,
+        )
+
+    def _to_save(self, node: Node) -> SavedNode:
+        """Leave out early flags. Otherwise a cluster that stops node by node would restart as failed."""
+        saved = self.saved_node(node)
+        return replace(saved, flags=saved.flags & ~FAILING) if node.is_early else saved
+
+    def saved_node(self, node: Node) -> SavedNode:
+        """Describe a node for nodes.conf and CLUSTER NODES."""
+        return SavedNode(
+            id=node.id,
+            ip=node.ip,
+            tcp_port=node.tcp_port,
+            tls_port=node.tls_port,
+            bus_port=node.bus_port,
+            hostname=node.hostname,
+            human_name=node.human_name,
+            shard_id=node.shard_id,
+            flags=node.flags,
+            primary=node.primary.id if node.primary is not None else None,
+            ping_sent_ms=self.unix_ms(node.ping_sent_ms),
+            pong_received_ms=self.unix_ms(node.pong_received_ms),
+            config_epoch=node.config_epoch,
+            connected=node.connected,
+            slots=node.slot_ranges(),
+        )
+
+    def unix_ms(self, monotonic_ms: int) -> int:
+        """Convert a monotonic time to Unix time. 0 still means never."""
+        return monotonic_ms + self.unix_offset_ms if monotonic_ms else 0
+
+
+def _slot_of(entry: tuple[int, Node]) -> int:
+    return entry[0]
+
+
+def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
+    """Build the view of a restarted node. Raises ValueError if the saved state is inconsistent."""
+    loaded = {entry.id: _restore_node(entry, now_ms) for entry in saved.nodes}
+    mine = [node for node in loaded.values() if node.is_myself]
+    if len(mine) != 1:
+        raise ValueError(f"{len(mine)} nodes are marked as myself")
+    view = ClusterView(
+        mine[0],
+        loaded,
+        current_epoch=saved.current_epoch,
+        last_vote_epoch=saved.last_vote_epoch,
+        promised_term=saved.promised_term,
+        saved_position=saved.saved_position,
+    )
+    for entry in saved.nodes:
+        if entry.primary is not None:
+            primary = loaded.get(entry.primary)
+            if primary is None or entry.primary == entry.id:
+                raise ValueError(f"node {entry.id} follows {entry.primary}, which is not among the nodes")
+            view.make_replica(loaded[entry.id], primary)
+        view.assign(ranges_to_bits(entry.slots), loaded[entry.id])
+    for mark, pairs in ((view.mark_migrating, saved.migrating), (view.mark_importing, saved.importing)):
+        for slot, node_id in pairs:
+            if node_id not in loaded:
+                raise ValueError(f"slot {slot} is open towards {node_id}, which is not among the nodes")
+            mark(slot, loaded[node_id])
+    view.changed_marks.clear()
+    view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
+    # In a file written by hand or by an old server, the current epoch may be below a config epoch.
+    view.current_epoch = max(view.current_epoch, *(node.config_epoch for node in loaded.values()))
+    view.count_voters()
+    return view
+
+
+def _restore_node(entry: SavedNode, now_ms: int) -> Node:
+    flags = entry.flags
+    node = Node(
+        id=entry.id,
+        created_ms=now_ms,
+        ip=entry.ip,
+        tcp_port=entry.tcp_port,
+        tls_port=entry.tls_port,
+        bus_port=entry.bus_port,
+        hostname=entry.hostname,
+        human_name=entry.human_name,
+        shard_id=entry.shard_id,
+        is_myself=bool(flags & NodeFlag.MYSELF),
+        is_primary=bool(flags & NodeFlag.PRIMARY),
+        is_replica=bool(flags & NodeFlag.REPLICA),
+        pfail=bool(flags & NodeFlag.PFAIL),
+        fail=bool(flags & NodeFlag.FAIL),
+        noaddr=bool(flags & NodeFlag.NOADDR),
+        migrate_to=bool(flags & NodeFlag.MIGRATE_TO),
+        nofailover=bool(flags & NodeFlag.NOFAILOVER),
+        config_epoch=entry.config_epoch,
+        pong_received_ms=now_ms if entry.pong_received_ms else 0,  # the wall clock may have changed
+    )
+    node.knows_us = True
+    if node.is_myself:
+        node.pfail = node.fail = False
+    if node.fail:
+        node.failed_at_ms = now_ms
+    return node

@@ -1,0 +1,401 @@
+"""Slot ownership: claims, UPDATE messages, epochs and open slots."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster import effects as fx
+from shoal.cluster import events as ev
+from shoal.cluster.bus.messages import FailoverAuthRequest, MessageType, Ping, Update
+from tests.cluster.bitmaps import slots_to_bitmap
+from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
+from tests.cluster.world import ClusterWorld, Host, has_converged
+
+ALL_OF_A = slots_to_bitmap(range(5461))
+ALL_OF_B = slots_to_bitmap(range(5461, 10923))
+SOME_OF_B = slots_to_bitmap(range(5461, 5471))
+
+
+def test_a_claim_with_a_greater_epoch_takes_the_slots() -> None:
+    stage = Stage(B)
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[C]
+    assert fx.TopologyChanged() in stage.effects
+    assert fx.PersistConfig(fsync=True) in stage.effects
+
+
+def test_a_claim_with_a_smaller_epoch_loses_and_gets_one_update() -> None:
+    stage = Stage(B)
+    stage.receive(A, stage.ping(A, slots=slots_to_bitmap([*range(5461), 16383])))
+    assert stage.view.slot_owner[16383] is stage.view.nodes[C]
+    (update,) = stage.sent(Update, to=A)
+    assert (update.node, update.config_epoch) == (C, 3)
+
+
+def test_any_claim_wins_an_unassigned_slot() -> None:
+    stage = Stage(B)
+    stage.ask(ev.DelSlots((16383,)))
+    stage.receive(A, stage.ping(A, slots=slots_to_bitmap([*range(5461), 16383])))
+    assert stage.view.slot_owner[16383] is stage.view.nodes[A]
+
+
+def test_a_slot_its_owner_stopped_announcing_can_be_claimed_with_any_epoch() -> None:
+    stage = Stage(B)
+    stage.receive(C, stage.ping(C, slots=slots_to_bitmap(range(10923, 16383))))
+    assert stage.view.slot_owner[16383] is stage.view.nodes[C]
+    stage.receive(A, stage.ping(A, slots=slots_to_bitmap([*range(5461), 16383])))
+    assert stage.view.slot_owner[16383] is stage.view.nodes[A]
+
+
+def test_an_owner_that_claims_a_slot_again_keeps_it() -> None:
+    stage = Stage(B)
+    stage.receive(C, stage.ping(C, slots=slots_to_bitmap(range(10923, 16383))))
+    stage.receive(C, stage.ping(C))
+    stage.receive(A, stage.ping(A, slots=slots_to_bitmap([*range(5461), 16383])))
+    assert stage.view.slot_owner[16383] is stage.view.nodes[C]
+
+
+def test_a_delayed_packet_does_not_undo_a_move() -> None:
+    """It came on the other link. If it counted, the old shard could get the slot back without its keys."""
+    stage = Stage(D)
+    moved = slots_to_bitmap([0, *range(10923, 16384)])
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=moved))
+    stage.receive(C, stage.ping(C, config_epoch=5), inbound=True)
+    stage.receive(A, stage.ping(A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[C]
+    stage.receive(C, stage.ping(C, config_epoch=5))
+    stage.receive(A, stage.ping(A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[A]
+
+
+def test_an_unchanged_claim_costs_nothing() -> None:
+    stage = Stage(B)
+    before = stage.view.nodes[A].bitmap
+    stage.receive(A, stage.ping(A))
+    assert stage.view.nodes[A].bitmap is before
+    assert not stage.emitted(fx.TopologyChanged) and not stage.emitted(fx.PersistConfig)
+
+
+def test_the_keys_of_slots_lost_to_another_are_kept_and_marked() -> None:
+    stage = Stage(B, keys={5461: 3, 9000: 1})
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=SOME_OF_B))
+    owner = stage.view.nodes[C]
+    assert stage.view.importing == {5461: owner}
+    assert stage.emitted(fx.ReplicateOpenSlots) == [fx.ReplicateOpenSlots((ev.SetSlotImporting(5461, C),))]
+    assert stage.view.myself.is_primary
+
+
+def test_a_primary_with_keys_in_its_lost_slots_does_not_become_a_replica() -> None:
+    stage = Stage(B, keys={9000: 1})
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
+    assert stage.view.myself.is_primary
+    assert stage.view.importing == {9000: stage.view.nodes[C]}
+
+
+def test_a_primary_that_loses_its_last_slot_follows_the_new_owner() -> None:
+    stage = Stage(B)
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
+    assert stage.emitted(fx.FollowPrimary) == [fx.FollowPrimary(C, "10.0.0.3", 7000)]
+    assert stage.view.myself.primary is stage.view.nodes[C]
+
+
+def test_a_drained_primary_stays_a_primary_if_replica_migration_is_off() -> None:
+    stage = Stage(B, allow_replica_migration=False)
+    theirs_and_ours = slots_to_bitmap(range(5461, 16384))
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=theirs_and_ours))
+    assert stage.view.myself.is_primary and not stage.view.myself.slot_count
+
+
+def test_a_replica_whose_primary_loses_its_last_slot_follows_the_new_owner() -> None:
+    stage = Stage(D, keys={})
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A))
+    assert stage.emitted(fx.FollowPrimary)[0].node == C
+
+
+def test_a_lost_slot_is_no_longer_migrating() -> None:
+    stage = Stage(B)
+    stage.ask(ev.SetSlotMigrating(5461, A))
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=SOME_OF_B))
+    assert not stage.view.migrating
+
+
+def test_an_import_follows_a_failover_of_its_source() -> None:
+    stage = Stage(B)
+    stage.view.nodes[D].shard_id = A
+    stage.ask(ev.SetSlotImporting(7, A))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    assert stage.view.importing[7].id == D
+    assert stage.view.slot_owner[7] is stage.view.nodes[D]
+
+
+def test_an_update_is_applied_only_if_it_is_newer() -> None:
+    stage = Stage(B)
+    stage.receive(A, Update(stage.header(A), 3, C, ALL_OF_A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[A]
+    stage.receive(A, Update(stage.header(A), 6, C, ALL_OF_A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[C]
+    assert stage.view.current_epoch == 6
+
+
+def test_an_update_about_a_replica_promotes_it() -> None:
+    stage = Stage(B)
+    stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
+    assert stage.view.nodes[D].is_primary and stage.view.nodes[D].slot_count == 5461
+
+
+def test_an_update_about_myself_is_ignored() -> None:
+    stage = Stage(D)
+    stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
+    assert stage.view.myself.is_replica
+
+
+def test_a_demoted_primary_hands_its_slots_over_without_a_gap() -> None:
+    stage = Stage(B)
+    stage.now_ms += 2000
+    stage.pongs(A, C, D, E)
+    assert stage.view.state_ok
+    stage.receive(A, stage.ping(A, replica_of=D, config_epoch=6, current_epoch=6))
+    assert stage.view.nodes[A].primary is stage.view.nodes[D]
+    assert stage.view.slot_owner[0] is stage.view.nodes[D]
+    assert stage.view.state_ok and not stage.emitted(fx.ClusterStateChanged)
+
+
+def test_a_replica_of_a_demoted_primary_follows_the_new_one() -> None:
+    stage = Stage(E)
+    stage.receive(A, stage.ping(A, replica_of=D, config_epoch=6, current_epoch=6))
+    assert stage.emitted(fx.FollowPrimary)[-1].node == D
+
+
+# Epochs
+
+
+def test_a_greater_current_epoch_is_adopted_and_saved_before_it_is_sent() -> None:
+    stage = Stage(B)
+    stage.receive(C, stage.ping(C, current_epoch=99), inbound=True)
+    assert stage.view.current_epoch == 99
+    assert stage.comes_before(fx.PersistConfig, Ping)
+
+
+def test_epochs_of_unknown_senders_are_ignored() -> None:
+    stage = Stage(B)
+    stage.members[F] = member(F)
+    stage.receive(F, stage.ping(F, current_epoch=99), inbound=True)
+    assert stage.view.current_epoch == 5
+
+
+def test_of_two_primaries_with_one_epoch_the_smaller_id_takes_a_fresh_one() -> None:
+    stage = Stage(B)
+    stage.receive(C, stage.ping(C, config_epoch=2))
+    assert stage.view.myself.config_epoch == 6
+
+
+def test_of_two_primaries_with_one_epoch_the_greater_id_does_nothing() -> None:
+    stage = Stage(B, (member(A, epoch=2), member(B, epoch=2), member(C, epoch=3)))
+    assert stage.view.myself.config_epoch == 2
+
+
+def test_the_new_epoch_is_saved_before_it_is_announced() -> None:
+    members = (member(A, epoch=1), member(B, epoch=3), member(C, epoch=3))
+    stage = Stage(B, members, connected=False)
+    for connect in stage.emitted(fx.Connect):
+        stage.step(ev.LinkConnected(connect.link))
+    stage.receive(C, stage.ping(C, MessageType.PONG))
+    assert stage.view.myself.config_epoch == 6
+    assert stage.comes_before(fx.PersistConfig, Ping)
+
+
+def test_nodes_all_created_at_epoch_zero_end_with_different_epochs() -> None:
+    world = ClusterWorld()
+    hosts = [world.host() for _ in range(4)]
+    for index, host in enumerate(hosts):
+        host.ask(ev.AddSlots(tuple(range(index * 4096, (index + 1) * 4096))))
+    for host in hosts[1:]:
+        host.ask(ev.Meet(hosts[0].ip, 7000))
+    world.run(5000)
+    assert len({host.view.myself.config_epoch for host in hosts}) == 4
+    assert all(has_converged(host, hosts) and host.view.state_ok for host in hosts)
+
+
+# Startup
+
+
+def test_a_restarted_replica_follows_its_primary_again() -> None:
+    stage = Stage(D, STANDARD, connected=False)
+    assert stage.emitted(fx.FollowPrimary) == [fx.FollowPrimary(A, "10.0.0.1", 7000)]
+
+
+def test_a_primary_reconciles_its_slots_with_the_loaded_keys() -> None:
+    stage = Stage(B)
+    stage.ask(ev.DelSlots((16383,)))
+    stage.step(ev.DataLoaded((0, 5461, 16383)))
+    view = stage.view
+    assert view.slot_owner[5461] is view.slot_owner[16383] is view.myself
+    assert view.importing == {0: view.nodes[A]}
+    assert fx.PersistConfig(fsync=True) in stage.effects
+    stage.step(ev.DataLoaded((0, 5461, 16383)))
+    assert fx.PersistConfig(fsync=True) not in stage.effects, "it agrees by now"
+
+
+def test_a_replica_does_not_reconcile_slots_with_the_loaded_keys() -> None:
+    stage = Stage(D)
+    stage.step(ev.DataLoaded((0, 16383)))
+    assert not stage.view.importing
+
+
+# Open slots
+
+
+def half_moved(world: ClusterWorld) -> tuple[Host, Host]:
+    """Slot 0 has one key on its source and one on its target, and the marks are replicated."""
+    source, target = world.cluster(3, 1)[:2]
+    target.ask(ev.SetSlotImporting(0, source.id))
+    source.ask(ev.SetSlotMigrating(0, target.id))
+    source.write(0)
+    target.keys[0] = 1
+    world.run(500)
+    return source, target
+
+
+def test_replicas_know_the_open_slots_of_their_shard() -> None:
+    world = ClusterWorld()
+    source, target = half_moved(world)
+    replicas = {host.view.myself.primary.id: host for host in world.hosts if host.view.myself.primary}
+    assert replicas[source.id].view.migrating == {0: replicas[source.id].sees(target)}
+    assert replicas[target.id].view.importing == {0: replicas[target.id].sees(source)}
+
+
+@pytest.mark.parametrize("dies", [0, 1])
+def test_a_half_moved_slot_stays_open_after_a_failover_at_either_end(dies: int) -> None:
+    world = ClusterWorld()
+    both = half_moved(world)
+    world.crash(both[dies])
+    world.run(8000)
+    shards = [host.view.myself.shard_id for host in both]
+    source, target = (next(p for p in world.primaries() if p.view.myself.shard_id == s) for s in shards)
+    assert source.view.migrating == {0: source.sees(target)}
+    assert target.view.importing == {0: target.sees(source)}
+
+
+def test_the_target_defends_an_imported_slot_against_a_stale_claim_of_the_source() -> None:
+    """In two concurrent reshards, the source is also a target, and so takes a greater epoch."""
+    stage = Stage(B, keys={3: 1})
+    stage.ask(ev.SetSlotImporting(3, A))
+    stage.ask(ev.SetSlotNode(3, B))
+    stage.receive(A, stage.ping(A, config_epoch=9, current_epoch=9))
+    assert stage.view.slot_owner[3] is stage.view.myself
+    assert stage.view.myself.config_epoch > 9
+    stage.receive(A, stage.ping(A, config_epoch=9, slots=slots_to_bitmap([0, 1, 2, *range(4, 5461)])))
+    stage.receive(A, stage.ping(A, config_epoch=20, current_epoch=20))
+    assert stage.view.slot_owner[3] is stage.view.nodes[A], "it had let go: this is a claim like any other"
+
+
+def test_a_primary_with_imported_keys_stays_a_primary_without_slots() -> None:
+    """A full sync from the new owner of its last slot would delete these keys."""
+    stage = Stage(B, keys={3: 1})
+    stage.ask(ev.SetSlotImporting(3, A))
+    stage.receive(A, stage.ping(A, config_epoch=9, slots=slots_to_bitmap(range(10923))))
+    assert stage.view.myself.is_primary
+    assert stage.view.importing == {3: stage.view.nodes[A]}
+
+
+@pytest.mark.parametrize("successor_first", [True, False])
+def test_a_replaced_source_follows_its_successor_in_any_order_of_claims(successor_first: bool) -> None:
+    stage = Stage(A, keys={3: 1, 5000: 1})
+    stage.view.nodes[D].shard_id = stage.view.myself.shard_id
+    claims = [
+        (D, stage.ping(D, replica_of=None, config_epoch=6, slots=slots_to_bitmap(range(5000)))),
+        (C, stage.ping(C, config_epoch=7, slots=slots_to_bitmap([*range(5000, 5461), *range(10923, 16384)]))),
+    ]
+    for node, claim in claims if successor_first else reversed(claims):
+        stage.receive(node, claim)
+    assert stage.view.myself.primary is stage.view.nodes[D]
+
+
+def test_a_promoted_replica_inherits_slots_that_its_primary_had_just_imported() -> None:
+    members = (member(A, epoch=1), member(B, epoch=2), member(C, epoch=3), member(D, A))
+    stage = Stage(D, members)
+    stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
+    stage.fails(A, by=B)
+    stage.votes(B, epoch=6)
+    stage.votes(C, epoch=6)
+    assert stage.view.myself.is_primary
+    stage.view.nodes[A].shard_id = stage.view.myself.shard_id
+    imported = slots_to_bitmap([*range(5461), 16383])
+    stage.receive(A, stage.ping(A, config_epoch=5, slots=imported))
+    assert stage.view.slot_owner[16383] is stage.view.myself
+    assert fx.PersistConfig(fsync=True) in stage.effects
+    stage.receive(A, stage.ping(A, config_epoch=20, slots=slots_to_bitmap([7])))
+    assert stage.view.slot_owner[7] is stage.view.nodes[A], "it was given this one afterwards"
+
+
+def test_a_replica_reports_offset_zero_until_it_has_its_shards_data() -> None:
+    stage = Stage(D, keys={5461: 1}, replica_validity_factor=0)
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A))
+    stage.step(ev.ReplicationProgress(5000, primary=A))
+    assert stage.view.myself.replication_offset == 0
+
+
+@pytest.mark.parametrize(("slot", "offset"), [(5460, 5000), (5461, 0)], ids=["own shard", "former shard"])
+def test_a_restarted_replica_is_a_candidate_only_with_keys_of_its_shard(slot: int, offset: int) -> None:
+    stage = Stage(D, STANDARD[:4], keys={slot: 1}, replica_validity_factor=0)
+    stage.step(ev.ReplicationProgress(5000, primary=A))
+    assert stage.view.myself.replication_offset == offset
+    stage.fails(A, by=B)
+    assert bool(stage.sent(FailoverAuthRequest)) == bool(offset)
+
+
+@pytest.mark.parametrize("by_update", [False, True])
+def test_a_migration_follows_the_successor_of_a_target_that_sends_no_shard_id(by_update: bool) -> None:
+    stage = Stage(B)
+    stage.view.nodes[D].shard_id = F
+    stage.ask(ev.SetSlotMigrating(5461, A))
+    if by_update:
+        stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
+    else:
+        stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    assert stage.view.migrating[5461].id == D
+
+
+@pytest.mark.parametrize("epoch", [0, 9], ids=["at once", "after an epoch collision"])
+def test_a_migration_does_not_follow_a_replica_of_its_target_that_was_reset(epoch: int) -> None:
+    stage = Stage(B)
+    stage.ask(ev.SetSlotMigrating(5461, A))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=epoch, slots=slots_to_bitmap([])))
+    assert stage.view.migrating[5461].id == A
+
+
+def test_a_replica_that_was_reset_does_not_keep_its_primarys_epoch() -> None:
+    stage = Stage(B)
+    stage.receive(D, stage.ping(D))
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=0, slots=slots_to_bitmap([])))
+    assert stage.view.nodes[D].config_epoch == 0
+
+
+def test_a_late_mark_that_names_a_replica_moves_to_its_primary() -> None:
+    stage = Stage(E, (*STANDARD[:3], member(D, A), member(E, B)))
+    stage.step(ev.SlotChangedByPrimary(ev.SetSlotMigrating(5461, D)))
+    stage.receive(D, stage.ping(D))
+    assert stage.view.migrating[5461].id == A
+
+
+def test_a_packet_from_before_a_promotion_does_not_undo_it() -> None:
+    stage = Stage(B)
+    as_replica = stage.ping(D)
+    stage.receive(D, stage.ping(D, replica_of=None, flags=stage.members[A].flags, config_epoch=6))
+    stage.receive(D, as_replica, inbound=True)
+    assert stage.view.slot_owner[0] is stage.view.nodes[D]
+    stage.receive(D, as_replica)
+    assert stage.view.nodes[D].is_replica
+
+
+@pytest.mark.parametrize("by_update", [False, True])
+def test_a_promotion_clears_the_fail_flag_of_a_replica(by_update: bool) -> None:
+    stage = Stage(B)
+    stage.fails(D, by=C)
+    assert stage.view.nodes[D].fail
+    if by_update:
+        stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
+    else:
+        stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    assert stage.view.nodes[D].votes
+    assert not stage.view.nodes[D].fail
