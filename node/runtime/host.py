@@ -18,7 +18,7 @@ from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.runtime.process.memory import peak_resident_bytes, resident_bytes, system_memory_bytes
 from shoal.node.runtime.process.trimming import trim_heap
-from shoal.node.server.host import ProcessFacts
+from shoal.node.server.state.host import ProcessFacts
 from shoal.text_files import read_text
 
 

@@ -14,7 +14,8 @@ import trio
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.process.clock import update_clocks
-from shoal.node.server.effects import (
+from shoal.node.server.server import Server
+from shoal.node.server.state.effects import (
     AdvanceMigrations,
     ClosePeerLink,
     FsyncAofInBackground,
@@ -22,7 +23,6 @@ from shoal.node.server.effects import (
     OpenPeerLink,
     SendToPeer,
 )
-from shoal.node.server.server import Server
 
 if TYPE_CHECKING:
     from shoal.node.runtime.network.tls.certificates import Certificates

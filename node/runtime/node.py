@@ -58,7 +58,8 @@ from shoal.node.runtime.process.trimming import Trimmer
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
-from shoal.node.server.effects import (
+from shoal.node.server.server import Server
+from shoal.node.server.state.effects import (
     AbortShutdown,
     AbortSnapshot,
     AppendToAof,
@@ -83,8 +84,7 @@ from shoal.node.server.effects import (
     ServerEffect,
     Shutdown,
 )
-from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 CRON_SECONDS = 0.1
 

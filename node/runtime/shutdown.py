@@ -11,17 +11,17 @@ import trio
 
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.runtime.process.clock import update_clocks
-from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
-from shoal.node.server.effects import Shutdown
+from shoal.node.server.handover import Handover, begin_handover, owns_slots
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.replication.handover import Handover, begin_handover, owns_slots
+from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
+from shoal.node.server.state.effects import Shutdown
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.rdb_saver import RdbSaver
     from shoal.node.runtime.process.log import Log
-    from shoal.node.server.replication.replica import Replica
     from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+    from shoal.node.server.state.session import Session
+    from shoal.node.server.writes.replica import Replica
 
 FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 

@@ -39,12 +39,12 @@ from shoal.node.runtime.process.garbage_collector import tune_collector
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.acl.lines import AclError
 from shoal.node.server.cluster.settings import check_cluster_ports
-from shoal.node.server.command_table import CommandTable, RenamingError
 from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.config_file import ConfigFileError
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
+from shoal.node.server.state.command_table import CommandTable, RenamingError
 from shoal.node.server.versions import REDIS_VERSION
 
 

@@ -13,10 +13,10 @@ from __future__ import annotations
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
 from shoal.node.dataset.expiry_mode import ExpiryMode
-from shoal.node.server.context import ServerContext
 from shoal.node.server.lazy_free import free_discarded
 from shoal.node.server.monitoring.command_timing import CommandTimer
-from shoal.node.server.propagation import Propagation
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.propagation import Propagation
 
 EXPIRE_EVERY_MS = 20
 

@@ -13,21 +13,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.node.dataset.types.stream_append import NodeLimits
-from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.keyspace_notifications import notify_as_configured
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.command_table import CommandTable
 from shoal.node.server.config.config import DIRECTIVES, Hook
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import FsyncAof
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import FsyncAof
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 Hooks = list[tuple[Sequence[str], Hook]]
 

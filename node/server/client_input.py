@@ -13,12 +13,12 @@ from shoal.node.resp.parser import SHORT_READ_BYTES, Arguments, QueryBufferExcee
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.context import ServerContext
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.scripting.scripts import Scripts
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 COMMANDS_PER_CLIENT_PER_TURN = 1000
 """Keeps a long pipeline from starving other clients. `command_timing.SHARE_NS` limits its time as well."""

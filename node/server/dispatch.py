@@ -19,14 +19,21 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Reply
 from shoal.node.resp.writer import BULK_HEADERS, INTEGERS, SHORT, encode
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.command_entry import NO_CALLS, RUN_INSIDE_MULTI, SERVED, UNKNOWN, WRITES, CommandEntry
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import CALLS_TIMED_TOGETHER
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import (
+    NO_CALLS,
+    RUN_INSIDE_MULTI,
+    SERVED,
+    UNKNOWN,
+    WRITES,
+    CommandEntry,
+)
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.native.dispatch import NativeDispatcher

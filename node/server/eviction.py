@@ -24,12 +24,12 @@ from shoal.node.commands.spec import Flag
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.pool import EvictionPool
 from shoal.node.dataset.structures.lfu import LfuSettings
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
 from shoal.node.server.lazy_free import free_discarded
 from shoal.node.server.memory_usage import MemoryUsage
 from shoal.node.server.monitoring.command_timing import CommandTimer
-from shoal.node.server.propagation import Propagation
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.propagation import Propagation
 
 UNKNOWN = -1
 """The headroom after a command that may have used any amount."""

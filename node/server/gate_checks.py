@@ -10,15 +10,10 @@ from shoal.cluster.routing import Request, Serve, route
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.clients.transaction import keys_of
-from shoal.node.server.cluster.migration.paused_slots import must_wait
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
 from shoal.node.server.durable.command_check import (
     check_can_confirm,
     check_durable,
@@ -27,7 +22,12 @@ from shoal.node.server.durable.command_check import (
 )
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.paused_slots import must_wait
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import keys_of
 
 _ENDS_TRANSACTION = frozenset({"EXEC", "DISCARD", "QUIT", "RESET"})
 

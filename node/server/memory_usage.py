@@ -10,10 +10,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from shoal.node.server.clients.client_memory import output_bytes
-from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.scripting.scripts import Scripts
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 EMPTY_SERVER_BYTES = 64 << 10
 """The usage of an empty server. It is also the minimum, since the heap may shrink below its initial size."""

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
-from shoal.node.server.command_entry import RUN_INSIDE_MULTI, UNKNOWN
-from shoal.node.server.command_table import CommandTable
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, UNKNOWN
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.native.dispatch import NativeDispatcher

@@ -24,15 +24,15 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.replies import Replies
-from shoal.node.server.clients.transaction import keys_of
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
-from shoal.node.server.failed_writes import INTERNAL_ERROR, PlugInCalls, is_fatal
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.meter import MeteredCall
 from shoal.node.server.monitoring.monitor import Monitors
-from shoal.node.server.propagation import Propagation
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import keys_of
+from shoal.node.server.writes.failed_writes import INTERNAL_ERROR, PlugInCalls, is_fatal
+from shoal.node.server.writes.propagation import Propagation
 
 
 class CommandRunner:

@@ -17,7 +17,6 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
 from shoal.cluster.state.view import SavedConfig
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
-from shoal.node.server.acl.access import AccessControl
 from shoal.node.server.active_expiry import ActiveExpiry
 from shoal.node.server.apply_config import (
     register_client_hooks,
@@ -25,6 +24,7 @@ from shoal.node.server.apply_config import (
     register_monitoring_hooks,
 )
 from shoal.node.server.client_input import ClientInput
+from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.client_eviction import ClientEviction
@@ -32,21 +32,15 @@ from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.command_table import CommandTable
 from shoal.node.server.config.config import Config
-from shoal.node.server.context import ServerContext
 from shoal.node.server.dispatch import Dispatcher
-from shoal.node.server.effects import ReplaceSnapshot, ServerEffect
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.gate_checks import GateChecks
-from shoal.node.server.host import Host
 from shoal.node.server.memory_usage import MemoryUsage
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -55,16 +49,22 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
-from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
+from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
-from shoal.node.server.replication.replication_stream import ReplicationStream
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.server_session import ReplaySession, ScriptSession, ServerSession
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import ReplaceSnapshot, ServerEffect
+from shoal.node.server.state.host import Host
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import Propagation
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if IS_COMPILED:
     from shoal.node.server.native.client_input import NativeInput
@@ -128,7 +128,7 @@ class Server:
         self.keyspace.on_fields_expired = propagation.record_field_deletion
         self.keyspace.on_flushed = self._replace_snapshot
         self.active_expiry = ActiveExpiry(context, propagation, self.timer)
-        self.blocked_on_keys = BlockedOnKeys(context, self.blocked, propagation, self.acl)
+        self.blocked_on_keys = BlockedOnKeys(context, self.blocked, propagation.propagate_each, self.acl)
         self.runner = CommandRunner(
             context, self.timer, propagation, self.replies, self.blocked_on_keys, self.monitors
         )

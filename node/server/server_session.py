@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 from shoal.node.commands.call import KeyWait
 from shoal.node.commands.registry import find
 from shoal.node.resp.replies import NO_REPLY, Reply
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.config.directive_types import ULONG_MAX
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server

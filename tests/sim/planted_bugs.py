@@ -32,7 +32,7 @@ from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.replication.marker_log import MarkerLog
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.writes.replication_stream import ReplicationStream
 from tests.sim.nodes import substitutes
 from tests.sim.options import Options
 

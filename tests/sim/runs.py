@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 
-from shoal.node.server.context import NodeStopped
+from shoal.node.server.state.context import NodeStopped
 from tests.sim.checkers import Violation
 from tests.sim.options import DEFAULT_SECONDS, draw_options
 from tests.sim.planted_bugs import BUGS, MAX_SEEDS, planted

@@ -7,7 +7,7 @@ from shoal.cluster.membership import gossip
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.runtime import node as runtime
-from shoal.node.server.acl import access
+from shoal.node.server.clients import access
 from shoal.node.server.cluster.migration import completion
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.monitoring.traffic import Traffic

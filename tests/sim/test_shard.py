@@ -17,8 +17,8 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.aof_appender import CannotPersist
-from shoal.node.server.effects import CloseSession
 from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.state.effects import CloseSession
 from tests.sim.checkers import Violation
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk

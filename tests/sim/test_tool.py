@@ -8,7 +8,7 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import KeyMover
-from shoal.node.server.effects import SendToPeer
+from shoal.node.server.state.effects import SendToPeer
 from tests.cli.breakage import Breakage
 from tests.sim.migration.test_features import KEY, Move
 from tests.sim.nodes.cluster import Cluster, tag_of

@@ -15,9 +15,9 @@ from unittest.mock import patch
 from shoal.cluster.effects import Effect, PersistConfig, Send
 from shoal.cluster.events import Event
 from shoal.cluster.failover import cluster_state
-from shoal.node.server.effects import RoleChanged
 from shoal.node.server.replication import primary_link
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
+from shoal.node.server.state.effects import RoleChanged
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.convergence import check_structures, disagreements, unfinished
 from tests.sim.checkers.elections import OneVotePerEpoch, OneWinnerPerEpoch

@@ -20,7 +20,7 @@ from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED, REWRITE_S
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+    from shoal.node.server.state.session import Session
 
 CANNOT_START = (
     "ERR Can't execute an AOF background rewriting. Please check the server logs for more information."

@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from shoal.node.runtime.disk.rdb_saver import RdbSaver
     from shoal.node.runtime.disk.snapshot_file import SnapshotFile
     from shoal.node.runtime.process.log import Log
-    from shoal.node.server.effects import ReadSnapshot
     from shoal.node.server.replication.disk_transfer import DiskTransfer
     from shoal.node.server.server import Server
+    from shoal.node.server.state.effects import ReadSnapshot
 
 StartTurn = Callable[[Callable[[], Awaitable[None]]], None]
 """Starts a task, and finishes a turn when it ends."""

@@ -24,9 +24,9 @@ from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
 from shoal.node.runtime.process.garbage_collector import freeze_existing_objects
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import LoadSnapshot
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.state.effects import LoadSnapshot
+from shoal.node.server.state.session import Session
 
 
 async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:

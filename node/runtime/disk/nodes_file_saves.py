@@ -17,12 +17,12 @@ from shoal.cluster.effects import (
 )
 from shoal.cluster.state.unsaved import SavedIdentity, Unsaved
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
-from shoal.node.server.effects import AppendToAof, FsyncAof
+from shoal.node.server.state.effects import AppendToAof, FsyncAof
 
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.cluster.cluster_mode import ClusterMode
-    from shoal.node.server.effects import ServerEffect
+    from shoal.node.server.state.effects import ServerEffect
 
 MIN_INTERVAL_SECONDS = 0.05
 """The minimum time between saves that nothing waits for."""

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.server import Server
-    from shoal.node.server.session import Session
+    from shoal.node.server.state.session import Session
 
 GIVEN_UP = "ERR The snapshot was given up for a later one"
 RETRY_AFTER_SECONDS = 5

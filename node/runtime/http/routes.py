@@ -9,7 +9,7 @@ from shoal.http_server import HttpServer, Page, Response
 from shoal.node.runtime.http.metrics_page import MetricsPage
 from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.monitoring.readiness import why_not_ready
+from shoal.node.server.metrics.readiness import why_not_ready
 from shoal.node.server.server import Server
 
 

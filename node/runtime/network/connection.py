@@ -6,7 +6,7 @@ import socket
 from collections import deque
 from collections.abc import Iterable, Iterator
 
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 READ_SIZE = 64 * 1024
 

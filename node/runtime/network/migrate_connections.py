@@ -19,8 +19,8 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.cluster.migrate import CONNECT_ERROR
-from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import MigrateKeys
 
 KEEP_CONNECTION_SECONDS = 10
 

@@ -31,7 +31,7 @@ from shoal.node.persistence.restore_keys_payload import RESTORE_KEYS, MovingKey,
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migrate import READ_ERROR, WRITE_ERROR
-from shoal.node.server.effects import MigrateKeys
+from shoal.node.server.state.effects import MigrateKeys
 
 READ_SIZE = 64 * 1024
 KEYS_PER_BATCH = 64

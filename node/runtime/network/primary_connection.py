@@ -15,9 +15,9 @@ from shoal.node.runtime.network.dial import dial, limit_retransmission
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import ClosePrimaryLink, OpenPrimaryLink, SendToPrimary
 
 READ_SIZE = 64 * 1024
 """The most that one turn applies: a few milliseconds of work."""

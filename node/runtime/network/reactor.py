@@ -38,7 +38,7 @@ from shoal.node.runtime.process.other_tasks import OtherTasks
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
-from shoal.node.server.session import UNKNOWN_ADDRESS, Session
+from shoal.node.server.state.session import UNKNOWN_ADDRESS, Session
 
 if IS_COMPILED:
     from shoal.node.runtime.native.event_loop import EventLoop

@@ -8,7 +8,7 @@ from time import perf_counter_ns
 
 import trio
 
-from shoal.node.server.monitoring.statistics import Statistics
+from shoal.node.server.state.statistics import Statistics
 
 
 class OtherTasks(trio.abc.Instrument):

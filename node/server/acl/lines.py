@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import field
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.server import hidden_characters
 from shoal.node.server.acl.catalogue import Catalogue
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
 from shoal.node.server.acl.users import (
@@ -16,7 +17,6 @@ from shoal.node.server.acl.users import (
     default_user,
     join_selectors,
 )
-from shoal.node.server.config import hidden_characters
 
 _KEPT = "WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
 

@@ -1,9 +1,9 @@
 """What a server does for its clients apart from running their commands.
 
-- `client_state` and `transaction` define the records that a `Session` holds. Start there.
+- `access` authenticates them and checks their commands. `revoking` finds subscriptions that a change forbids.
 - `blocked_clients` blocks and unblocks. `blocked_on_keys` serves BLPOP, and `blocked_on_replicas` WAIT.
 - `pubsub`, `keyspace_notifications` and `tracking` send pushes. `replies` sends replies on the slow path.
-- `client_limits`, `client_eviction` and `client_pause` close or delay clients.
+- `client_limits` and `client_eviction` close or delay clients.
 - `client_list` and `client_memory` describe them.
 
 These modules take the `ServerContext` and single parts. They import neither `Server` nor the dispatcher.

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 from itertools import count
 
-from shoal.node.server.clients.client_state import Blocked
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked
+from shoal.node.server.state.session import Session
 
 _STALE_ENTRIES_MIN = 1000
 

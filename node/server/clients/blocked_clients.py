@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.block_timeouts import BlockTimeouts
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.clients.replies import Replies
-from shoal.node.server.context import ServerContext
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 
 class BlockedClients:

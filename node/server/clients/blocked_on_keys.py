@@ -23,12 +23,11 @@ from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import KeyWait
 from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.context import ServerContext
-from shoal.node.server.propagation import Propagation
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 Queue = OrderedDict[Session, KeyWait]
 """Clients in order of arrival. A plain dict gets slow when many items are removed from its front."""
@@ -101,14 +100,18 @@ class WaitingForKeys(Blocked):
 
 
 class BlockedOnKeys:
-    """All keys that clients are blocked on."""
+    """All keys that clients are blocked on. `propagate` sends the deletion of a key that has expired."""
 
     def __init__(
-        self, context: ServerContext, clients: BlockedClients, propagation: Propagation, acl: AccessControl
+        self,
+        context: ServerContext,
+        clients: BlockedClients,
+        propagate: Callable[[], None],
+        acl: AccessControl,
     ) -> None:
         self._context = context
         self.clients = clients
-        self._propagation = propagation
+        self._propagate = propagate
         self._acl = acl
         self._is_serving = False
         self.ready: list[BlockedKey] = []
@@ -204,8 +207,7 @@ class BlockedOnKeys:
 
     def _serve_key(self, blocked_key: BlockedKey, retry: Retry) -> None:
         value = blocked_key.database.peek(blocked_key.key)
-        if self._propagation.operations:  # the key had expired
-            self._propagation.propagate_recorded()
+        self._propagate()
         for session, wait in list(blocked_key.if_gone.items()):
             if wait.kind is type(value):
                 continue

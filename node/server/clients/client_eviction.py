@@ -8,8 +8,8 @@ primaries and NO-EVICT clients are exempt.
 from __future__ import annotations
 
 from shoal.node.server.clients.client_memory import client_bytes
-from shoal.node.server.context import ServerContext
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 LARGE_COMMAND_BYTES = 64 * 1024
 

@@ -8,10 +8,10 @@ from shoal.cluster.effects import Level
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.config.directive_syntax import BufferLimit
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import CloseSession
 from shoal.node.server.monitoring.monitor import Monitors
-from shoal.node.server.session import Session, is_local_address
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import CloseSession
+from shoal.node.server.state.session import CREDIT_BYTES, Session, is_local_address
 
 TOO_MANY_CLIENTS = b"-ERR max number of clients reached\r\n"
 PROTECTED = (
@@ -21,11 +21,6 @@ PROTECTED = (
     b" protected-mode no from this machine.\r\n"
 )
 TICK_INTERVAL_MS = 1000
-CREDIT_BYTES = (1 << 20) - 1
-"""How much output a client may add in one turn before it has to wait for the next.
-
-A reply that reaches the command log's default threshold exceeds it.
-"""
 
 MAX_UNSENT_BYTES = 32 << 20
 """A client without an output limit runs no commands while it has more unsent output than this."""

@@ -11,8 +11,8 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.client_memory import client_bytes, queued_bytes
-from shoal.node.server.clients.client_state import Kind, Subscriptions, Tracker
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Kind, Subscriptions, Tracker
+from shoal.node.server.state.session import Session
 
 TYPES = (b"normal", b"master", b"primary", b"replica", b"slave", b"pubsub")
 SYNTAX_ERROR = "ERR syntax error"

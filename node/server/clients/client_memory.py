@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from sys import getsizeof
 
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 PIECES_SAMPLED = 100
 ALLOCATION_STEP = 16

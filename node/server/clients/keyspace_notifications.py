@@ -10,7 +10,7 @@ Source: Redis's "Keyspace notifications" page.
 from __future__ import annotations
 
 from shoal.node.server.clients.pubsub import PubSub
-from shoal.node.server.context import ServerContext
+from shoal.node.server.state.context import ServerContext
 
 _EVENTS_BY_CLASS = {
     "g": "del expire persist rename_from rename_to move_from move_to copy_to restore",

@@ -15,8 +15,8 @@ from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Push, Pushes, Reply
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.clients.client_eviction import ClientEviction
-from shoal.node.server.clients.client_state import Kind, Subscriptions
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Kind, Subscriptions
+from shoal.node.server.state.session import Session
 
 _WHILE_SUBSCRIBED = frozenset(
     [

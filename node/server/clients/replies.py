@@ -6,14 +6,14 @@ from collections.abc import Callable
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Pushes, Reply
-from shoal.node.server.clients.client_state import ReplyMode
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import CloseSession
 from shoal.node.server.monitoring.command_logs import CommandLogs
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import ReplyMode
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import CloseSession
+from shoal.node.server.state.session import Session
 
 
 class Replies:

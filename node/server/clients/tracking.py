@@ -21,10 +21,10 @@ from shoal.node.commands.spec import Flag
 from shoal.node.dataset.structures.table import Table
 from shoal.node.resp.replies import Push
 from shoal.node.server.clients.client_eviction import ClientEviction
-from shoal.node.server.clients.client_state import Invalidation, Tracker
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Invalidation, Tracker
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 EVICTED_AT_ONCE = 1000
 """The most keys that one call of `limit_table` removes."""

@@ -5,7 +5,6 @@
 - `settings` turns directives into the state machine's settings.
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
 - `migration/` moves whole slots atomically.
-- `open_slot_encoding` is the format in which replicas learn of open slots.
 
 These modules may import `shoal.cluster` and the parts of a server, but not `Server`.
 """

@@ -51,15 +51,15 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.pubsub import PubSub
-from shoal.node.server.cluster import open_slot_encoding
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.cluster.slot_releases import SlotReleases
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import ServerEffect
-from shoal.node.server.propagation import Propagation
+from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import ServerEffect
+from shoal.node.server.writes.propagation import Propagation
 
 NOT_SAVED = "ERR Nothing was changed: nodes.conf cannot be saved"
 NEED_A_SAVE = (BumpEpoch, Failover, Replicate, Reset, SetConfigEpoch, SetSlotNode)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.state.history import Kind
-from shoal.node.server.context import ServerContext
+from shoal.node.server.state.context import ServerContext
 
 CLOCK_JUMP_MS = 2000
 

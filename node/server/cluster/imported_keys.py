@@ -22,7 +22,7 @@ from itertools import islice
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value
-from shoal.node.server.context import ServerContext
+from shoal.node.server.state.context import ServerContext
 
 REMEMBERED = 4096
 

@@ -21,10 +21,10 @@ from shoal.cluster.state.view import Node
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
-from shoal.node.server.clients.client_state import BlockReason
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.runner import CommandRunner
+from shoal.node.server.state.client_state import BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import MigrateKeys
 
 CONNECT_ERROR = "IOERR error or timeout connecting to the client"
 WRITE_ERROR = "IOERR error or timeout writing to target instance"

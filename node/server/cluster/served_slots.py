@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.slot_sets import ranges_of, without
 from shoal.cluster.state.view import ClusterView
-from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
+from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
 
 
 class ServedSlots:

@@ -9,8 +9,8 @@ from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.session import Session
 
 
 @dataclass(slots=True)

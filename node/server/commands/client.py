@@ -15,9 +15,9 @@ from shoal.node.server.clients.client_list import (
     parse_kill_filter,
     type_of,
 )
-from shoal.node.server.clients.client_state import ReplyMode
 from shoal.node.server.commands.connection import checked_name
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import ReplyMode
 
 UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 

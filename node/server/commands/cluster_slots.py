@@ -21,9 +21,9 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.commands.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
 
 _RETRY_MS = 100
 _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING

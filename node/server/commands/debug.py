@@ -33,10 +33,10 @@ from shoal.node.resp.replies import (
     Verbatim,
     quoted,
 )
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.commands.config import rewrite_config
-from shoal.node.server.effects import LoadAof, LoadSnapshot, ReplaceSnapshot
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.effects import LoadAof, LoadSnapshot, ReplaceSnapshot
 
 _DUMP_FOOTER_BYTES = 10
 _RELOAD_SLICE = 1 << 20

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 from shoal import __version__
 from shoal.node import implementation
 from shoal.node.commands.registry import PLUG_INS
-from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.latency import percentile_us
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.persistence.rdb_state import Loading
 from shoal.node.server.replication.replication_info import replication_fields
+from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.versions import REDIS_VERSION
 
 if TYPE_CHECKING:

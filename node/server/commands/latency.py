@@ -8,10 +8,10 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import CommandError, Pairs, Reply, Verbatim, quoted
-from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.monitoring.latency import LatencyEvent, cumulative
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.command_entry import CommandEntry
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _TIPS = ("nondeterministic_output", "request_policy:all_nodes", "response_policy:special")

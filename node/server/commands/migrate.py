@@ -10,10 +10,10 @@ from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.cluster.migrate import migration_target
-from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.effects import MigrateKeys
 
 DEFAULT_TIMEOUT_MS = 1000
 _USE = KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE

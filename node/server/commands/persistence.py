@@ -5,11 +5,11 @@ from __future__ import annotations
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag, token
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
-from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.effects import BeginSnapshot, RewriteAof, SaveSnapshot
 from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.effects import BeginSnapshot, RewriteAof, SaveSnapshot
 
 IN_PROGRESS = "ERR Background save already in progress"
 REWRITE_IN_PROGRESS = "ERR Background append only file rewriting already in progress"

@@ -7,9 +7,9 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, ChannelSpec, Flag, KeyUse, all_keys, one_key
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.client_state import Kind
 from shoal.node.server.clients.pubsub import Listeners
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Kind
 
 _SUBSCRIBING = Flag.PUBSUB | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _PUBLISHING = Flag.PUBSUB | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.MAY_REPLICATE

@@ -16,8 +16,8 @@ from shoal.node.replication.psync_client import (
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.replication import marker_log
 from shoal.node.server.replication.failover import FailoverState
-from shoal.node.server.replication.replica import Replica
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.writes.replica import Replica
 
 _NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING

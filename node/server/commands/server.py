@@ -6,9 +6,9 @@ from shoal import __version__
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
-from shoal.node.server.clients.client_state import Blocked, BlockReason
-from shoal.node.server.effects import AbortShutdown, Shutdown
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.effects import AbortShutdown, Shutdown
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _SHUTDOWN_OPTIONS = frozenset({b"nosave", b"save", b"now", b"force", b"abort", b"safe", b"failover"})

@@ -11,10 +11,10 @@ from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, SetReply
 from shoal.node.server.clients.client_list import SYNTAX_ERROR, redirection
-from shoal.node.server.clients.client_state import Tracker
 from shoal.node.server.commands.client import COMMON
 from shoal.node.server.server_session import ServerSession
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Tracker
+from shoal.node.server.state.session import Session
 
 _OFF_FIRST = "before disabling tracking for this client, and then re-enabling it with a different mode."
 

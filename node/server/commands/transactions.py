@@ -9,9 +9,9 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, Flag, KeySpec, KeyUse, all_keys, block, key_arg
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, OK, CommandError, Reply
-from shoal.node.server.clients.transaction import Transaction
-from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.transaction import Transaction
 
 _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY
 

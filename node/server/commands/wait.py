@@ -20,9 +20,9 @@ from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_on_replicas import NO_LOCAL_AOF, WaitingForCopies
-from shoal.node.server.clients.client_state import BlockReason
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import BlockReason
 
 
 @command(

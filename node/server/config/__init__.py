@@ -2,7 +2,7 @@
 
 - `config.py` holds the values. Start here. `directives/` declares each directive, with the types from
   `directive_types.py` and `directive_syntax.py`.
-- `command_line.py` and `config_file.py` read the configuration; `hidden_characters.py` explains bad lines.
+- `command_line.py` and `config_file.py` read the configuration.
 - `config_rewrite.py` writes it back, and `portability.py` warns if Redis or Valkey would reject the result.
 
 CONFIG SET calls `Config.change`, which sets the values and then runs the hooks in

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.clients.client_state import ReplyMode
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
-from shoal.node.server.gates import Gates
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import ReplyMode
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.gates import Gates
+from shoal.node.server.state.session import Session
 
 _READS_OR_WRITES = int(Flag.READONLY | Flag.WRITE)
 _USES_DATA = {

@@ -10,9 +10,9 @@ from shoal.cluster.effects import Level
 from shoal.cluster.state.markers import Marker, Members, Term
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
-from shoal.node.server.context import ServerContext
-from shoal.node.server.replication.replica import Replica
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replica import Replica
 
 MAX_WAITING_TIMES = 1000
 """Keys still expire while nothing is confirmed, so markers can pile up for days."""

@@ -8,13 +8,13 @@ from shoal.cluster.effects import Level
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.term_state import TermState
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.client_state import BlockReason
 from shoal.node.server.cluster.cluster_mode import ClusterMode
-from shoal.node.server.context import ServerContext
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.held_replies import HeldReplies
-from shoal.node.server.replication.replica import Replica
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.client_state import BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replica import Replica
 
 RECONNECT_MS = 1000
 """How long clients wait for a replica that is not connected. Replicas reconnect whenever the term changes."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from shoal.node.server.context import ServerContext
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 
 class HeldReplies:

@@ -6,15 +6,15 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 
 from shoal import __version__
-from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.commands.cluster import cluster_info_text
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.info_sections import SECTIONS, average_ttl_ms
 from shoal.node.server.metrics import names
 from shoal.node.server.metrics.exposition import Metric
+from shoal.node.server.metrics.readiness import why_not_ready
 from shoal.node.server.monitoring.latency import percentile_us
-from shoal.node.server.monitoring.readiness import why_not_ready
 from shoal.node.server.server import Server
+from shoal.node.server.state.command_entry import CommandEntry
 
 _PLAIN_SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication", "cpu", "cluster")
 _STATES = {"ok": 1, "up": 1, "err": 0, "fail": 0, "down": 0}

@@ -4,7 +4,6 @@
 - `command_logs` and `slowlog` are behind COMMANDLOG and SLOWLOG, and `latency` is behind LATENCY.
 - `monitor` is behind MONITOR. `redaction` hides passwords there and in the command logs.
 - `traffic` is behind CLUSTER SLOT-STATS and HOTKEYS. Its `meter` feeds `slot_counters` and `hot_keys`.
-- `statistics` has the counters of INFO.
 
 The commands that report all this are in `node/server/commands`. These modules may import the context and
 `Session`, but nothing that runs commands.

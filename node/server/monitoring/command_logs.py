@@ -11,11 +11,10 @@ from collections.abc import Iterable, Sequence
 
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.clients.client_limits import CREDIT_BYTES
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.slowlog import Slowlog
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import CREDIT_BYTES, Session
 
 NEVER = 1 << 62
 

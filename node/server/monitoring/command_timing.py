@@ -13,12 +13,12 @@ from collections.abc import Iterable
 
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.meter import Meter, MeteredCall
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 CALLS_TIMED_TOGETHER = 16
 """A batch of this size ends before the next client, so that many quick calls do not look like a slow one."""

@@ -8,8 +8,8 @@ from random import Random
 
 from shoal.cluster.slots import key_slot
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.sampling import THINNING, Sampler, keep_heaviest
+from shoal.node.server.state.context import ServerContext
 
 MAX_KEY_BYTES = 1024
 """Longer names are cut, to bound the memory."""

@@ -11,11 +11,11 @@ from random import Random
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.dataset.database import Database
-from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.monitoring.command_logs import request_size
 from shoal.node.server.monitoring.hot_keys import MAX_KEY_BYTES, MAX_WAITING_SAMPLES, KeyProfile, KeyRates
 from shoal.node.server.monitoring.sampling import Sampler
 from shoal.node.server.monitoring.slot_counters import SlotCounters
+from shoal.node.server.state.command_entry import CommandEntry
 
 EXACT_PER_TICK = 50
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Status
 from shoal.node.server.config.directive_types import in_quotes
-from shoal.node.server.gates import Gates
 from shoal.node.server.monitoring.redaction import redacted
-from shoal.node.server.session import Session
+from shoal.node.server.state.gates import Gates
+from shoal.node.server.state.session import Session
 
 
 class Monitors:

@@ -7,7 +7,7 @@ from collections import deque
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.monitoring.redaction import redacted
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 MAX_SHOWN_ARGUMENTS = 32
 MAX_SHOWN_BYTES = 128

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.node.implementation import IS_COMPILED
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.hot_keys import KeyProfile, KeyRates, ProfileOptions
 from shoal.node.server.monitoring.slot_counters import SlotCounters
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
 
 if TYPE_CHECKING or not IS_COMPILED:
     from shoal.node.server.monitoring.meter import Meter

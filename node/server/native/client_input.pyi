@@ -1,10 +1,10 @@
 from collections.abc import Iterable
 
 from shoal.node.server.client_input import ClientInput
-from shoal.node.server.context import ServerContext
 from shoal.node.server.native.dispatch import NativeDispatcher
 from shoal.node.server.native.scripts import NativeScripts
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 class NativeInput:
     def __init__(

@@ -13,7 +13,7 @@ from shoal.node.server.native.scripts cimport FINISHED, HANDED_OVER, NOT_STARTED
 
 from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 cdef Attribute PLAIN = attribute(Session, "plain")
 cdef Attribute PARSER = attribute(Session, "parser")

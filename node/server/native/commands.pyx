@@ -6,7 +6,7 @@ from shoal.node.commands.native.call cimport Handler
 from shoal.node.resp.native.buffer cimport is_keyword, slice_of
 
 from shoal.node.commands.native.handlers import HANDLERS
-from shoal.node.server.command_entry import WRITES
+from shoal.node.server.state.command_entry import WRITES
 
 SCRIPT_COMMANDS = ("EVAL", "EVALSHA", "FCALL")
 

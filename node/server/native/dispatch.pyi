@@ -1,10 +1,10 @@
 from collections import deque
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
 from shoal.node.server.runner import CommandRunner
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 class NativeDispatcher:
     def __init__(self, context: ServerContext, table: CommandTable, runner: CommandRunner) -> None: ...

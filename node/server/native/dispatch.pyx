@@ -24,9 +24,9 @@ from shoal.node.server.native.commands cimport READS_OPEN, WRITES_OPEN
 from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
 
 from shoal.node.resp.writer import encode
-from shoal.node.server import command_entry
+from shoal.node.server.state import command_entry
 from shoal.node.server.monitoring import command_timing
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 cdef Attribute DB = attribute(Session, "db")
 cdef Attribute RESP = attribute(Session, "resp")

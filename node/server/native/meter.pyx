@@ -10,7 +10,7 @@ from shoal.node.resp.native.buffer cimport slice_of
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
 
 from shoal.cluster import slots
-from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.monitoring import hot_keys
 from shoal.node.server.monitoring.meter import named_keys
 

@@ -3,11 +3,11 @@ from collections.abc import Callable
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.scripting.interpreter import Interpreter
-from shoal.node.server.context import ServerContext
 from shoal.node.server.native.dispatch import NativeDispatcher
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.scripts import Scripts
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 class NativeScripts:
     def __init__(

@@ -29,10 +29,10 @@ from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_samp
 from shoal.node.resp.native.parser import parse_leading
 from shoal.node.scripting import conversion
 from shoal.node.scripting.shebang import ScriptFlag
-from shoal.node.server import command_entry
+from shoal.node.server.state import command_entry
 from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.scripting.runs import Runnable, ScriptRun
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 cdef Attribute RESP = attribute(Session, "resp")
 cdef Attribute DEBUGS_SCRIPTS = attribute(Session, "debugs_scripts")

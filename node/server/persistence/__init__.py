@@ -2,7 +2,6 @@
 
 - `aof_state.py` buffers a turn's writes for the AOF and puts them before its other effects. Start here.
 - `rdb_state.py` tracks saves, save points and loading.
-- `replay_cursor.py` replays commands, for the AOF loader and the primary link.
 
 `node/runtime/disk` does the I/O and updates this state. The formats are in `node/persistence`. These modules
 take the `ServerContext`. They import neither `Server` nor `node.server.replication`.

@@ -23,13 +23,13 @@ from shoal.node.replication.stream import (
 from shoal.node.resp.replies import Status
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_replicas import end_waits, fail_waits_for_local_aof
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import (
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import (
     AppendToAof,
     FsyncAof,
     ServerEffect,
 )
-from shoal.node.server.flag_input import FlagInput
+from shoal.node.server.state.flag_input import FlagInput
 
 REWRITE_STARTED = Status(b"Background append only file rewriting started")
 REWRITE_SCHEDULED = Status(b"Background append only file rewriting scheduled")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import Status
-from shoal.node.server.context import ServerContext
+from shoal.node.server.state.context import ServerContext
 
 SAVE_STARTED = Status(b"Background saving started")
 SAVE_SCHEDULED = Status(b"Background saving scheduled")

@@ -1,8 +1,8 @@
 """Replication on primaries and replicas. `replication.py` connects the parts and switches roles.
 
 On a primary, PSYNC arrives in `psync_server.py`. For a full sync, `full_sync_sender.py` starts a
-`diskless_transfer.py` or a `disk_transfer.py`. `replication_stream.py` then sends every write. `replica.py`
-holds the state of one replica.
+`diskless_transfer.py` or a `disk_transfer.py`. The replication stream in `node/server/writes` then sends
+every write. `open_slot_encoding.py` is the format in which replicas learn of open slots.
 
 On a replica, `primary_link.py` manages the connection. It passes the snapshot to `full_sync_receiver.py` and
 the replication stream to `applier.py`.

@@ -7,10 +7,10 @@ Each then receives the file at its own pace, so a slow one delays no other.
 from __future__ import annotations
 
 from shoal.node.replication.history import History
-from shoal.node.server.effects import (
+from shoal.node.server.state.effects import (
     ReadSnapshot,
 )
-from shoal.node.server.replication.replica import Replica
+from shoal.node.server.writes.replica import Replica
 
 PART_BYTES = 128 * 1024
 """The size of one read from the file."""

@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
-from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
-from shoal.node.server.replication.replica import Replica
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replica import Replica
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 MIN_BYTES_PER_TURN, MAX_BYTES_PER_TURN = 3 * 1024, 32 * 1024
 IDLE_BYTES_PER_TURN = 16 * 1024

@@ -8,10 +8,10 @@ from enum import Enum
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.client_pause import UNTIL_IT_ENDS
-from shoal.node.server.context import ServerContext
-from shoal.node.server.replication.replica import Replica
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replica import Replica
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 Address = tuple[str, int]
 

@@ -7,14 +7,14 @@ from collections.abc import Callable, Mapping
 from shoal.cluster.effects import Level
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import (
-    RestartAof,
-)
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replication.psync_server import PsyncServer
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import (
+    RestartAof,
+)
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 
 class FullSyncReceiver:

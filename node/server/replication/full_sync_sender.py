@@ -12,19 +12,19 @@ from itertools import count
 
 from shoal.cluster.effects import Level
 from shoal.node.persistence.rdb_writer import has_expiring_fields
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import (
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.replication.disk_transfer import DiskTransfer
+from shoal.node.server.replication.diskless_transfer import DisklessTransfer, SnapshotOptions, turn_budget
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import (
     AbortSnapshot,
     CloseSession,
     CloseSnapshot,
     SaveForReplicas,
 )
-from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.persistence.rdb_state import RdbState
-from shoal.node.server.replication.disk_transfer import DiskTransfer
-from shoal.node.server.replication.diskless_transfer import DisklessTransfer, SnapshotOptions, turn_budget
-from shoal.node.server.replication.replica import Replica, ReplicaState
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.writes.replica import Replica, ReplicaState
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 
 class FullSyncSender:

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 
 from shoal.cluster.state.markers import Keeping, Marker, Term, parse_marker
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 PREFIX = b"marker="
 FIELD = b"shoal-marker"

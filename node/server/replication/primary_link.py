@@ -24,12 +24,6 @@ from shoal.node.replication.psync_client import (
     StreamPart,
 )
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import (
-    ClosePrimaryLink,
-    OpenPrimaryLink,
-    SendToPrimary,
-)
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication.applier import ReplicationApplier
@@ -37,9 +31,15 @@ from shoal.node.server.replication.failover import CoordinatedFailover, Failover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.psync_server import PsyncServer
-from shoal.node.server.replication.replication_stream import ReplicationStream
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import (
+    ClosePrimaryLink,
+    OpenPrimaryLink,
+    SendToPrimary,
+)
+from shoal.node.server.state.session import Session
 from shoal.node.server.versions import VALKEY_VERSION
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 FIRST_RETRY_MS = 50
 MAX_RETRY_MS = 1000

@@ -9,12 +9,12 @@ from shoal.node.replication.stream import (
     PING,
 )
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
-from shoal.node.server.replication.replica import Replica, ReplicaState
-from shoal.node.server.replication.replication_stream import ReplicationStream
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.replica import Replica, ReplicaState
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 
 class PsyncServer:

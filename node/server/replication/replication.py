@@ -12,15 +12,10 @@ from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.client_state import BlockReason
-from shoal.node.server.cluster import open_slot_encoding
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import (
-    RoleChanged,
-)
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
+from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.auxiliary_fields import parse_position
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
@@ -28,8 +23,13 @@ from shoal.node.server.replication.full_sync_sender import FullSyncSender
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.replication.psync_server import PsyncServer
-from shoal.node.server.replication.replica import Replica
-from shoal.node.server.replication.replication_stream import ReplicationStream
+from shoal.node.server.state.client_state import BlockReason
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import (
+    RoleChanged,
+)
+from shoal.node.server.writes.replica import Replica
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 TICK_MS = 100
 _UNBLOCKED = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"

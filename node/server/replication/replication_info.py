@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from shoal.node.server.context import ServerContext
 from shoal.node.server.replication.primary_link import PrimaryLink
-from shoal.node.server.replication.replica import Replica
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replica import Replica
 
 Fields = list[tuple[str, object]]
 

@@ -11,16 +11,16 @@ from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.scripting.interpreter import Interpreter
-from shoal.node.server.acl.access import AccessControl
+from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.cluster.migration.paused_slots import check_script_call
-from shoal.node.server.command_entry import ANY_SLOT, SERVED, UNKNOWN, CommandEntry
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.runs import EVERYWHERE, TO_AOF, TO_REPLICAS, ScriptRun
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import ANY_SLOT, SERVED, UNKNOWN, CommandEntry
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.paused_slots import check_script_call
+from shoal.node.server.state.session import Session
 
 _STALE, _DENYOOM = int(Flag.STALE), int(Flag.DENYOOM)
 _WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"

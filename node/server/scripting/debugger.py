@@ -18,7 +18,7 @@ from shoal.node.scripting.interpreter import DebugRequest
 from shoal.node.server.scripting.debugger_texts import HELP, human
 from shoal.node.server.scripting.runs import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 BREAKPOINTS_MAX = 64
 SHOWN_BYTES = 256

@@ -9,8 +9,8 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import Interpreter, Script
 from shoal.node.scripting.shebang import ScriptFlag
-from shoal.node.server.context import ServerContext
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 TO_AOF, TO_REPLICAS = 1, 2
 """The targets of `redis.set_repl`: redis.REPL_AOF and redis.REPL_REPLICA."""

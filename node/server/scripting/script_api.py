@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from shoal.cluster.effects import Level
 from shoal.node.scripting.interpreter import Interpreter
 from shoal.node.scripting.lrand48 import Lrand48
-from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.runs import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
+from shoal.node.server.state.context import ServerContext
 from shoal.node.server.versions import REDIS_VERSION
 
 LOAD_LIMIT_NS = 500_000_000

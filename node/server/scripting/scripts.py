@@ -11,8 +11,6 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.shebang import ScriptFlag, split_shebang
-from shoal.node.server.command_entry import WRITES, CommandEntry
-from shoal.node.server.context import ServerContext
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.debugger import ScriptDebugger
@@ -21,7 +19,9 @@ from shoal.node.server.scripting.runs import Runnable, ScriptRun, check_may_run,
 from shoal.node.server.scripting.script_api import ScriptApi
 from shoal.node.server.scripting.script_cache import CachedScript, ScriptCache
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import WRITES, CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 _NO_FLAGS = int(ScriptFlag.COMPATIBLE)
 

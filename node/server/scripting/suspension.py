@@ -21,11 +21,11 @@ from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
 from shoal.node.server.runner import CommandRunner
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 T = TypeVar("T")
 PAUSED = object()

@@ -6,7 +6,7 @@ from functools import cache
 
 import pytest
 
-from shoal.node.server.effects import SendToPeer
+from shoal.node.server.state.effects import SendToPeer
 from tests.sim.checkers import Violation
 from tests.sim.migration import planted_bugs as bugs
 from tests.sim.migration.trial import FAULTS, LAYOUTS, Trial, record_steps

@@ -12,7 +12,7 @@ from shoal.cluster.bus.messages import MessageType, Ping
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.exporter import HURRY_ABOVE_BYTES, REST_FACTOR
-from shoal.node.server.effects import SendToPeer
+from shoal.node.server.state.effects import SendToPeer
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT, Node
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.node.server.effects import AdvanceMigrations
+from shoal.node.server.state.effects import AdvanceMigrations
 from tests.sim.checkers import Violation
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster

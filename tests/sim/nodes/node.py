@@ -9,7 +9,7 @@ from typing import Any
 
 from shoal.cluster.state.view import ClusterView
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import Shutdown
+from shoal.node.server.state.effects import Shutdown
 from tests.sim.nodes.network import Network
 from tests.sim.nodes.process import Process
 from tests.sim.nodes.storage import NodesConf, Storage

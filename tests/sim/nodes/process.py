@@ -23,9 +23,9 @@ from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import ServerEffect
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.state.effects import ServerEffect
+from shoal.node.server.state.session import Session
 from tests.sim.nodes import substitutes
 from tests.sim.nodes.bus import Bus
 from tests.sim.nodes.network import Socket

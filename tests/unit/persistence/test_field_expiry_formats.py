@@ -12,9 +12,9 @@ from shoal.node.persistence.dump_payload import dump, restore
 from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import SaveForReplicas
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.state.effects import SaveForReplicas
+from shoal.node.server.state.session import Session
 
 builtin_commands.load()
 NOW_MS = 1_700_000_000_000

@@ -10,8 +10,8 @@ import hiredis
 from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import CloseSession
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import CloseSession
 
 NOW_MS = 1_700_000_000_000
 

@@ -11,9 +11,8 @@ from shoal.node.commands.registry import COMMANDS, PLUG_INS, command
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply, SetReply
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.clients.client_limits import CREDIT_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import CREDIT_BYTES, Session
 from tests.unit.server.client import World
 
 

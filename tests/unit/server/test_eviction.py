@@ -12,11 +12,11 @@ import pytest
 from shoal.node.dataset.eviction.last_access import frequency
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
-from shoal.node.server.command_entry import WRITES
-from shoal.node.server.host import NoHost
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.server import Server
+from shoal.node.server.state.command_entry import WRITES
+from shoal.node.server.state.host import NoHost
 from tests.unit.server.client import Client, World, fields
 
 REFUSED = "OOM command not allowed when used memory > 'maxmemory'."

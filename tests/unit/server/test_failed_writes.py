@@ -8,7 +8,7 @@ from shoal.cluster.slots import key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.server.cluster.migration.job import MigrationError
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
-from shoal.node.server.context import NodeStopped
+from shoal.node.server.state.context import NodeStopped
 from tests.unit.server.client import World
 
 

@@ -9,10 +9,10 @@ import pytest
 from shoal.cluster.effects import ClusterStateChanged, TopologyChanged
 from shoal.cluster.events import Tick
 from shoal.node.dataset.expiry_mode import ExpiryMode
-from shoal.node.server.clients.client_state import ReplyMode
-from shoal.node.server.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
-from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.state.client_state import ReplyMode
+from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
+from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B
 from tests.unit.server.client import World
 from tests.unit.server.cluster.test_pubsub import Member

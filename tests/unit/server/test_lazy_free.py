@@ -4,8 +4,8 @@ from itertools import count
 
 import pytest
 
-from shoal.node.server.host import NoHost
 from shoal.node.server.lazy_free import SLICE_NS
+from shoal.node.server.state.host import NoHost
 from tests.unit.server.client import World, fields
 
 KEYS = 3000

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.client_input import COMMANDS_PER_CLIENT_PER_TURN
-from shoal.node.server.clients.client_limits import CREDIT_BYTES
 from shoal.node.server.monitoring.command_timing import SHARE_NS
+from shoal.node.server.state.session import CREDIT_BYTES
 from tests.unit.server.client import Client, World
 
 WORDS = st.sampled_from(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.state.effects import MigrateKeys
 from tests.unit.server.client import World
 from tests.unit.server.scripting.test_scripts import spin
 from tests.unit.server.test_propagation import LINES, encode_line

@@ -12,7 +12,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.unknown_peers import RefusalLog, UnknownPeers, peer_ip
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.runtime.network.tls.tls_socket import TlsContext, TlsSocket

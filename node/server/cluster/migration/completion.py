@@ -17,8 +17,8 @@ from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, Migratio
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks
 from shoal.node.server.cluster.migration.snapshots import Snapshots
-from shoal.node.server.context import ServerContext
-from shoal.node.server.propagation import Propagation
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.propagation import Propagation
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
 ASK_EVERY_MS = 200

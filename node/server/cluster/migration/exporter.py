@@ -17,7 +17,7 @@ from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
 from shoal.node.server.cluster.migration.transfer import Transfer
-from shoal.node.server.context import ServerContext
+from shoal.node.server.state.context import ServerContext
 
 SLICE_NS = 2_000_000
 """How long one turn encodes keys."""

@@ -17,9 +17,9 @@ from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.config.directive_types import ULONG_MAX
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import AdvanceMigrations
-from shoal.node.server.session import Session
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.session import Session
 
 MAX_EPOCH_LEAD = 1 << 32
 """A grant whose epoch is further ahead of ours is corrupt, and could make the epochs overflow."""

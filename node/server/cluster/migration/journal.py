@@ -12,11 +12,11 @@ from shoal.node.replication.stream import GETACK
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Steps
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import FsyncAofInBackground
 from shoal.node.server.persistence.aof_state import AofMode, AofState
-from shoal.node.server.propagation import Propagation
-from shoal.node.server.replication.replica import Replica
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import FsyncAofInBackground
+from shoal.node.server.writes.propagation import Propagation
+from shoal.node.server.writes.replica import Replica
 
 GETACK_PREFIX = b"handoffs="
 """Replicas get all records as the argument of REPLCONF GETACK, which other servers ignore."""

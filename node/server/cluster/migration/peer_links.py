@@ -14,8 +14,8 @@ from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
 from shoal.node.server.cluster.settings import migrates_over_tls
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import ClosePeerLink, OpenPeerLink, SendToPeer
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import ClosePeerLink, OpenPeerLink, SendToPeer
 
 MAX_UNSENT_BYTES = 1024 * 1024
 MIN_REPLY_TIMEOUT_MS = 2000

@@ -13,12 +13,12 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.migration.job import MigrationError
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
-from shoal.node.server.failed_writes import is_fatal
-from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.failed_writes import is_fatal
+from shoal.node.server.writes.propagation import Propagation
 
 _IGNORED = frozenset({"MULTI", "EXEC", "PING"})
 """No client can see half of a transaction, because the keys are hidden."""

@@ -21,7 +21,6 @@ from shoal.node.replication.stream import Operations
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.migration.completion import Completion
 from shoal.node.server.cluster.migration.exporter import Exporter
@@ -32,14 +31,15 @@ from shoal.node.server.cluster.migration.peer_links import PeerLinks, reply_time
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.migration.transfer import Transfer
-from shoal.node.server.command_table import CommandTable
-from shoal.node.server.context import ServerContext
-from shoal.node.server.effects import AdvanceMigrations
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.persistence.rdb_state import RdbState
-from shoal.node.server.propagation import Propagation
 from shoal.node.server.replay import Replay
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import Propagation
 
 RETRY_MS = 10
 """How long a command from a source waits before it is tried again."""

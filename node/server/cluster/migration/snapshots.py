@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, Steps
-from shoal.node.server.context import ServerContext
 from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.state.context import ServerContext
 
 CANNOT_SAVE = "Waiting for a snapshot, but the last one has failed"
 

@@ -8,7 +8,7 @@ from shoal.cluster.state.view import Node
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.job import Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.context import ServerContext
+from shoal.node.server.state.context import ServerContext
 
 
 class Transfer(ABC):

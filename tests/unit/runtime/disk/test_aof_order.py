@@ -15,8 +15,8 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import READABLE
-from shoal.node.server.effects import AppendToAof, FsyncAof
-from shoal.node.server.replication.replica import ReplicaState
+from shoal.node.server.state.effects import AppendToAof, FsyncAof
+from shoal.node.server.writes.replica import ReplicaState
 from tests.patience import DEADLINE_SECONDS
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from shoal.node.runtime.disk.aof import MAX_DELAY_MINUTES
-from shoal.node.server.clients.client_state import Blocked, BlockReason
 from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.state.client_state import Blocked, BlockReason
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 

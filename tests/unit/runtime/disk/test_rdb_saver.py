@@ -13,7 +13,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import GIVEN_UP, RdbSaver
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.clients.client_state import Blocked, BlockReason
+from shoal.node.server.state.client_state import Blocked, BlockReason
 from tests.unit.server.client import World
 
 

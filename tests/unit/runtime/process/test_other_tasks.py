@@ -11,7 +11,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL
 from shoal.node.runtime.process.other_tasks import OtherTasks
-from shoal.node.server.monitoring.statistics import Statistics
+from shoal.node.server.state.statistics import Statistics
 
 pytestmark = pytest.mark.skipif(not HAS_EPOLL, reason="only the compiled event loop asks")
 

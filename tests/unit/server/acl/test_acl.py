@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from shoal.node.server.acl.lines import AclError, UserLine
-from shoal.node.server.host import NoHost
+from shoal.node.server.state.host import NoHost
 from tests.unit.server.client import Client, World, fields
 
 NO_KEY = "NOPERM No permissions to access a key"

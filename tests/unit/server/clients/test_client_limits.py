@@ -5,8 +5,8 @@ import pytest
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES, PROTECTED, TOO_MANY_CLIENTS
 from shoal.node.server.config.directive_syntax import BufferLimit
-from shoal.node.server.effects import CloseSession
-from shoal.node.server.session import Session
+from shoal.node.server.state.effects import CloseSession
+from shoal.node.server.state.session import Session
 from tests.unit.server.client import World
 
 NO_LIMIT = BufferLimit(0, 0, 0)

@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.effects import LogLine
 from shoal.node.server.client_input import TURNS_PER_ROUND
 from shoal.node.server.clients.client_limits import LOGIN_GRACE_MS, TOO_MANY_CLIENTS
-from shoal.node.server.context import STRANGER_LOG_INTERVAL_MS
+from shoal.node.server.state.context import STRANGER_LOG_INTERVAL_MS
 from tests.unit.server.client import World
 
 ADDRESS = "127.0.0.1:1"

@@ -7,8 +7,8 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migrate import FAILOVER_ERROR, REPLACED_ERROR
-from shoal.node.server.effects import MigrateKeys
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B, E
 from tests.unit.server.client import Client, World
 from tests.unit.server.cluster.test_pubsub import KEY, Member

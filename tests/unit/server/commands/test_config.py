@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import ConfigReader, ConfigText
-from shoal.node.server.host import NoHost
+from shoal.node.server.state.host import NoHost
 from tests.unit.server.client import World
 
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from shoal.node.server.command_entry import READS
-from shoal.node.server.effects import Shutdown
+from shoal.node.server.state.command_entry import READS
+from shoal.node.server.state.effects import Shutdown
 from tests.unit.server.client import NOW_MS, World
 
 

@@ -9,10 +9,10 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.directive_syntax import BufferLimit
-from shoal.node.server.effects import CloseSession
-from shoal.node.server.replication.replica import MAX_UNSENT_SNAPSHOT_BYTES
-from shoal.node.server.replication.replication_stream import CATCH_UP_BYTES_PER_TURN
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import CloseSession
+from shoal.node.server.writes.replica import MAX_UNSENT_SNAPSHOT_BYTES
+from shoal.node.server.writes.replication_stream import CATCH_UP_BYTES_PER_TURN
 
 builtin_commands.load()
 NOW_MS = 1_700_000_000_000

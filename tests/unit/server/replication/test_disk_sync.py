@@ -14,7 +14,7 @@ from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.commands.info_sections import info_text
-from shoal.node.server.effects import (
+from shoal.node.server.state.effects import (
     AbortSnapshot,
     BeginSnapshot,
     CloseSession,
@@ -23,7 +23,7 @@ from shoal.node.server.effects import (
     ReplaceSnapshot,
     SaveForReplicas,
 )
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 from tests.unit.server.client import World, fields
 from tests.unit.server.replication.fake_replica import FakeReplica

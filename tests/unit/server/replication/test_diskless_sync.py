@@ -15,7 +15,6 @@ from shoal.node.replication.psync_client import (
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import CloseSession
 from shoal.node.server.replication.diskless_transfer import (
     IDLE_BYTES_PER_TURN,
     MAX_BYTES_PER_TURN,
@@ -26,6 +25,7 @@ from shoal.node.server.replication.diskless_transfer import (
     turn_budget,
 )
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import CloseSession
 from tests.unit.server.replication.fake_replica import FakeReplica
 
 builtin_commands.load()

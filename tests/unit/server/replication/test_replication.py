@@ -13,9 +13,9 @@ from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.info_sections import info_text
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import ClosePrimaryLink, CloseSession, OpenPrimaryLink, SendToPrimary
 from shoal.node.server.server import Server
-from shoal.node.server.session import Session
+from shoal.node.server.state.effects import ClosePrimaryLink, CloseSession, OpenPrimaryLink, SendToPrimary
+from shoal.node.server.state.session import Session
 from tests.unit.server.client import fields
 
 builtin_commands.load()

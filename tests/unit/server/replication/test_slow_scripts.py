@@ -12,8 +12,8 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.shutdown import ShutdownSequence
-from shoal.node.server.effects import Shutdown
 from shoal.node.server.server import Server
+from shoal.node.server.state.effects import Shutdown
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.server.client import Client, SteppingClock, World
 from tests.unit.server.replication.test_replication import Pair, contents, linked_pair

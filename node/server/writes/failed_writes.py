@@ -18,10 +18,10 @@ from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.context import ServerContext
-from shoal.node.server.propagation import Propagation
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.propagation import Propagation
 
 INTERNAL_ERROR = "ERR internal error in"
 """How the reply to a command begins whose handler has raised an unexpected exception."""

@@ -15,10 +15,10 @@ from collections.abc import Callable, Sequence
 from shoal.node.commands.call import AS_TYPED
 from shoal.node.replication.stream import Operations, render, render_each
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replication.replication_stream import ReplicationStream
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.session import Session
+from shoal.node.server.writes.replication_stream import ReplicationStream
 
 FINDS_UNNAMED_KEYS = frozenset({"SCAN", "RANDOMKEY"})
 """Commands that can expire keys which are not among their arguments."""

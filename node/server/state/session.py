@@ -21,11 +21,16 @@ from shoal.node.resp.parser import Arguments, CommandParser
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.client_state import Blocked, ReplyMode, Subscriptions, Tracker
-from shoal.node.server.clients.transaction import Transaction
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.flag_input import FlagInput
+from shoal.node.server.state.client_state import Blocked, ReplyMode, Subscriptions, Tracker
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.flag_input import FlagInput
+from shoal.node.server.state.transaction import Transaction
 
+CREDIT_BYTES = (1 << 20) - 1
+"""How much output a client may add in one turn before it has to wait for the next.
+
+A reply that reaches the command log's default threshold exceeds it.
+"""
 UNIX_SOCKET_PORT = ":0"
 """The port in the address of a Unix socket client."""
 UNKNOWN_ADDRESS = "?:0"

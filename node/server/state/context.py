@@ -16,11 +16,11 @@ from shoal.cluster.state.history import Kind, Note
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.server.config.config import Config
-from shoal.node.server.effects import CloseSession, ServerEffect
-from shoal.node.server.gates import Gates
-from shoal.node.server.host import Host, NoHost
-from shoal.node.server.monitoring.statistics import Statistics
-from shoal.node.server.session import Session
+from shoal.node.server.state.effects import CloseSession, ServerEffect
+from shoal.node.server.state.gates import Gates
+from shoal.node.server.state.host import Host, NoHost
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.statistics import Statistics
 
 STRANGER_LOG_INTERVAL_MS = 10_000
 

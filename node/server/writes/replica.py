@@ -6,7 +6,7 @@ from enum import Enum
 
 from shoal.cluster.state.markers import Term
 from shoal.node.server.config.directive_syntax import BufferLimit
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 MAX_UNSENT_SNAPSHOT_BYTES = 256 * 1024
 """A snapshot or catch-up pauses while the replica's output buffer holds this much."""

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.clients.client_pause import Pause
-from shoal.node.server.command_entry import nothing_served
 from shoal.node.server.config.config import Config
-from shoal.node.server.flag_input import FlagInput
+from shoal.node.server.state.client_pause import Pause
+from shoal.node.server.state.command_entry import nothing_served
+from shoal.node.server.state.flag_input import FlagInput
 
 _DIRECTIVES = (
     "cluster-durable-linearizable-reads",

@@ -9,8 +9,8 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec, Handler
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, quoted
-from shoal.node.server.command_entry import CommandEntry
 from shoal.node.server.config.config import Renaming
+from shoal.node.server.state.command_entry import CommandEntry
 
 _MAX_QUOTED_LENGTH = 128
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.client_state import Kind
-from shoal.node.server.session import Session
+from shoal.node.server.state.client_state import Kind
+from shoal.node.server.state.session import Session
 
 
 def has_forbidden_subscription(session: Session, old: User, new: User) -> bool:

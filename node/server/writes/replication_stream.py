@@ -16,8 +16,8 @@ from shoal.node.replication.stream import (
     DatabaseSelector,
     Operations,
 )
-from shoal.node.server.context import ServerContext
-from shoal.node.server.replication.replica import Replica, ReplicaState
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replica import Replica, ReplicaState
 
 CATCH_UP_BYTES_PER_TURN = 128 * 1024
 """How much of the backlog one turn sends to a replica, in addition to the size of new writes."""

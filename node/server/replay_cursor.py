@@ -9,8 +9,8 @@ from collections.abc import Callable
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
-from shoal.node.server.context import ServerContext
 from shoal.node.server.replay import Replay, errors_in
+from shoal.node.server.state.context import ServerContext
 
 
 class ReplayCursor:

@@ -13,8 +13,8 @@ from __future__ import annotations
 from shoal.cluster.effects import Level
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.server.replication.replica import Replica
 from shoal.node.server.server import Server
+from shoal.node.server.writes.replica import Replica
 
 
 @dataclass(frozen=True, slots=True)

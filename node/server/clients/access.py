@@ -13,7 +13,6 @@ from shoal.node.server.acl.description import describe_line
 from shoal.node.server.acl.lines import AclError, configured_users, read_acl_file
 from shoal.node.server.acl.log import AclLog
 from shoal.node.server.acl.permissions import AccessRequest, Denial, Reason, denial, may_read_every_key
-from shoal.node.server.acl.revoking import has_forbidden_subscription
 from shoal.node.server.acl.selectors import RuleError, has_spaces
 from shoal.node.server.acl.users import (
     DEFAULT,
@@ -24,8 +23,9 @@ from shoal.node.server.acl.users import (
     join_selectors,
 )
 from shoal.node.server.clients.client_list import describe
-from shoal.node.server.context import ServerContext
-from shoal.node.server.session import Session
+from shoal.node.server.clients.revoking import has_forbidden_subscription
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 _SINCE_QUEUED = {

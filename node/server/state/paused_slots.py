@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.clients.transaction import keys_of
-from shoal.node.server.command_entry import CommandEntry
-from shoal.node.server.gates import Gates
-from shoal.node.server.session import Session
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.gates import Gates
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import keys_of
 
 TRY_AGAIN = "TRYAGAIN Slot is being handed off to another node"
 

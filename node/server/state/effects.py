@@ -12,7 +12,7 @@ from shoal.cluster.effects import Effect
 from shoal.cluster.state.view import Node
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.restore_keys_payload import MovingKey
-from shoal.node.server.session import Session
+from shoal.node.server.state.session import Session
 
 
 @dataclass(frozen=True, slots=True)

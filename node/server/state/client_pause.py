@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.node.server.flag_input import FlagInput
+from shoal.node.server.state.flag_input import FlagInput
 
 UNTIL_IT_ENDS = 1 << 62
 """The deadline of a pause that is lifted explicitly, after a failover or a shutdown's last snapshot."""

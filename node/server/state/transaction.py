@@ -6,7 +6,7 @@ from dataclasses import field
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.command_entry import CommandEntry
+from shoal.node.server.state.command_entry import CommandEntry
 
 BYTES_PER_ARGUMENT = 64
 """The approximate overhead of storing one argument of a queued command."""

@@ -1,0 +1,9 @@
+"""The floor of the server: the state that all its parts share. It calls none of them.
+
+- `context.py` holds the configuration, the dataset, the clients and the pending `effects.py`. Start here.
+- `session.py` is one client. `client_state.py` and `transaction.py` define the records that it holds.
+- `command_table.py` has one `command_entry.py` for each command.
+- `gates.py` has the conditions that restrict commands, among them `client_pause.py` and `paused_slots.py`.
+  `flag_input.py` keeps the flags that summarize them up to date.
+- `statistics.py` has the counters of INFO, and `host.py` describes the process.
+"""
