@@ -8,6 +8,7 @@ import pytest
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.writer import encode_command
+from tests.unit.allocations import traced
 from tests.unit.server.client import World
 
 ELEMENTS = 50_000
@@ -29,8 +30,7 @@ def test_no_write_allocates_a_whole_compiled_table(kind: str) -> None:
     commands = [encode_command(write(b"element:%d" % number)) for number in range(ELEMENTS)]
     steps = [b"".join(commands[first : first + PER_STEP]) for first in range(0, ELEMENTS, PER_STEP)]
     client.send(steps[0])  # the first key allocates the table of slots
-    tracemalloc.start()
-    try:
+    with traced():
         for step in steps[1:]:
             tracemalloc.reset_peak()
             before, _ = tracemalloc.get_traced_memory()
@@ -38,7 +38,5 @@ def test_no_write_allocates_a_whole_compiled_table(kind: str) -> None:
             largest = max(largest, tracemalloc.get_traced_memory()[1] - before)
             client.received()
         total, _ = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
     assert total > 10 * ELEMENTS, "the elements are stored where tracemalloc sees them"
     assert largest < MAX_STEP_BYTES

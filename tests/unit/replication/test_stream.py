@@ -13,6 +13,7 @@ from shoal.node.replication.backlog import BLOCK_BYTES, Backlog
 from shoal.node.replication.history import NO_REPLID, History
 from shoal.node.replication.stream import DatabaseSelector, Operations, command_size, render
 from shoal.node.resp.writer import encode_command
+from tests.unit.allocations import traced
 
 commands = st.lists(st.binary(max_size=300), min_size=1, max_size=12)
 
@@ -104,8 +105,7 @@ def test_the_backlog_grows_and_shrinks_without_copying() -> None:
     size, held = 300_000, 4_000_000
     backlog = Backlog(size, 0)
     backlog.keep_from(1)
-    tracemalloc.start()
-    try:
+    with traced():
         for _ in range(held // 1000):
             backlog.append(b"x" * 1000)
         for kept in range(1, held, 50_000):
@@ -117,8 +117,6 @@ def test_the_backlog_grows_and_shrinks_without_copying() -> None:
         backlog.keep_from(None)
         assert len(backlog) == size
         assert tracemalloc.get_traced_memory()[0] <= (size + 2 * BLOCK_BYTES) * 9 // 8
-    finally:
-        tracemalloc.stop()
 
 
 def test_a_smaller_backlog_forgets_the_oldest_bytes() -> None:

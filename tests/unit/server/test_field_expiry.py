@@ -18,6 +18,7 @@ from shoal.node.persistence.rdb_writer import RdbWriter
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.parser import CommandParser
 from shoal.node.server.persistence.aof_state import AofMode
+from tests.unit.allocations import traced
 from tests.unit.server.client import NOW_MS, Client, World, fields
 
 LATER = NOW_MS + 1_000_000
@@ -208,12 +209,9 @@ def test_a_replica_reads_a_part_of_a_hash_without_a_walk_or_a_copy(
     value = world.server.keyspace.databases[0].stored(b"h")
     assert isinstance(value, ExpiringHash)
     value.expiries.at = Unwalkable(value.expiries.at)
-    tracemalloc.start()
-    try:
+    with traced():
         reply = client(*line.split())
         _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
     assert type(reply) is type(expected)
     assert peak < 20_000
 

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.node.commands.call import Call
 from shoal.node.dataset.expiry_mode import ExpiryMode
+from tests.unit.allocations import traced
 from tests.unit.commands.client import Client
 
 
@@ -39,12 +40,10 @@ def test_a_limit_without_sorting_reads_only_the_chosen_elements(fill: str) -> No
     client = Client()
     for number in range(20_000):
         client(fill.format(number))
-    tracemalloc.start()
-    try:
+    client("SORT items BY nosort LIMIT 0 1")  # the first use generates code
+    with traced():
         assert client("SORT items BY nosort LIMIT 5000 2 DESC") == [b"14999", b"14998"]
         _, peak_bytes = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
     assert peak_bytes < 50_000
 
 

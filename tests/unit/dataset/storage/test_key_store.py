@@ -13,6 +13,7 @@ from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import SHORT_BYTES
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.implementation import IS_COMPILED
+from tests.unit.allocations import traced
 from tests.unit.dataset.test_snapshot import RecordingSink
 from tests.unit.samples import plain_keyspace
 
@@ -179,8 +180,7 @@ def test_every_reference_to_a_value_is_released(lazily):
 @compiled_only
 def test_a_small_key_takes_little_memory_and_leaves_none_behind():
     database, keys = database_with([]), [b"{t}%011d" % number for number in range(5000)]
-    tracemalloc.start()
-    try:
+    with traced():
         database.set_strings(keys, [bytes(16)] * len(keys))
         per_key = tracemalloc.get_traced_memory()[0] / len(keys)
         assert abs(per_key - database.store.memory_bytes(keys[0], 0)) < 4 and per_key < 64
@@ -188,8 +188,6 @@ def test_a_small_key_takes_little_memory_and_leaves_none_behind():
             database.set_expiry(key, 0)
         database.expire_due(len(keys))
         assert tracemalloc.get_traced_memory()[0] < 2000
-    finally:
-        tracemalloc.stop()
 
 
 @compiled_only

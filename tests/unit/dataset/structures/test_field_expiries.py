@@ -7,6 +7,7 @@ import pytest
 
 from shoal.node.dataset.structures import field_expiries
 from shoal.node.dataset.structures.field_expiries import FieldExpiries
+from tests.unit.allocations import traced
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -44,10 +45,7 @@ def test_a_copy_of_many_expiries_and_its_first_change_allocate_little():
     expiries = FieldExpiries()
     for number in range(20_000):
         expiries.set(b"%d" % number, number)
-    tracemalloc.start()
-    try:
+    with traced():
         expiries.copy().set(b"new", 5)
         _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
     assert peak < 50_000

@@ -19,6 +19,7 @@ from shoal.node.dataset.structures.table_algebra import common_keys
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, hash_of
 from shoal.node.dataset.types.values import SetValue
 from shoal.node.implementation import IS_COMPILED
+from tests.unit.allocations import traced
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
@@ -221,8 +222,7 @@ def test_a_failed_allocation_changes_nothing(size: int) -> None:
 def test_memory_is_reported_and_returned(size: int) -> None:
     keys, rng = strings(size), Random(1)
     references = [getrefcount(key) for key in keys if len(key) > 1]
-    tracemalloc.start()
-    try:
+    with traced():
         table = HashValue()
         table.put_all((key + b"!", key + b"?") for key in keys)
         assert 0.98 < getsizeof(table) / tracemalloc.get_traced_memory()[0] < 1.02
@@ -233,19 +233,14 @@ def test_memory_is_reported_and_returned(size: int) -> None:
                 table.put(key, rng.choice(keys))
         del original, table, key
         assert tracemalloc.get_traced_memory()[0] < 1000
-    finally:
-        tracemalloc.stop()
     assert [getrefcount(key) for key in keys if len(key) > 1] == references
 
 
 def test_a_copy_shares_what_has_not_changed() -> None:
     table = SetValue.of(b"%d" % number for number in range(100_000))
-    tracemalloc.start()
-    try:
+    with traced():
         table.copied().put(b"new", 0)
         assert tracemalloc.get_traced_memory()[1] < getsizeof(table) / 50
-    finally:
-        tracemalloc.stop()
 
 
 def test_more_copies_than_a_segment_can_count_stay_independent() -> None:

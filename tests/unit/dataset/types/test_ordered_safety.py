@@ -18,6 +18,7 @@ from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_nodes import StreamNode
 from shoal.node.implementation import IS_COMPILED
+from tests.unit.allocations import traced
 from tests.unit.dataset.types.test_ordered_changes import ODD_TEXTS
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
@@ -114,8 +115,7 @@ def test_a_change_that_runs_out_of_memory_is_complete_or_absent(build, change, s
 
 @pytest.mark.parametrize(("build", "change"), CHANGES.values(), ids=CHANGES)
 def test_the_size_is_what_is_allocated_and_all_of_it_is_freed(build, change) -> None:
-    tracemalloc.start()
-    try:
+    with traced():
         value = build(2000)
         copy = value.copied()
         change(value)
@@ -123,8 +123,6 @@ def test_the_size_is_what_is_allocated_and_all_of_it_is_freed(build, change) -> 
         size, used = getsizeof(value), tracemalloc.get_traced_memory()[0]
         del value
         left = tracemalloc.get_traced_memory()[0]
-    finally:
-        tracemalloc.stop()
     assert used - left == pytest.approx(size, abs=200)
     assert left < 1000
 

@@ -3,6 +3,7 @@
 import tracemalloc
 
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
+from tests.unit.allocations import traced
 
 
 def group_with(pending):
@@ -16,15 +17,12 @@ def group_with(pending):
 def test_a_copy_and_its_first_changes_allocate_little_for_a_long_pending_list():
     group = group_with(20_000)
     next(group.by_delivery())
-    tracemalloc.start()
-    try:
+    with traced():
         copy = group.copy()
         copy.forget(5)
         copy.deliver(10_000, copy.add_consumer(b"another", 0), 20)
         next(copy.by_delivery())
         _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
     assert peak < 200_000
 
 

@@ -6,6 +6,7 @@ import socket
 import tracemalloc
 
 from shoal.node.runtime.network.connection import Connection
+from tests.unit.allocations import traced
 from tests.unit.server.client import World
 
 
@@ -15,13 +16,10 @@ def test_small_writes_to_a_full_socket_leave_no_spare_capacity() -> None:
     with ours, theirs:
         ours.setblocking(False)
         connection = Connection(ours, session)
-        tracemalloc.start()
-        try:
+        with traced():
             for _ in range(10_000):
                 session.send_bytes(bytes(3000))
                 assert connection.send()
             snapshot = tracemalloc.take_snapshot()
-        finally:
-            tracemalloc.stop()
     traces = snapshot.filter_traces([tracemalloc.Filter(True, "*/network/connection.py")]).traces
     assert 0.99 < sum(trace.size for trace in traces) / session.out_bytes < 1.01

@@ -7,21 +7,28 @@ import sys
 import pytest
 
 from shoal.node.runtime.process.heap import heap_meter
+from tests.unit.allocations import in_fresh_process
 
 TOLERANCE = 0.1
 
 
-def test_large_and_small_objects_are_counted_until_they_are_freed() -> None:
+def measured_sizes() -> dict[str, int]:
     measure = heap_meter()
-    if measure is None:
-        pytest.skip("this C library or this Python does not tell what it has given out")
+    assert measure is not None
     before = measure()
     large = bytearray(10_000_000)
     with_large = measure()
     small = [b"%d" % number for number in range(100_000)]
-    with_small = measure()
-    assert with_large - before == pytest.approx(sys.getsizeof(large), rel=TOLERANCE)
-    expected = sys.getsizeof(small) + sum(map(sys.getsizeof, small))
-    assert with_small - with_large == pytest.approx(expected, rel=4 * TOLERANCE)  # multiples of 16
+    sizes = {"large": with_large - before, "small": measure() - with_large}
+    sizes["large objects"] = sys.getsizeof(large)
+    sizes["small objects"] = sys.getsizeof(small) + sum(map(sys.getsizeof, small))
     del large, small
-    assert abs(measure() - before) < TOLERANCE * (with_small - before)
+    return sizes | {"left": measure() - before}
+
+
+@pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
+def test_large_and_small_objects_are_counted_until_they_are_freed() -> None:
+    sizes = in_fresh_process(measured_sizes)
+    assert sizes["large"] == pytest.approx(sizes["large objects"], rel=TOLERANCE)
+    assert sizes["small"] == pytest.approx(sizes["small objects"], rel=4 * TOLERANCE)  # multiples of 16
+    assert abs(sizes["left"]) < TOLERANCE * (sizes["large"] + sizes["small"])

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import gc
+
 import pytest
 
 from shoal.node.runtime.process.heap import heap_meter
 from shoal.node.server.clients.client_memory import output_bytes
+from tests.unit.allocations import in_fresh_process
 from tests.unit.server.client import Client, World, fields
 
 KIB = 1024
@@ -162,15 +165,21 @@ def test_replies_of_later_turns_count_too(world: World) -> None:
     assert greedy.session.out_bytes < 3300 * KIB
 
 
-@pytest.mark.parametrize("size", [20, 100, 470, 485, 600, 5000])
-def test_the_output_estimate_matches_the_allocator(world: World, size: int) -> None:
-    measure = heap_meter()
-    if measure is None:
-        pytest.skip("this C library or this Python does not tell what it has given out")
-    session = world.client().session
-    count = 10_000_000 // size
-    before = measure()
-    session.out.extend(b"%0*d" % (size - number % 16, number) for number in range(count))
-    used = measure() - before
-    session.out_bytes = sum(map(len, session.out))
-    assert output_bytes(session) == pytest.approx(used, rel=0.01)
+def estimated_and_allocated_output() -> dict[int, tuple[int, int]]:
+    measure, found = heap_meter(), {}
+    assert measure is not None
+    for size in (20, 100, 470, 485, 600, 5000):
+        session = World().client().session
+        gc.collect()
+        before = measure()
+        session.out.extend(b"%0*d" % (size - number % 16, number) for number in range(10_000_000 // size))
+        used = measure() - before
+        session.out_bytes = sum(map(len, session.out))
+        found[size] = output_bytes(session), used
+    return found
+
+
+@pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
+def test_the_output_estimate_matches_the_allocator() -> None:
+    for size, (estimate, used) in in_fresh_process(estimated_and_allocated_output).items():
+        assert estimate == pytest.approx(used, rel=0.01), f"replies of {size} bytes"

@@ -15,6 +15,7 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.monitoring.sampling import Sampler, keep_heaviest
 from tests.cluster.stage import SLOTS, A, D
+from tests.unit.allocations import traced
 from tests.unit.server.client import World, fields
 from tests.unit.server.cluster.test_pubsub import Member
 
@@ -204,13 +205,10 @@ def test_a_profile_estimates_heavy_traffic_and_stops_after_its_duration(ratio):
 def test_many_long_keys_take_bounded_memory():
     client = World(hotkeys_sampling_percentage=100).client()
     client("HOTKEYS", "START", "METRICS", 1, "NET")
-    tracemalloc.start()
-    try:
+    with traced():
         for batch in range(400):
             client("EXISTS", *(f"{batch}:{number}".ljust(5000) for number in range(10)))
         assert tracemalloc.get_traced_memory()[1] < 3_000_000
-    finally:
-        tracemalloc.stop()
 
 
 def test_the_counters_are_freed_with_their_server():
