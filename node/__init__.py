@@ -9,11 +9,13 @@ scripting/    the Lua sandbox
 dataset/      keys, values and expiry
 resp/         the client protocol
 
+`compatibility/` stands apart: it keeps the names of earlier releases working for plug-ins.
+
 Start with `runtime/startup.py`, or follow one of the paths in ARCHITECTURE.md.
 """
 
 import sys
 
-from shoal.node.moved_modules import MovedModuleImporter
+from shoal.node.compatibility.moved_modules import MovedModuleImporter
 
 sys.meta_path.append(MovedModuleImporter())

@@ -5,7 +5,7 @@ Each layer imports only those listed after it:
 - `snapshot.py`, `digest.py`, `dataset_check.py`: operations on the whole dataset.
 - `eviction`: idle times, and choosing keys to evict.
 - `keyspace.py`, `database.py`: all databases, and one of them.
-- `stored_keys.py`, `table_views.py`: listing and sampling the keys of a database.
+- `stored_keys.py`: listing and sampling the keys of a database.
 - `storage`, `native`: the key store in pure Python, and compiled.
 - `expiry`: finding expired keys and hash fields.
 - `keyspace_state.py`, `observers.py`, `expiry_mode.py`: shared state.

@@ -13,17 +13,15 @@ DEL. A replica only hides the key and waits for that DEL, so that both hold the 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Sequence, Sized
 from typing import TypeVar, cast
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading
-from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, slots_of_group
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Watcher
 from shoal.node.dataset.stored_keys import StoredKeys
-from shoal.node.dataset.table_views import AccessView, ExpiryView, ValueView
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -200,15 +198,6 @@ class Database(StoredKeys):
             return False
         self.set(key, value)
         return True
-
-    def add_many(self, values: Mapping[bytes, Value]) -> bytes | None:
-        """`add` several keys. Stops at the first key that exists and returns it."""
-        return next((key for key, value in values.items() if not self.add(key, value)), None)
-
-    def add_all(self, slot: int, values: Mapping[bytes, Value]) -> None:
-        """`set` several keys of one slot. Call `changed` for each afterwards."""
-        for key, value in values.items():
-            self.set(key, value)
 
     def delete(self, key: bytes) -> bool:
         """Remove a key. Returns False if it is missing or expired. Call `changed` afterwards."""
@@ -404,41 +393,3 @@ class Database(StoredKeys):
         if self.store.preserve(key):
             for snapshot in self.keyspace.snapshots:
                 snapshot.write_early()
-
-    # --- tables and aliases for plug-ins -----------------------------------------------------------
-
-    def table_for_change(self, key: bytes) -> ValueView | None:
-        """Like `touch`, but returns the key's slot, in which the caller may replace the value."""
-        if self.touch(key) is None:
-            return None
-        self.save_for_snapshots(key)
-        slot = key_slot(key)
-        return ValueView(self, range(slot, slot + 1))
-
-    def access_table(self, key: bytes) -> AccessView:
-        """Return the last accesses in the key's group of slots."""
-        return AccessView(self, slots_of_group(key_slot(key) >> GROUP_SHIFT))
-
-    @property
-    def last_access(self) -> list[AccessView | None]:
-        """The access table of each group of slots that has keys."""
-        return [AccessView(self, slots_of_group(group)) or None for group in range(GROUP_COUNT)]
-
-    @property
-    def expires(self) -> ExpiryView:
-        return ExpiryView(self)
-
-    def restore_access(self, key: bytes, entry: int) -> None:
-        """Write back an entry read from `access_table`, without counting an access. Ignores a missing key."""
-        self.access_table(key).restore(key, entry)
-
-    def replace_access_table(self, group: int, last_access: Mapping[bytes, int]) -> None:
-        """`restore_access` for the keys of a group of slots."""
-        for key, entry in last_access.items():
-            self.restore_access(key, entry)
-
-    accessed = last_access
-    alterable = writable
-    look = read_no_touch
-    replace_times_of_use = replace_access_table
-    times_of_use = access_table

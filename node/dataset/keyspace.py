@@ -10,7 +10,6 @@ from itertools import islice
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace_state import KeyspaceState
-from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.lfu import LfuSettings
 
 
@@ -121,15 +120,3 @@ class Keyspace(KeyspaceState):
         for watcher in touched:
             watcher.watched_key_changed()
         self.changes += 1
-
-    # Aliases for plug-ins.
-    count_uses = set_lfu
-    empty_twin = empty_copy
-    tell_changes = KeyspaceState.set_change_listener
-    tell_events = KeyspaceState.set_event_listener
-    counting_rules = attribute_alias("lfu_settings")
-    is_heard = attribute_alias("has_listeners")
-    is_repeated = attribute_alias("is_propagating")
-    opened = attribute_alias("groups_opened")
-    own_expiries = attribute_alias("local_expiries")
-    saves_usage = attribute_alias("saves_access_info")

@@ -85,7 +85,3 @@ class KeyspaceState:
         """Set or remove the function that is called with each changed key."""
         self.on_change = listener
         self.has_listeners = listener is not None or self.on_event is not None
-
-    def new_access_table(self) -> dict[bytes, int]:
-        """Return an empty table for `Database.replace_access_table`."""
-        return {}

@@ -469,8 +469,3 @@ def _parse_length(text: bytes) -> int | None:
         return None
     number = int(text)
     return number if -(1 << 63) <= number < 1 << 63 else None
-
-
-# Aliases for plug-ins.
-CarefulParser = IncrementalParser
-QuickParser = FastParser

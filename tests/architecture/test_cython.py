@@ -10,13 +10,14 @@ from grimp import ImportGraph
 from importlinter.configuration import configure
 from importlinter.contracts.forbidden import ForbiddenContract
 from importlinter.contracts.layers import LayersContract
+from importlinter.contracts.protected import ProtectedContract
 
 from shoal.node import build_record
 from tests.architecture.cython_source import definitions, imports
 from tests.architecture.import_graph import import_graph
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files
 
-CONTRACT_TYPES = {"forbidden": ForbiddenContract, "layers": LayersContract}
+CONTRACT_TYPES = {"forbidden": ForbiddenContract, "layers": LayersContract, "protected": ProtectedContract}
 EXAMPLE = '''
 from a.b cimport (
     c as d,  # import nothing

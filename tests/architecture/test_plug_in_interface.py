@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.node.moved_modules import PATHS
+from shoal.node.compatibility.moved_modules import PATHS
 
 INTERFACE = Path(__file__).with_name("plug_in_interface.txt")
 

@@ -271,8 +271,3 @@ def hexpiretime(call: Call, key: bytes, *args: bytes) -> Reply:
 )
 def hpexpiretime(call: Call, key: bytes, *args: bytes) -> Reply:
     return _read_expiries(call, key, args, since_ms=0, in_seconds=False)
-
-
-# Aliases for plug-ins.
-deadline = field_expiry
-deadlines_changed = expiries_changed

@@ -53,8 +53,3 @@ def parse_expiry_option(word: bytes, digits: bytes, now_ms: int, command: str) -
     """Convert EX, PX, EXAT or PXAT and its amount to an expiry in Unix milliseconds."""
     unit_ms, is_relative = TIME_WORDS[word]
     return parse_expiry(digits, unit_ms, now_ms if is_relative else 0, command)
-
-
-# Aliases for plug-ins.
-moment = parse_expiry
-moment_of = parse_expiry_option

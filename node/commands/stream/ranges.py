@@ -73,7 +73,3 @@ def _range(
 def format_entries(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
     """Format up to `count` entries as a reply."""
     return [[format_id(entry_id), pairs] for entry_id, pairs in islice(entries, count)]
-
-
-# An alias for plug-ins.
-shown = format_entries

@@ -41,8 +41,3 @@ def set_frequency(database: Database, key: bytes, count: int) -> None:
     """Set the key's LFU counter. Does nothing without an LFU policy."""
     if database.keyspace.lfu_settings is not None:
         database.store.set_last_access(key, database.keyspace.steady_ms, count)
-
-
-# Aliases for plug-ins.
-note_frequency = set_frequency
-note_idle = set_idle_seconds

@@ -16,7 +16,6 @@ from shoal.node.dataset.native.hash_index cimport hash_of
 from shoal.node.resp.native.buffer cimport equals, slice_of
 
 from shoal.node.dataset.structures.invariants import ensure
-from shoal.node.dataset.types.score_order import ScoreOrder
 
 cdef enum:
     MAX_UNINDEXED_SIZE = 128
@@ -75,10 +74,6 @@ cdef class SortedSet:
     @property
     def scores(self):
         return Scores.__new__(Scores, self)
-
-    @property
-    def order(self):
-        return ScoreOrder(self)
 
     # --- single members ----------------------------------------------------------------------------
 

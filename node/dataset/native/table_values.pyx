@@ -11,7 +11,6 @@ from shoal.node.dataset.native.table_mapping cimport (
 
 from math import inf
 
-from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.field_expiries import FieldExpiries
 from shoal.node.dataset.structures.invariants import ensure
 
@@ -68,10 +67,6 @@ cdef class HashValue(TableMapping):
             Py_INCREF(ExpiringHash)
             Py_SET_TYPE(self, <PyTypeObject*>ExpiringHash)
         return <ExpiringHash?>self
-
-    # Aliases for plug-ins.
-    deadlines = attribute_alias("expiries")
-    put_words = attribute_alias("put_pairs")
 
 
 @cython.no_gc

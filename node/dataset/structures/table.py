@@ -24,7 +24,6 @@ MAX_DICT_SIZE = 512
 """A table with more keys becomes wide."""
 LOOKUP_COST = 4
 """A lookup in a wide table costs as much as iterating over this many keys."""
-WALKS_PER_QUESTION = LOOKUP_COST  # an alias for plug-ins
 
 
 class Table(dict[bytes, V], Generic[V]):

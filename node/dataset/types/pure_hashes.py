@@ -15,7 +15,6 @@ from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
-from shoal.node.dataset.structures.aliases import attribute_alias
 from shoal.node.dataset.structures.field_expiries import FieldExpiries
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.table import Table, WideTable
@@ -70,10 +69,6 @@ class HashValue(Table[bytes]):
         assert isinstance(self, ExpiringHash)
         self.expiries = FieldExpiries()
         return self
-
-    # Aliases for plug-ins.
-    deadlines = attribute_alias("expiries")
-    put_words = attribute_alias("put_pairs")
 
 
 class ExpiringHash(HashValue):

@@ -48,6 +48,9 @@ def _may_have_entry_points(location: str) -> bool:
 
 def _load(what: str, importing: Callable[[], object]) -> None:
     """Turn any exception into a PlugInError, so that the node never starts with half a plug-in."""
+    from shoal.node.compatibility import old_names
+
+    old_names.install()
     try:
         importing()
     except Exception as error:

@@ -53,7 +53,8 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
         raise CommandError(BUSY_KEY)
     for key in existing:
         database.delete(key)
-    database.add_all(slot, values)
+    for key, value in values.items():
+        database.set(key, value)
     for key, ttl_ms in arriving.ttls_ms.items():
         database.set_expiry(key, min(session.now_ms + ttl_ms, INT64_MAX))
     for key in values:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
-from operator import attrgetter
 from random import Random
 from typing import ClassVar
 
@@ -197,10 +196,6 @@ class Session(Call, ABC):
         """Whether this client's commands may take the fast path."""
         self.only_queues = is_plain and self._transaction is not None
         """Whether MULTI is the only reason why the client is not plain."""
-
-    # Aliases for plug-ins
-    refresh_plain = _update_flags
-    hears_for_others = property(attrgetter("is_redirect_target"))
 
     # --- input and output --------------------------------------------------------------------------
 

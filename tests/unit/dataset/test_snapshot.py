@@ -139,10 +139,10 @@ def act(keyspace: Keyspace, action: tuple) -> None:
 
 def rename(database: Database, key: bytes, new_key: bytes) -> None:
     """Move the same value object to another key."""
-    table = database.table_for_change(key)
-    if table is None or key == new_key:
+    value = database.touch(key)
+    if value is None or key == new_key:
         return
-    value, expiry = table[key], database.expiry(key)
+    expiry = database.expiry(key)
     database.delete(key)
     database.set(new_key, value)
     database.set_expiry(new_key, expiry)

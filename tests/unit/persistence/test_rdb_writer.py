@@ -219,7 +219,7 @@ def test_auxiliary_fields_functions_and_idle_times_are_loaded():
     loader.apply([RdbEntry(0, b"k", b"v", None, 60, None)])
     assert loader.auxiliary == {b"repl-id": b"f" * 40, b"repl-offset": b"17"}
     assert keyspace.functions == (b"#!lua name=mine",)
-    assert keyspace.databases[0].access_table(b"k")[b"k"] == NOW_MS - 60_000
+    assert keyspace.databases[0].store.last_access(b"k")[0] == NOW_MS - 60_000
 
 
 def batch_of(values: dict[bytes, bytes]) -> ShortStrings:
@@ -277,7 +277,8 @@ def test_loading_a_batch_equals_loading_keys_one_by_one(is_watched):
     assert loader.loaded == 500
     assert plain_keyspace(together) == plain_keyspace(one_by_one)
     assert len(together) == len(one_by_one) == 800
-    assert together.databases[0].last_access == one_by_one.databases[0].last_access
+    first, second = together.databases[0], one_by_one.databases[0]
+    assert all(first.store.last_access(key) == second.store.last_access(key) for key, _ in first.items())
     assert new[together] == new[one_by_one]
     for keyspace in (one_by_one, together):
         found, cursor = set(), 0

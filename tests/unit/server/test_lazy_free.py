@@ -14,7 +14,7 @@ KEYS = 3000
 @pytest.fixture
 def world():
     world = World()
-    world.server.keyspace.databases[0].add_many({b"%d" % number: b"v" for number in range(KEYS)})
+    world.server.keyspace.databases[0].store.put_all((b"%d" % number, b"v") for number in range(KEYS))
     world.server.runner.timer.clock_ns = count(0, SLICE_NS).__next__
     return world
 

@@ -167,13 +167,10 @@ def test_a_refilled_slot_tracks_expiry_and_last_access_again() -> None:
         database.set(b"k", b"v")
         database.set_expiry(b"k", at_ms)
         assert database.expiry(b"k") == at_ms
-        assert database.access_table(b"k") == {b"k": NOW_MS}
+        assert database.store.last_access(b"k")[0] == NOW_MS
         assert database.delete(b"k")
-        assert (database.store.expiry_count, database.expiry(b"k"), database.access_table(b"k")) == (
-            0,
-            None,
-            {},
-        )
+        assert database.store.expiry_count == 0
+        assert database.expiry(b"k") is database.store.last_access(b"k") is None
     assert database.expire_due(10) == 0
 
 
@@ -192,7 +189,7 @@ def test_a_group_of_slots_shares_its_tables_and_frees_them_with_its_last_key() -
     assert [database.expiry(key) for key in keys] == [NOW_MS + 1] * len(keys)
     keyspace.now_ms += 1
     assert database.expire_due(len(keys) + 1) == len(keys)
-    assert not any(database.last_access) and not list(database.occupied_slots())
+    assert not list(database.occupied_slots())
     database.store.check()
     database.set(keys[1], b"w")
     assert (database.expiry(keys[1]), database.store.next_expiry()) == (None, None)

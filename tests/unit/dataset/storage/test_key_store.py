@@ -11,7 +11,6 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import SHORT_BYTES
-from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.implementation import IS_COMPILED
 from tests.unit.allocations import traced
 from tests.unit.dataset.test_snapshot import RecordingSink
@@ -145,18 +144,6 @@ def test_hidden_slots_are_not_listed_sampled_or_expired_even_after_a_flush():
     assert len(database.drop_from_slot(key_slot(b"tag"), 100)) == 100
     database.hide_slots(0)
     assert database.expire_due(1000) == 400
-
-
-def test_plug_ins_can_use_the_keys_as_tables():
-    database = database_with([b"k"])
-    database.table_for_change(b"k")[b"k"] += b"er"
-    assert (database.peek(b"k"), database.table_for_change(b"missing")) == (b"older", None)
-    database.times_of_use(b"k")[b"k"] = -7
-    [(group, times)] = [(group, times) for group, times in enumerate(database.accessed) if times]
-    assert times == {b"k": -7}
-    database.replace_times_of_use(group, database.keyspace.new_access_table() | {b"k": 9})
-    database.keyspace.count_uses(LfuSettings(Random(1)))
-    assert database.times_of_use(b"k")[b"k"] == 9 << 8 | NEW
 
 
 @pytest.mark.parametrize("lazily", [False, True])

@@ -1,7 +1,7 @@
-"""Keeps the import paths of the first release working for plug-ins.
+"""Keeps released import paths working for plug-ins.
 
-A plug-in may import whatever the built-in commands use. If such a module moves, its former path is added to
-`MOVED`, and both paths give the same module object. Shoal's own code uses the current paths only.
+If a module of the released interface moves, its former path is added to `MOVED`, and both paths give the same
+module object. Whoever imports a former path also gets the former names.
 """
 
 from __future__ import annotations
@@ -105,6 +105,7 @@ MOVED = {
     "dataset.usage": "dataset.eviction.last_access",
     "dataset.values": "dataset.types.values",
     "dataset.victims": "dataset.eviction.pool",
+    "moved_modules": "compatibility.moved_modules",
     "server.acl.access": "server.clients.access",
     "server.acl.revoking": "server.clients.revoking",
     "server.clients.client_pause": "server.state.client_pause",
@@ -161,6 +162,7 @@ class MovedModuleImporter(Loader):
         """Use the default module type."""
 
     def exec_module(self, module: ModuleType) -> None:
+        import_module(PACKAGE + "compatibility.old_names").install()
         # An import returns what `sys.modules` holds after this call.
         name = module.__name__
         sys.modules[name] = import_module(PATHS[name])

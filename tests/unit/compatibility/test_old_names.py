@@ -1,7 +1,13 @@
 """Plug-ins that were modeled on earlier built-in commands read these attributes."""
 
+from random import Random
+
+from shoal.node.compatibility import old_names
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.structures.lfu import NEW, LfuSettings
 from shoal.node.dataset.types.sorted_sets import SortedSet
+
+old_names.install()
 
 
 def test_the_order_of_a_sorted_set():
@@ -18,3 +24,16 @@ def test_the_expiries_of_a_database():
     assert database.expires.count == 1
     assert database.expires.next(9) is None
     assert database.expires.next(10) == database.expires.next() == (10, b"k")
+
+
+def test_plug_ins_can_use_the_keys_as_tables():
+    database = Keyspace(1).databases[0]
+    database.set(b"k", b"old")
+    database.table_for_change(b"k")[b"k"] += b"er"
+    assert (database.peek(b"k"), database.table_for_change(b"missing")) == (b"older", None)
+    database.times_of_use(b"k")[b"k"] = -7
+    [(group, times)] = [(group, times) for group, times in enumerate(database.accessed) if times]
+    assert times == {b"k": -7}
+    database.replace_times_of_use(group, database.keyspace.new_access_table() | {b"k": 9})
+    database.keyspace.count_uses(LfuSettings(Random(1)))
+    assert database.times_of_use(b"k")[b"k"] == 9 << 8 | NEW

@@ -1,0 +1,1 @@
+"""Adds attributes to compiled classes."""

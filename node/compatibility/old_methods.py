@@ -1,0 +1,62 @@
+"""Released methods that Shoal does not use. `old_names.py` copies the members of each class to its base."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from shoal.cluster.slots import key_slot
+from shoal.node.compatibility.table_views import AccessView, ExpiryView, ValueView
+from shoal.node.dataset.database import Database
+from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, slots_of_group
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.values import Value
+
+
+class OldDatabase(Database):
+    def add_all(self, slot: int, values: Mapping[bytes, Value]) -> None:
+        """`set` several keys of one slot. Call `changed` for each afterwards."""
+        for key, value in values.items():
+            self.set(key, value)
+
+    def add_many(self, values: Mapping[bytes, Value]) -> bytes | None:
+        """`add` several keys. Stops at the first key that exists and returns it."""
+        return next((key for key, value in values.items() if not self.add(key, value)), None)
+
+    def table_for_change(self, key: bytes) -> ValueView | None:
+        """Like `touch`, but returns the key's slot, in which the caller may replace the value."""
+        if self.touch(key) is None:
+            return None
+        self.save_for_snapshots(key)
+        slot = key_slot(key)
+        return ValueView(self, range(slot, slot + 1))
+
+    def access_table(self, key: bytes) -> AccessView:
+        """Return the last accesses in the key's group of slots."""
+        return AccessView(self, slots_of_group(key_slot(key) >> GROUP_SHIFT))
+
+    @property
+    def last_access(self) -> list[AccessView | None]:
+        """The access table of each group of slots that has keys."""
+        return [AccessView(self, slots_of_group(group)) or None for group in range(GROUP_COUNT)]
+
+    @property
+    def expires(self) -> ExpiryView:
+        return ExpiryView(self)
+
+    def restore_access(self, key: bytes, entry: int) -> None:
+        """Write back an entry read from `access_table`, without counting an access. Ignores a missing key."""
+        self.access_table(key).restore(key, entry)
+
+    def replace_access_table(self, group: int, last_access: Mapping[bytes, int]) -> None:
+        """`restore_access` for the keys of a group of slots."""
+        for key, entry in last_access.items():
+            self.restore_access(key, entry)
+
+
+class OldKeyspace(Keyspace):
+    def new_access_table(self) -> dict[bytes, int]:
+        """Return an empty table for `Database.replace_access_table`."""
+        return {}
+
+
+OLD_METHODS = (OldDatabase, OldKeyspace)
