@@ -3,8 +3,6 @@
 import gc
 import sys
 
-from shoal.bytecode_cache import cached_imports
-
 
 def import_node() -> None:
     """Import everything that does not depend on the configuration."""
@@ -12,11 +10,10 @@ def import_node() -> None:
     gc.disable()
     if "shoal.node.runtime.startup" in sys.modules:  # a forked node
         return
-    with cached_imports(__file__):
-        import shoal.node.runtime.startup  # noqa: F401
-        from shoal.node import builtin_commands
+    import shoal.node.runtime.startup  # noqa: F401
+    from shoal.node import builtin_commands
 
-        builtin_commands.load()
+    builtin_commands.load()
 
 
 def main() -> None:

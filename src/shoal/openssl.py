@@ -1,7 +1,8 @@
 """The OpenSSL settings that Python's `ssl` module does not expose, for the node and the tool.
 
 They are set with ctypes, in the library that `ssl` is linked to. Some Python builds link OpenSSL statically
-and hide its functions. There, these functions raise NotImplementedError.
+and hide its functions. There, and on a Python that is not in TESTED_VERSIONS, these functions raise
+NotImplementedError.
 """
 
 from __future__ import annotations
@@ -12,6 +13,12 @@ import os
 import ssl
 import sys
 from ctypes import c_long, c_void_p
+
+TESTED_VERSIONS = ((3, 11), (3, 12), (3, 13))
+"""The layout of an `ssl.SSLContext` is private to CPython, and a wrong pointer would crash the process.
+
+Add a version only after tests/unit/test_openssl.py has passed on it.
+"""
 
 # From <openssl/ssl.h>
 _CTRL_SET_SESS_CACHE_SIZE = 42
@@ -51,8 +58,15 @@ def error_text(error: BaseException) -> str:
 
 def _open(context: ssl.SSLContext) -> tuple[ctypes.CDLL, c_void_p]:
     """Return the library and the context's `SSL_CTX *`, which CPython stores after the object header."""
-    if sys.implementation.name == "cpython":
-        library = ctypes.CDLL(getattr(_ssl, "__file__", None))
-        if hasattr(library, "SSL_CTX_ctrl") and library.OpenSSL_version_num() == ssl.OPENSSL_VERSION_NUMBER:
-            return library, c_void_p.from_address(id(context) + object.__basicsize__)
+    _require_tested_python()
+    library = ctypes.CDLL(getattr(_ssl, "__file__", None))
+    if hasattr(library, "SSL_CTX_ctrl") and library.OpenSSL_version_num() == ssl.OPENSSL_VERSION_NUMBER:
+        return library, c_void_p.from_address(id(context) + object.__basicsize__)
     raise NotImplementedError("this build of Python does not give access to the setting")
+
+
+def _require_tested_python() -> None:
+    is_standard = sys.implementation.name == "cpython" and "t" not in sys.abiflags  # t: free-threaded
+    if not is_standard or sys.version_info[:2] not in TESTED_VERSIONS:
+        versions = " or ".join(f"{major}.{minor}" for major, minor in TESTED_VERSIONS)
+        raise NotImplementedError(f"this setting needs a standard build of CPython {versions}")

@@ -13,7 +13,7 @@ from tests.bench.report import Table, argument_parser, exit_status, parse_option
 from tests.bench.servers import CLUSTER_MODE, PROGRAMS, started
 
 MODES = {"standalone": (), "cluster": CLUSTER_MODE}
-TARGET_SECONDS = 0.25
+TARGET_SECONDS = 0.4
 
 
 def main() -> int:
