@@ -34,7 +34,7 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import Arg
 from shoal.node.server.commands.debug import _SUBCOMMANDS as DEBUG_SUBCOMMANDS
 from shoal.node.server.config.config import DIRECTIVES
-from shoal.node.server.config.portability import OWN_DIRECTIVES
+from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
 _ABBREVIATIONS = "AMD API CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
@@ -48,7 +48,7 @@ FOREIGN = {
     *keyword.kwlist,
     *dir(builtins),
 }
-DIRECTIVE_NAMES = {*DIRECTIVES, *OWN_DIRECTIVES}
+DIRECTIVE_NAMES = {*DIRECTIVES, *own_names()}
 DIRECTIVE_VALUES = {value for directive in DIRECTIVES.values() for value in getattr(directive, "choices", ())}
 
 _BENCHMARK_OPTIONS = (ROOT / "tests/bench/report.py", ROOT / "tests/bench/comparison.py")

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from shoal.node.server.config.config import DIRECTIVES
-from shoal.node.server.config.portability import OWN_DIRECTIVES
+from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import ROOT
 
 READ = re.compile(r"(?:config|limits)\.(\w+)\b(?! = )")
@@ -31,13 +31,18 @@ def test_every_directive_is_read_somewhere_or_says_why_it_has_no_effect() -> Non
     assert unread_directives("\n".join(path.read_text() for path in readers())) == set()
 
 
-def test_a_directive_that_is_only_named_or_assigned_is_found() -> None:
-    assert "metrics-port" in OWN_DIRECTIVES
-    source = "\n".join(path.read_text() for path in readers()).replace("config.metrics_port", "0")
-    assert unread_directives(source + "\nconfig.metrics_port = 1") == {"metrics-port"}
+def test_each_of_shoals_own_directives_is_found_if_it_is_only_named_or_assigned() -> None:
+    source = "\n".join(path.read_text() for path in readers())
+    own = [DIRECTIVES[name] for name in own_names() & set(DIRECTIVES)]
+    read = [directive for directive in own if not (directive.cluster_field or directive.caveat)]
+    assert len(read) > 3
+    for directive in read:
+        source = re.sub(rf"\.{directive.attribute}\b", "", source)
+        source += f'\nconfig.{directive.attribute} = "{directive.name}"'
+    assert unread_directives(source) == {directive.name for directive in read}
 
 
 def test_every_setting_that_a_directive_hands_to_the_cluster_is_read() -> None:
-    paths = [*(ROOT / "cluster").glob("*.py"), *readers()]
+    paths = [*(ROOT / "cluster").rglob("*.py"), *readers()]
     read = set(re.findall(r"(?:settings|self)\.(\w+)\b(?! = )", "\n".join(map(Path.read_text, paths))))
     assert {directive.cluster_field for directive in DIRECTIVES.values() if directive.cluster_field} <= read

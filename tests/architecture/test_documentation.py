@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.node.server.config.portability import OWN_DIRECTIVES
+from shoal.node.server.config.portability import own_names
 from tests.architecture.documentation import unknown_names, untested_promises
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files, missing_files
 
@@ -75,7 +75,7 @@ def test_a_wrong_default_is_found() -> None:
 def test_the_way_back_to_redis_names_every_directive_that_it_refuses() -> None:
     text = (ROOT / "docs/compatibility.md").read_text()
     paragraph = text.partition("First remove Shoal's own directives")[2].partition("\n\n")[0]
-    assert {name for name in OWN_DIRECTIVES if f"`{name}`" not in paragraph} == set()
+    assert {name for name in own_names() if f"`{name}`" not in paragraph} == set()
 
 
 def test_every_page_is_linked_from_the_readme_or_the_architecture() -> None:

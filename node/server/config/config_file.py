@@ -17,6 +17,8 @@ from shoal.node.server.acl.lines import AclError, read_user_line
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.directive_types import WRONG_COUNT, DirectiveError
 
+LOAD_COMMANDS = "load-commands"
+"""Names a plug-in. Like `include` and `user`, it is a line of the file that CONFIG does not know."""
 BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 MAX_INCLUDE_DEPTH = 16
 
@@ -94,7 +96,7 @@ class ConfigReader:
             self.config.renamed_commands.append(Renaming(values[0], values[1], self.place))
         elif name == "user":
             self._add_user(values)
-        elif name == "load-commands" and len(values) == 1:
+        elif name == LOAD_COMMANDS and len(values) == 1:
             self.config.command_modules.append(values[0])
         elif name in _UNSUPPORTED:
             raise DirectiveError(_UNSUPPORTED[name])

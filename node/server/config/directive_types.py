@@ -11,7 +11,7 @@ Error messages match Redis's, because tools depend on them.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Generic, TypedDict, TypeVar, Unpack, overload
+from typing import Generic, Literal, TypedDict, TypeVar, Unpack, overload
 
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.inline import quote
@@ -38,6 +38,12 @@ class Traits(TypedDict, total=False):
     """Defaults to the attribute's name with hyphens."""
     alias: str
     """A second name that is accepted and shown."""
+    origin: Literal["redis 7.0", "newer", "newer name", "newer alias", "shoal"]
+    """Which other servers know it. By default all do, back to Redis 7.0.
+
+    "newer" came with a later Redis or with Valkey. With "newer name" or "newer alias", only that spelling
+    did. No other server starts with a directive of "shoal".
+    """
     mutable: bool
     """CONFIG SET may change it."""
     protected: bool
@@ -67,6 +73,7 @@ class Directive(Generic[T]):
         self.default = default
         self.name = traits.get("name", "")
         self.alias = traits.get("alias")
+        self.origin = traits.get("origin", "redis 7.0")
         self.mutable = traits.get("mutable", True)
         self.protected = traits.get("protected", False)
         self.refused_while_loading = traits.get("refused_while_loading", False)
@@ -92,6 +99,12 @@ class Directive(Generic[T]):
     def names(self) -> tuple[str, ...]:
         """The name and the alias, if any."""
         return (self.name,) if self.alias is None else (self.name, self.alias)
+
+    @property
+    def newer_names(self) -> tuple[str, ...]:
+        """The spellings that some other server knows, but not Redis 7.0."""
+        spellings = {"newer": self.names, "newer name": self.names[:1], "newer alias": self.names[1:]}
+        return spellings.get(self.origin, ())
 
     def read(self, args: Sequence[str], current: T) -> T:
         """Parse the arguments into a value. Raises DirectiveError.

@@ -10,56 +10,30 @@ from collections.abc import Iterable
 
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.persistence.rdb_writer import has_expiring_fields
+from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.config_file import LOAD_COMMANDS
 from shoal.node.server.config.directive_types import Directive
 
-_NEWER = """
-    active-defrag-cycle-us aof-rewrite-cpulist availability-zone bgsave-cpulist bio-cpulist
-    cluster-announce-client-ipv4 cluster-announce-client-ipv6 cluster-announce-client-port
-    cluster-announce-client-tls-port cluster-announce-human-nodename cluster-blacklist-ttl
-    cluster-bus-port-protected-mode cluster-compatibility-sample-ratio cluster-config-save-behavior
-    cluster-databases cluster-manual-failover-timeout cluster-ping-interval
-    cluster-slot-migration-log-max-len cluster-slot-stats-enabled commandlog-execution-slower-than
-    commandlog-large-reply-max-len commandlog-large-request-max-len commandlog-reply-larger-than
-    commandlog-request-larger-than commandlog-slow-execution-max-len dual-channel-replication-enabled
-    events-per-io-thread extended-redis-compatibility hash-seed hide-user-data-from-log
-    hotkeys-sampling-percentage hotkeys-top-k hotkeys-window-seconds import-mode
-    locale-collate log-format log-timestamp-format lua-enable-insecure-api max-new-connections-per-cycle
-    max-new-tls-connections-per-cycle mptcp prefetch-batch-max-size primaryauth primaryuser
-    rdb-version-check rdma-bind rdma-completion-vector rdma-port rdma-rx-size repl-mptcp
-    replica-full-sync-buffer-limit server-cpulist set-max-listpack-entries set-max-listpack-value
-    slot-migration-max-failover-repl-bytes tls-auth-clients-user tls-auto-reload-interval unixsocketgroup
-    vset-force-single-threaded-execution
-"""
-NEWER_DIRECTIVES = frozenset(_NEWER.split())
-"""Names that came with later versions of Redis, or with Valkey."""
 
-OWN_DIRECTIVES = frozenset(
-    {
-        "cluster-durable-linearizable-reads",
-        "cluster-durable-replicas",
-        "cluster-fast-failover",
-        "cluster-migrate-ahead",
-        "cluster-secret",
-        "cluster-resolve-hostnames",
-        "load-commands",
-        "metrics-bind",
-        "metrics-port",
-        "rdb-field-expiry-format",
-        "rdb-listpack-format",
-    }
-)
-"""Names that no other server has."""
+def newer_names() -> set[str]:
+    """The names that came with Valkey, or with a version of Redis after 7.0."""
+    return {name for directive in DIRECTIVES.values() for name in directive.newer_names}
+
+
+def own_names() -> set[str]:
+    """The names that no other server has."""
+    return {LOAD_COMMANDS, *(name for name, directive in DIRECTIVES.items() if directive.origin == "shoal")}
 
 
 def best_known_name(directive: Directive[object]) -> str:
     """Return the name or alias that Redis 7.0 knows, or else the directive's own name."""
-    return next((name for name in directive.names if name not in NEWER_DIRECTIVES), directive.name)
+    return next((name for name in directive.names if name not in directive.newer_names), directive.name)
 
 
 def hints(names: Iterable[str]) -> list[str]:
     """Return log messages about those of `names` that other servers reject."""
     found = set(names)
-    kinds = (("Redis 7.0 does", found & NEWER_DIRECTIVES), ("Redis and Valkey do", found & OWN_DIRECTIVES))
+    kinds = (("Redis 7.0 does", found & newer_names()), ("Redis and Valkey do", found & own_names()))
     return [
         f"directives that {servers} not know: {', '.join(sorted(unknown))}"
         for servers, unknown in kinds

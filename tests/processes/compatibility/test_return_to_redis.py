@@ -19,7 +19,7 @@ from shoal.node.server.config.directive_types import (
     Text,
     YesNo,
 )
-from shoal.node.server.config.portability import NEWER_DIRECTIVES, OWN_DIRECTIVES
+from shoal.node.server.config.portability import newer_names, own_names
 from tests.peers import (
     REDIS7_SERVER,
     REDIS8_SERVER,
@@ -153,10 +153,19 @@ def test_real_servers_read_every_rewritten_directive(there: Path, tmp_path: Path
     with running_node(tmp_path, command=(str(there),)) as node:
         known = {line.split()[0] for line in lines if node.ask("CONFIG", "GET", line.split()[0])}
     if there == REDIS7_SERVER:
-        assert known.isdisjoint(NEWER_DIRECTIVES | OWN_DIRECTIVES)
-        assert {line.split()[0] for line in lines} - known <= NEWER_DIRECTIVES | OWN_DIRECTIVES
+        assert known.isdisjoint(newer_names() | own_names())
+        assert {line.split()[0] for line in lines} - known <= newer_names() | own_names()
     file = tmp_path / "redis.conf"
     file.write_text("\n".join(line for line in lines if line.split()[0] in known))
     with running_node(tmp_path, command=(str(there), str(file))) as node:
         shown = {name: node.ask("CONFIG", "GET", name)[1] for name in known - OVERRIDDEN}
     assert shown == {name: config.shown(name) for name in shown}
+
+
+def test_each_declaration_tells_which_servers_know_the_directive(tmp_path: Path) -> None:
+    known = {}
+    for server in SERVERS:
+        with running_node(tmp_path, command=(str(server),)) as node:
+            known[server] = {name for name in DIRECTIVES if node.ask("CONFIG", "GET", name)}
+    assert set(DIRECTIVES) - known[REDIS7_SERVER] == (newer_names() | own_names()) & set(DIRECTIVES)
+    assert own_names().isdisjoint(set().union(*known.values()))

@@ -65,20 +65,26 @@ class ClusterDirectives:
     cluster_config_file = Text("nodes.conf", mutable=False)
     cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
     cluster_port = Integer(0, 0, 65535, mutable=False)
-    cluster_secret = _Secrets((), sensitive=True)
-    cluster_databases = _OneDatabase(1, 1, mutable=False, caveat="always 1: a cluster has only database 0")
+    cluster_secret = _Secrets((), sensitive=True, origin="shoal")
+    cluster_databases = _OneDatabase(
+        1, 1, mutable=False, caveat="always 1: a cluster has only database 0", origin="newer"
+    )
     cluster_announce_ip = Text(cluster_field="announce_ip")
     cluster_announce_port = Integer(0, 0, 65535)
     cluster_announce_tls_port = Integer(0, 0, 65535)
     cluster_announce_bus_port = Integer(0, 0, 65535)
     cluster_announce_hostname = Text("", _hostname, cluster_field="announce_hostname")
-    cluster_fast_failover = Choice("auto", ("auto", "yes", "no"), cluster_field="fast_failover")
-    cluster_resolve_hostnames = YesNo(False, cluster_field="resolve_hostnames")
-    cluster_announce_human_nodename = Text("", _human_name, cluster_field="announce_human_name")
-    cluster_announce_client_ipv4 = Text(caveat=_ONE_ADDRESS)
-    cluster_announce_client_ipv6 = Text(caveat=_ONE_ADDRESS)
-    cluster_announce_client_port = Integer(0, 0, 65535, caveat=_ONE_PORT)
-    cluster_announce_client_tls_port = Integer(0, 0, 65535, caveat=_ONE_PORT)
+    cluster_fast_failover = Choice(
+        "auto", ("auto", "yes", "no"), cluster_field="fast_failover", origin="shoal"
+    )
+    cluster_resolve_hostnames = YesNo(False, cluster_field="resolve_hostnames", origin="shoal")
+    cluster_announce_human_nodename = Text(
+        "", _human_name, cluster_field="announce_human_name", origin="newer"
+    )
+    cluster_announce_client_ipv4 = Text(caveat=_ONE_ADDRESS, origin="newer")
+    cluster_announce_client_ipv6 = Text(caveat=_ONE_ADDRESS, origin="newer")
+    cluster_announce_client_port = Integer(0, 0, 65535, caveat=_ONE_PORT, origin="newer")
+    cluster_announce_client_tls_port = Integer(0, 0, 65535, caveat=_ONE_PORT, origin="newer")
     cluster_preferred_endpoint_type = Choice(
         "ip", ("ip", "hostname", "unknown-endpoint"), cluster_field="preferred_endpoint_type"
     )
@@ -89,34 +95,41 @@ class ClusterDirectives:
     cluster_replica_no_failover = YesNo(
         False, alias="cluster-slave-no-failover", cluster_field="replica_no_failover"
     )
-    cluster_durable_replicas = Integer(0, 0, 16, cluster_field="durable_replicas")
-    cluster_durable_linearizable_reads = YesNo(False)
+    cluster_durable_replicas = Integer(0, 0, 16, cluster_field="durable_replicas", origin="shoal")
+    cluster_durable_linearizable_reads = YesNo(False, origin="shoal")
     cluster_migration_barrier = Integer(1, cluster_field="migration_barrier")
     cluster_allow_replica_migration = YesNo(True, cluster_field="allow_replica_migration")
     cluster_allow_reads_when_down = YesNo(False, cluster_field="allow_reads_when_down")
     cluster_allow_pubsubshard_when_down = YesNo(True, cluster_field="allow_pubsubshard_when_down")
-    cluster_migrate_ahead = YesNo(True, caveat="none: MIGRATE moves only the keys that it names")
+    cluster_migrate_ahead = YesNo(
+        True, caveat="none: MIGRATE moves only the keys that it names", origin="shoal"
+    )
     cluster_link_sendbuf_limit = Memory(0, 0, ULONG_MAX)
 
-    cluster_ping_interval = Integer(0, 0, INT_MAX, hidden=True, cluster_field="ping_interval_ms")
-    cluster_manual_failover_timeout = Integer(5000, 1, cluster_field="manual_failover_timeout_ms")
+    cluster_ping_interval = Integer(
+        0, 0, INT_MAX, hidden=True, cluster_field="ping_interval_ms", origin="newer"
+    )
+    cluster_manual_failover_timeout = Integer(
+        5000, 1, cluster_field="manual_failover_timeout_ms", origin="newer"
+    )
     cluster_config_save_behavior = Choice(
         "sync",
         ("sync", "best-effort"),
         caveat="none: a node that cannot save nodes.conf goes on, but does not vote",
+        origin="newer",
     )
-    cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX)
+    cluster_slot_migration_log_max_len = Integer(1000, 0, LONG_MAX, origin="newer")
     slot_migration_max_failover_repl_bytes = SignedMemory(
-        0, -1, LONG_MAX, caveat="differs: values from 0 to 32 KiB count as 32 KiB"
+        0, -1, LONG_MAX, caveat="differs: values from 0 to 32 KiB count as 32 KiB", origin="newer"
     )
     cluster_blacklist_ttl = Integer(
-        60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s"
+        60, caveat="differs: in seconds, as in Valkey", cluster_field="blacklist_ttl_s", origin="newer"
     )
-    cluster_slot_stats_enabled = YesNo(True)
-    availability_zone = Text(caveat="none: clients are not told of it")
+    cluster_slot_stats_enabled = YesNo(True, origin="newer")
+    availability_zone = Text(caveat="none: clients are not told of it", origin="newer")
     cluster_bus_port_protected_mode = YesNo(
-        False, caveat="none: tls-cluster or cluster-secret protects the bus"
+        False, caveat="none: tls-cluster or cluster-secret protects the bus", origin="newer"
     )
     cluster_compatibility_sample_ratio = Integer(
-        0, 0, 100, caveat="none: commands are not sampled for what a cluster would refuse"
+        0, 0, 100, caveat="none: commands are not sampled for what a cluster would refuse", origin="newer"
     )

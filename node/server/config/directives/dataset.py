@@ -35,9 +35,15 @@ class DatasetDirectives:
     databases = Integer(16, 1, INT_MAX, mutable=False)
     active_expire_effort = Integer(1, 1, 10, caveat="none: keys are deleted when due, not by sampling")
     notify_keyspace_events = KeyspaceEvents("")
-    import_mode = YesNo(False, caveat="none: expired keys are deleted during an import as well")
-    hash_seed = Text(mutable=False, caveat="none: each process puts its keys into an order of its own")
-    vset_force_single_threaded_execution = YesNo(False, caveat="none: there are no vector sets")
+    import_mode = YesNo(
+        False, caveat="none: expired keys are deleted during an import as well", origin="newer"
+    )
+    hash_seed = Text(
+        mutable=False, caveat="none: each process puts its keys into an order of its own", origin="newer"
+    )
+    vset_force_single_threaded_execution = YesNo(
+        False, caveat="none: there are no vector sets", origin="newer"
+    )
 
     maxmemory = Memory(0, 0, ULONG_MAX)
     maxmemory_policy = Choice("noeviction", _POLICIES)
@@ -56,15 +62,15 @@ class DatasetDirectives:
     list_max_listpack_size = Integer(-2, -INT_MAX - 1, INT_MAX, alias="list-max-ziplist-size")
     list_compress_depth = Integer(0, caveat=_ONE_STRUCTURE)
     set_max_intset_entries = Integer(512, 0, LONG_MAX)
-    set_max_listpack_entries = Integer(128, 0, LONG_MAX)
-    set_max_listpack_value = PlainMemory(64, 0, LONG_MAX)
+    set_max_listpack_entries = Integer(128, 0, LONG_MAX, origin="newer")
+    set_max_listpack_value = PlainMemory(64, 0, LONG_MAX, origin="newer")
     zset_max_listpack_entries = Integer(128, 0, LONG_MAX, alias="zset-max-ziplist-entries")
     zset_max_listpack_value = Memory(64, 0, LONG_MAX, alias="zset-max-ziplist-value")
     hll_sparse_max_bytes = Memory(3000, 0, LONG_MAX)
     stream_node_max_bytes = Memory(4096, 0, LONG_MAX)
     stream_node_max_entries = Integer(100, 0, LONG_MAX)
 
-    locale_collate = Text(caveat="none: SORT ALPHA compares bytes, in any locale")
+    locale_collate = Text(caveat="none: SORT ALPHA compares bytes, in any locale", origin="newer")
     activerehashing = YesNo(True, caveat="none: Python resizes its tables itself")
     activedefrag = YesNo(False, caveat=_NO_DEFRAGMENTATION)
     active_defrag_ignore_bytes = Memory(100 << 20, 1, LONG_MAX, caveat=_NO_DEFRAGMENTATION)
@@ -72,6 +78,6 @@ class DatasetDirectives:
     active_defrag_threshold_upper = Integer(100, 0, 1000, caveat=_NO_DEFRAGMENTATION)
     active_defrag_cycle_min = Integer(1, 1, 99, caveat=_NO_DEFRAGMENTATION)
     active_defrag_cycle_max = Integer(25, 1, 99, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_cycle_us = Integer(500, 0, 100_000, caveat=_NO_DEFRAGMENTATION)
+    active_defrag_cycle_us = Integer(500, 0, 100_000, caveat=_NO_DEFRAGMENTATION, origin="newer")
     active_defrag_max_scan_fields = Integer(1000, 1, LONG_MAX, caveat=_NO_DEFRAGMENTATION)
     jemalloc_bg_thread = YesNo(True, caveat="none: memory comes from Python's allocator, not jemalloc")

@@ -47,9 +47,10 @@ class PersistenceDirectives:
         "strict",
         ("strict", "relaxed"),
         caveat="none: a snapshot of an unknown version is refused, for its contents may be unknown too",
+        origin="newer",
     )
-    rdb_field_expiry_format = Choice("redis", ("redis", "valkey"))
-    rdb_listpack_format = Choice("padded", ("padded", "minimal"))
+    rdb_field_expiry_format = Choice("redis", ("redis", "valkey"), origin="shoal")
+    rdb_listpack_format = Choice("padded", ("padded", "minimal"), origin="shoal")
     rdb_del_sync_files = YesNo(False)
     rdb_save_incremental_fsync = YesNo(True)
     stop_writes_on_bgsave_error = YesNo(True)

@@ -62,10 +62,10 @@ class ProcessDirectives:
     disable_thp = YesNo(True, mutable=False, caveat="none: nothing here forks and copies pages")
     oom_score_adj = Choice("no", ("no", "yes", "relative", "absolute"))
     oom_score_adj_values = OomScores((0, 200, 800))
-    server_cpulist = Text(alias="server_cpulist", caveat=_ONE_THREAD)
-    bio_cpulist = Text(alias="bio_cpulist", caveat=_ONE_THREAD)
-    aof_rewrite_cpulist = Text(alias="aof_rewrite_cpulist", caveat=_ONE_THREAD)
-    bgsave_cpulist = Text(alias="bgsave_cpulist", caveat=_ONE_THREAD)
+    server_cpulist = Text(alias="server_cpulist", caveat=_ONE_THREAD, origin="newer name")
+    bio_cpulist = Text(alias="bio_cpulist", caveat=_ONE_THREAD, origin="newer name")
+    aof_rewrite_cpulist = Text(alias="aof_rewrite_cpulist", caveat=_ONE_THREAD, origin="newer name")
+    bgsave_cpulist = Text(alias="bgsave_cpulist", caveat=_ONE_THREAD, origin="newer name")
     shutdown_on_sigint = ShutdownOptions((), _SHUTDOWN_CHOICES)
     shutdown_on_sigterm = ShutdownOptions((), _SHUTDOWN_CHOICES)
     crash_log_enabled = YesNo(True)
@@ -73,33 +73,40 @@ class ProcessDirectives:
     use_exit_on_panic = YesNo(False, hidden=True, caveat=_NO_CRASH_TEST)
     watchdog_period = Integer(0, hidden=True, caveat="none: see latency-monitor-threshold instead")
 
-    hide_user_data_from_log = YesNo(False, caveat="none: what clients store is not logged")
+    hide_user_data_from_log = YesNo(False, caveat="none: what clients store is not logged", origin="newer")
     loglevel = Choice("notice", ("debug", "verbose", "notice", "warning", "nothing"))
     logfile = Text(mutable=False)
-    log_format = Choice("legacy", ("legacy", "logfmt", "json"))
-    log_timestamp_format = Choice("legacy", ("legacy", "iso8601", "milliseconds"))
+    log_format = Choice("legacy", ("legacy", "logfmt", "json"), origin="newer")
+    log_timestamp_format = Choice("legacy", ("legacy", "iso8601", "milliseconds"), origin="newer")
     syslog_enabled = YesNo(False, mutable=False, caveat=_NO_SYSLOG)
     syslog_ident = Text("shoal", mutable=False, caveat=_NO_SYSLOG)
     syslog_facility = Choice("local0", _FACILITIES, mutable=False, caveat=_NO_SYSLOG)
 
-    slowlog_log_slower_than = Integer(10000, -1, LONG_MAX, alias="commandlog-execution-slower-than")
-    slowlog_max_len = Integer(128, 0, LONG_MAX, alias="commandlog-slow-execution-max-len")
-    commandlog_request_larger_than = Integer(1 << 20, -1, LONG_MAX)
-    commandlog_large_request_max_len = Integer(128, 0, LONG_MAX)
-    commandlog_reply_larger_than = Integer(1 << 20, -1, LONG_MAX)
-    commandlog_large_reply_max_len = Integer(128, 0, LONG_MAX)
-    hotkeys_top_k = Integer(16, 0, 1000)
-    hotkeys_sampling_percentage = Integer(1, 1, 100)
-    hotkeys_window_seconds = Integer(1, 1, 3600)
+    slowlog_log_slower_than = Integer(
+        10000, -1, LONG_MAX, alias="commandlog-execution-slower-than", origin="newer alias"
+    )
+    slowlog_max_len = Integer(
+        128, 0, LONG_MAX, alias="commandlog-slow-execution-max-len", origin="newer alias"
+    )
+    commandlog_request_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer")
+    commandlog_large_request_max_len = Integer(128, 0, LONG_MAX, origin="newer")
+    commandlog_reply_larger_than = Integer(1 << 20, -1, LONG_MAX, origin="newer")
+    commandlog_large_reply_max_len = Integer(128, 0, LONG_MAX, origin="newer")
+    hotkeys_top_k = Integer(16, 0, 1000, origin="newer")
+    hotkeys_sampling_percentage = Integer(1, 1, 100, origin="newer")
+    hotkeys_window_seconds = Integer(1, 1, 3600, origin="newer")
     latency_monitor_threshold = Integer(0, 0, LONG_MAX)
     latency_tracking = YesNo(True)
     latency_tracking_info_percentiles = Percentiles((50.0, 99.0, 99.9))
     busy_reply_threshold = Integer(5000, 0, LONG_MAX, alias="lua-time-limit")
-    extended_redis_compatibility = YesNo(False, caveat="none: clients always see Redis's name and version")
+    extended_redis_compatibility = YesNo(
+        False, caveat="none: clients always see Redis's name and version", origin="newer"
+    )
     lua_enable_deprecated_api = YesNo(
         False,
         alias="lua-enable-insecure-api",
         mutable=False,
         hidden=True,
         caveat="differs: only scripts' own functions have an environment; no proxy has a finalizer",
+        origin="newer alias",
     )

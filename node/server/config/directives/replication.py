@@ -11,8 +11,8 @@ from shoal.node.server.config.directive_types import LONG_MAX, Choice, Integer, 
 
 class ReplicationDirectives:
     replicaof = PrimaryOf(None, alias="slaveof", mutable=False)
-    masterauth = Text(sensitive=True, alias="primaryauth")
-    masteruser = Text(sensitive=True, alias="primaryuser")
+    masterauth = Text(sensitive=True, alias="primaryauth", origin="newer alias")
+    masteruser = Text(sensitive=True, alias="primaryuser", origin="newer alias")
     replica_serve_stale_data = YesNo(True, alias="slave-serve-stale-data")
     replica_read_only = YesNo(True, alias="slave-read-only")
     replica_priority = Integer(100, alias="slave-priority")
@@ -36,13 +36,19 @@ class ReplicationDirectives:
     repl_backlog_size = Memory(1 << 20, 1, LONG_MAX)
     repl_backlog_ttl = Integer(3600, 0, LONG_MAX)
     repl_disable_tcp_nodelay = YesNo(False, caveat="none: what a replica is to get is sent at once")
-    repl_mptcp = YesNo(False, mutable=False, caveat="none: connections use plain TCP")
+    repl_mptcp = YesNo(False, mutable=False, caveat="none: connections use plain TCP", origin="newer")
     repl_diskless_sync = YesNo(True)
     dual_channel_replication_enabled = YesNo(
-        False, caveat="none: the stream waits in the primary's backlog while the snapshot is sent"
+        False,
+        caveat="none: the stream waits in the primary's backlog while the snapshot is sent",
+        origin="newer",
     )
     replica_full_sync_buffer_limit = Memory(
-        0, 0, LONG_MAX, caveat="none: the stream waits in the primary's backlog until the snapshot is there"
+        0,
+        0,
+        LONG_MAX,
+        caveat="none: the stream waits in the primary's backlog until the snapshot is there",
+        origin="newer",
     )
     repl_diskless_sync_delay = Integer(5)
     repl_diskless_sync_max_replicas = Integer(0)
