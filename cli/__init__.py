@@ -1,7 +1,8 @@
 """The `shoal` tool: starts local clusters and manages any Redis-compatible cluster.
 
-Start with main.py. It parses the options in arguments.py, and dispatch.py calls one module of `commands`.
+Start with main.py. It parses the options with arguments.py, and runs the command's declaration.
 
+- `declarations`: each command's options and help.
 - `commands`: one module per command.
 - `embedded`, `pytest_plugin`: the public Python API, and the fixtures built on it.
 - `shell`: `shoal cli`.

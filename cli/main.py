@@ -14,7 +14,8 @@ from contextlib import suppress
 from shoal.cli.arguments import build_parser
 from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.console.output import Printer
-from shoal.cli.console.terminal import ask_password, discard_output, prepare_streams, print_stderr
+from shoal.cli.console.terminal import discard_output, prepare_streams, print_stderr
+from shoal.cli.declarations.command import Declaration
 from shoal.cli.errors import CliError, OutputError
 from shoal.cli.shell.options import cluster_command, split_arguments
 
@@ -24,16 +25,11 @@ INTERRUPTED = 130
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit status."""
     prepare_streams()
-    parser = build_parser()
-    options = _parse(parser, sys.argv[1:] if arguments is None else arguments)
-    if options.command == "version":
-        parser.parse(["--version"])
-    if options.command == "help":
-        (parser.find(options.topic) if options.topic else parser).print_help()
-        return 0
+    options = _parse(build_parser(), sys.argv[1:] if arguments is None else arguments)
+    declaration: Declaration = options.declaration
     printer = Printer(as_json=getattr(options, "json", False))
     try:
-        return _run(options, printer)
+        return declaration.run(options, printer)
     except (KeyboardInterrupt, CliError, OSError, BaseExceptionGroup) as problem:
         return _report(printer, _find_cause(problem))
 
@@ -47,42 +43,6 @@ def _parse(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Names
     options = parser.parse(["cli", *flags])
     options.argv = command
     return options
-
-
-def _run(options: argparse.Namespace, printer: Printer) -> int:
-    # Imported late, so that --help and --version are fast.
-    if options.command == "completion":
-        import shtab
-
-        for line in shtab.complete(build_parser(), options.shell).splitlines():
-            printer.line(line)
-        return 0
-    if options.command == "cli":
-        from shoal.cli.shell.modes import run_shell
-
-        return run_shell(options)
-    import trio
-
-    if options.command == "torture":
-        from shoal.cli.commands.torture import run_torture
-
-        return trio.run(run_torture, options, printer, strict_exception_groups=True)
-    from shoal.cli.dispatch import bind_command, choose_directory
-    from shoal.cli.network.client import Credentials
-    from shoal.cli.node_names import resolve_node_options
-    from shoal.cli.seeds import choose_seed, seeds_for_subject
-    from shoal.cli.tls_choice import choose_tls
-
-    if "dir" in options:
-        options.dir = choose_directory(options)
-    if options.command == "why" and not options.seeds and options.kind in (None, "node"):
-        options.seeds = seeds_for_subject(options.subject)
-    password = ask_password("") if options.askpass else options.password
-    credentials = Credentials(options.user, password, tls=choose_tls(options))
-    if "seeds" in options:
-        options.seed = trio.run(choose_seed, options.seeds, credentials, strict_exception_groups=True)
-        trio.run(resolve_node_options, options, credentials, strict_exception_groups=True)
-    return trio.run(bind_command(options, credentials, printer), strict_exception_groups=True)
 
 
 def _find_cause(problem: BaseException) -> BaseException:

@@ -6,7 +6,6 @@ from argparse import Namespace
 from dataclasses import fields
 from pathlib import Path
 
-from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import client_options
 from shoal.cli.local.state import default_directory, load_state, only_running_cluster
 from shoal.cli.network.tls import TlsOptions
@@ -14,17 +13,23 @@ from shoal.cli.network.tls import TlsOptions
 
 def choose_tls(options: Namespace) -> TlsOptions | None:
     """Any TLS option implies --tls. Without options, a local cluster is reached with its own certificates."""
-    given = TlsOptions(**{field.name: getattr(options, field.name) for field in fields(TlsOptions)})
-    if given != TlsOptions():
-        if options.command == "up":
-            raise CliError("shoal up creates its own certificates; give --tls and no other TLS option")
-        return given
+    if has_certificate_options(options):
+        return _given(options)
     directory = _local_directory(options)
     if directory is not None:
         recorded = load_state(directory)
         if options.tls if recorded is None else recorded.tls:
             return client_options(directory)
-    return given if options.tls else None
+    return TlsOptions() if options.tls else None
+
+
+def has_certificate_options(options: Namespace) -> bool:
+    """Whether any TLS option other than --tls was given."""
+    return _given(options) != TlsOptions()
+
+
+def _given(options: Namespace) -> TlsOptions:
+    return TlsOptions(**{field.name: getattr(options, field.name) for field in fields(TlsOptions)})
 
 
 def _local_directory(options: Namespace) -> Path | None:

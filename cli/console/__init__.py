@@ -2,7 +2,7 @@
 
 - output.py: report lines, tables, JSON and confirmation. Start here.
 - terminal.py: the standard streams and the password prompt.
-- command_parser.py, argument_values.py: the argparse support for `shoal.cli.arguments`.
+- command_parser.py, argument_values.py: the argparse support for `shoal.cli.declarations`.
 
 This package may import `network.addresses`. It must not import trio, so that `shoal --help` stays fast.
 """

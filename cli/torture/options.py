@@ -38,7 +38,9 @@ OVERLAPPING_FAULTS = (
 SINGLE_FAULTS = tuple(kind for kind in FaultKind if kind not in OVERLAPPING_FAULTS)
 
 
-def add_torture_command(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+def add_torture_command(
+    commands: argparse._SubParsersAction[argparse.ArgumentParser],
+) -> argparse.ArgumentParser:
     parser = commands.add_parser(
         "torture",
         help=_SUMMARY,
@@ -79,6 +81,7 @@ def add_torture_command(commands: argparse._SubParsersAction[argparse.ArgumentPa
     add("--seed", type=natural, help="selects the faults; each round adds one (default: random)")
     add("--logs", metavar="DIR", help="keep the files of all rounds here (default: keep only failed rounds)")
     add("directives", nargs="*", metavar="-- --DIRECTIVE VALUE", help="passed to every node")
+    return parser
 
 
 def _fault_kinds(text: str) -> list[FaultKind]:

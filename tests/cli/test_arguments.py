@@ -192,3 +192,10 @@ def test_all_ways_to_ask_for_the_version_agree() -> None:
 
 def test_ranges_may_contain_spaces() -> None:
     assert build_parser().parse_args(["reshard", SEED, "--ranges", "0 - 3, 7"]).ranges == [(0, 3), (7, 7)]
+
+
+@pytest.mark.parametrize("arguments", [["--help"], ["restore", "--help"], ["completion", "bash"]])
+def test_help_and_completion_import_no_command(arguments: list[str]) -> None:
+    imports = shoal_process(*arguments, env={"PYTHONPROFILEIMPORTTIME": "1"}).err
+    assert "shoal.cli.declarations" in imports
+    assert "shoal.cli.commands" not in imports and "trio" not in imports

@@ -14,7 +14,6 @@ import trio.testing
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.console.output import Printer
-from shoal.cli.dispatch import bind_command
 from shoal.cli.network.client import Credentials
 from tests.sim.nodes.cluster import Cluster
 
@@ -84,7 +83,7 @@ def run_tool(cluster: Cluster, command: str, *arguments: object) -> tuple[int, d
 
     async def main() -> int | None:
         with clock.scope:
-            return await bind_command(options, Credentials(), Printer(as_json=True, out=out))()
+            return await options.declaration.bind(options, Credentials(), Printer(as_json=True, out=out))()
         return None
 
     clock = _Clock(cluster)

@@ -1,0 +1,77 @@
+"""What a command declares, and the steps before it runs."""
+
+from __future__ import annotations
+
+import argparse
+from argparse import ArgumentParser, Namespace
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, TypeAlias
+
+from shoal.cli.console.output import Printer
+from shoal.cli.console.terminal import ask_password
+from shoal.cli.declarations.shared_options import add_login_options
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+Subparsers: TypeAlias = "argparse._SubParsersAction[ArgumentParser]"
+Work = Callable[[], Awaitable[int]]
+
+
+class Declaration:
+    """A command of `shoal`."""
+
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        """Add the command's parser, and return it."""
+        raise NotImplementedError
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        """Return the exit status."""
+        raise NotImplementedError
+
+
+class Command(Declaration):
+    """The usual kind: it takes --json and credentials, and runs under trio."""
+
+    name: str
+    summary: str
+    examples: str
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        raise NotImplementedError
+
+    def prepare(self, options: Namespace) -> None:
+        """Complete the options that decide which cluster is meant."""
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        """Return the command's async function with all its arguments bound."""
+        raise NotImplementedError
+
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        parser = commands.add_parser(
+            self.name,
+            help=self.summary,
+            description=f"{self.summary[0].upper()}{self.summary[1:]}.",
+            epilog=f"examples:\n{self.examples}",
+            formatter_class=argparse.RawDescriptionHelpFormatter,
+        )
+        parser.add_argument("--json", action="store_true", help="print one JSON document instead of lines")
+        add_login_options(parser)
+        self.add_options(parser)
+        return parser
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        import trio
+
+        from shoal.cli.network.client import Credentials
+        from shoal.cli.node_names import resolve_node_options
+        from shoal.cli.seeds import choose_seed
+        from shoal.cli.tls_choice import choose_tls
+
+        self.prepare(options)
+        password = ask_password("") if options.askpass else options.password
+        credentials = Credentials(options.user, password, tls=choose_tls(options))
+        if "seeds" in options:
+            options.seed = trio.run(choose_seed, options.seeds, credentials, strict_exception_groups=True)
+            trio.run(resolve_node_options, options, credentials, strict_exception_groups=True)
+        return trio.run(self.bind(options, credentials, printer), strict_exception_groups=True)

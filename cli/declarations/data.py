@@ -1,0 +1,170 @@
+"""The commands that copy data into and out of a cluster, and check its files."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.argument_values import one_server, path_name
+from shoal.cli.console.output import Printer
+from shoal.cli.console.terminal import ask_password
+from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
+from shoal.cli.errors import CliError
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+
+class Import(Command):
+    name = "import"
+    summary = "move or copy the keys of a server outside the cluster into it"
+    examples = (
+        "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379             moves every key of database 0\n"
+        "  shoal import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy      leaves them there as well\n"
+        "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
+        "is given. The server may be in use meanwhile: each key moves atomically."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+        add_option(
+            parser,
+            "from",
+            type=one_server,
+            required=True,
+            metavar="HOST:PORT",
+            help="the server with the keys",
+        )
+        add_option(parser, "from-user", help="user name for the source server")
+        add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
+        add_option(parser, "from-askpass", action="store_true", help="ask for that password on the terminal")
+        add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
+        add_transfer_options(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.import_keys import run_import
+        from shoal.cli.network.client import Credentials
+        from shoal.cli.network.tls import TlsOptions
+
+        url = getattr(options, "from")
+        if url.database:
+            raise CliError(f"shoal import reads only database 0; leave /{url.database} out of --from")
+        (source,) = url.addresses
+        tls = credentials.tls or (TlsOptions() if url.tls else None)
+        password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
+        login = Credentials(
+            options.from_user or url.user,
+            password or url.password,
+            options="--from-pass (and --from-user)",
+            tls=tls,
+        )
+        return partial(
+            run_import,
+            options.seed,
+            credentials,
+            printer,
+            migrate_options(options),
+            source=source,
+            source_credentials=login,
+            copy=options.copy,
+        )
+
+
+class Backup(Command):
+    name = "backup"
+    summary = "save a snapshot of each primary, and the slot map, in a directory"
+    examples = (
+        "  shoal backup 127.0.0.1:7000 /var/backups/cluster\n"
+        "Writes redis-node-HOST-PORT-ID.rdb for each primary, and nodes.json. shoal restore reads them."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser, alone=False)
+        parser.add_argument("directory", type=path_name, help="output directory; created if missing")
+        add_option(parser, "replace", action="store_true", help="replace a backup that is in the directory")
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.backup import run_backup
+
+        return partial(
+            run_backup,
+            options.seed,
+            credentials,
+            printer,
+            directory=Path(options.directory),
+            replace=options.replace,
+        )
+
+
+class Restore(Command):
+    name = "restore"
+    summary = "load a backup into a cluster"
+    examples = (
+        "  shoal restore 127.0.0.1:7000 /var/backups/cluster\n"
+        "  shoal restore 127.0.0.1:7000 dump.rdb --dry-run\n"
+        "The cluster may have any number of primaries. A key that it has with another value is reported and\n"
+        "kept, unless --replace is given."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser, alone=False)
+        parser.add_argument(
+            "directory", type=path_name, help="a backup, a folder of snapshots, or one snapshot"
+        )
+        add_option(
+            parser, "dry-run", action="store_true", help="check the files and count the keys, change nothing"
+        )
+        add_option(parser, "yes", action="store_true", help="do not ask before --replace overwrites keys")
+        add_transfer_options(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.restore import run_restore
+
+        return partial(
+            run_restore,
+            options.seed,
+            credentials,
+            printer,
+            migrate_options(options),
+            source=Path(options.directory),
+            dry_run=options.dry_run,
+            yes=options.yes,
+        )
+
+
+class CheckRdb(Command):
+    name = "check-rdb"
+    summary = "validate and summarize a snapshot file; exit status 1 if it is damaged"
+    examples = "  shoal check-rdb /var/lib/shoal/dump.rdb"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("file", help="a snapshot of Redis, Valkey or Shoal")
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.check_rdb import run_check_rdb
+
+        return partial(run_check_rdb, Path(options.file), printer)
+
+
+class CheckAof(Command):
+    name = "check-aof"
+    summary = "validate an append-only file; exit status 1 if it is damaged"
+    examples = (
+        "  shoal check-aof appendonlydir/appendonly.aof.manifest\n"
+        "  shoal check-aof --fix appendonlydir/appendonly.aof.manifest"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("file", help="the manifest, or one file by itself")
+        parser.add_argument(
+            "--fix", action="store_true", help="truncate the last file after its last valid command"
+        )
+        parser.add_argument("--yes", action="store_true", help="do not ask")
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.check_aof import run_check_aof
+
+        return partial(run_check_aof, Path(options.file), printer, fix=options.fix, yes=options.yes)

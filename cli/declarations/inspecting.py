@@ -1,0 +1,99 @@
+"""The commands that ask every node."""
+
+from __future__ import annotations
+
+import argparse
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.output import Printer
+from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.shared_options import add_option, add_seed
+from shoal.cli.errors import CliError
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+_CALL_FLAGS = {
+    "--cluster-only-masters": "only_primaries",
+    "--cluster-only-primaries": "only_primaries",
+    "--cluster-only-replicas": "only_replicas",
+    "--cluster-only-slaves": "only_replicas",
+}
+
+
+class Check(Command):
+    name = "check"
+    summary = "check that a cluster is healthy; exit status 1 if not"
+    examples = "  shoal check 127.0.0.1:7000\n  shoal check 127.0.0.1:7000 --json"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+        add_option(
+            parser,
+            "search-multiple-owners",
+            action="store_true",
+            help="look for slots claimed by several nodes",
+        )
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.check import run_check
+
+        return partial(
+            run_check,
+            options.seed,
+            credentials,
+            printer,
+            search_multiple_owners=options.search_multiple_owners,
+        )
+
+
+class Info(Command):
+    name = "info"
+    summary = "show keys, slots and replicas of each primary"
+    examples = "  shoal info 127.0.0.1:7000"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.info import run_info
+
+        return partial(run_info, options.seed, credentials, printer)
+
+
+class Call(Command):
+    name = "call"
+    summary = "send one command to every node"
+    examples = (
+        "  shoal call 127.0.0.1:7000 DBSIZE\n"
+        "  shoal call --only-primaries 127.0.0.1:7000 CONFIG SET maxmemory 1gb"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_option(parser, "only-primaries", "only-masters", action="store_true", help="leave replicas out")
+        add_option(parser, "only-replicas", "only-slaves", action="store_true", help="leave primaries out")
+        add_seed(parser, alone=False)
+        parser.add_argument(
+            "argv", nargs=argparse.REMAINDER, metavar="COMMAND", help="the command and its arguments"
+        )
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.call import run_call
+
+        argv: list[str] = options.argv
+        # redis-cli also accepts these flags after the command, and no command has such arguments.
+        while argv and argv[-1] in _CALL_FLAGS:
+            setattr(options, _CALL_FLAGS[argv.pop()], True)
+        if not argv:
+            raise CliError("no command to send; write it after the address: shoal call HOST:PORT DBSIZE")
+        return partial(
+            run_call,
+            options.seed,
+            credentials,
+            printer,
+            argv,
+            only_primaries=options.only_primaries,
+            only_replicas=options.only_replicas,
+        )

@@ -1,0 +1,201 @@
+"""The commands for a cluster on this machine."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.argument_values import NodeAction, natural, path_name, port, port_or_zero, positive
+from shoal.cli.console.output import Printer
+from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.shared_options import add_option
+from shoal.cli.errors import CliError
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+
+class Up(Command):
+    name = "up"
+    summary = "start a cluster on this machine, or restart the one that ran here before"
+    examples = (
+        "  shoal up                               3 primaries and 3 replicas on ports 7000-7005\n"
+        "  shoal up --primaries 5 --replicas 0 --port 7100\n"
+        "  shoal up --detach && shoal status && shoal down\n"
+        "  shoal up -a PASSWORD                   a new cluster with this password\n"
+        "  shoal up --tls                         a new cluster with TLS and its own certificates\n"
+        "  shoal up --durable                     a new cluster in which failovers lose no writes\n"
+        "  shoal up -- --maxmemory 100mb          extra directives for every node"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_option(parser, "primaries", type=positive, help="how many primaries (default 3)")
+        add_option(parser, "replicas", type=natural, help="replicas of each primary (default 1)")
+        parser.add_argument(
+            "--durable", action="store_true", help="create the cluster in durable mode (default: 2 replicas)"
+        )
+        parser.add_argument("--host", help="address to listen on (default 127.0.0.1)")
+        parser.add_argument(
+            "--detach", action="store_true", help="return when the cluster is ready, leave it running"
+        )
+        parser.add_argument(
+            "--server",
+            help="server program (default: SHOAL_SERVER, or the shoal-server installed with shoal)",
+        )
+        parser.add_argument(
+            "--node-timeout",
+            type=positive,
+            metavar="MS",
+            help="milliseconds after which a silent node counts as failing (default: last value, or 5000)",
+        )
+        parser.add_argument(
+            "--forget-directives", action="store_true", help="drop the directives of earlier starts"
+        )
+        parser.add_argument(
+            "directives",
+            nargs="*",
+            metavar="-- --DIRECTIVE VALUE",
+            help="passed to every node, and remembered",
+        )
+        parser.add_argument(
+            "--port",
+            type=port_or_zero,
+            default=7000,
+            help="port of the first node (default 7000; 0: free ports)",
+        )
+        _add_directory(parser)
+
+    def prepare(self, options: Namespace) -> None:
+        from shoal.cli.commands.up import choose_port
+        from shoal.cli.tls_choice import has_certificate_options
+
+        if has_certificate_options(options):
+            raise CliError("shoal up creates its own certificates; give --tls and no other TLS option")
+        if options.port == 0:
+            options.port = choose_port(
+                options.dir, options.host, options.primaries, options.replicas, durable=options.durable
+            )
+        options.dir = _choose_directory(options)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands import up
+        from shoal.cli.local.directives import merge, require_names
+        from shoal.cli.local.nodes import ServerCommand
+        from shoal.cli.local.settings import durable_settings, initial_settings, refuse_lone_password
+
+        directory: Path = options.dir
+        cluster = up.choose_cluster(
+            directory,
+            options.host,
+            options.port,
+            options.primaries,
+            options.replicas,
+            tls=options.tls,
+            durable=options.durable,
+        )
+        require_names(options.directives)
+        refuse_lone_password(options.directives, credentials)
+        settings = initial_settings(
+            credentials, node_timeout_ms=options.node_timeout, with_password=not cluster.formed
+        )
+        if options.durable:
+            settings |= durable_settings(cluster, directory)
+        directives = [*options.directives]
+        if options.node_timeout is not None:
+            directives = ["--cluster-node-timeout", str(options.node_timeout), *directives]
+        if cluster.formed and not options.forget_directives:
+            directives = merge(cluster.directives, directives)
+        server = ServerCommand(up.find_server(options.server), directives, settings)
+        return partial(up.run_up, cluster, directory, server, credentials, printer, detach=options.detach)
+
+
+class Down(Command):
+    name = "down"
+    summary = "stop a local cluster"
+    examples = "  shoal down\n  shoal down --port 7100 --delete"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument(
+            "--delete", action="store_true", help="also delete its data, configuration and logs"
+        )
+        _add_port(parser)
+        _add_directory(parser)
+
+    def prepare(self, options: Namespace) -> None:
+        options.dir = _choose_directory(options, may_guess=not options.delete)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.down import run_down
+
+        return partial(run_down, options.dir, printer, port=options.port, delete=options.delete)
+
+
+class Status(Command):
+    name = "status"
+    summary = "show each node of a local cluster; exit status 1 unless all serve"
+    examples = "  shoal status\n  shoal status --port 7100 --json"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        _add_port(parser)
+        _add_directory(parser)
+
+    def prepare(self, options: Namespace) -> None:
+        options.dir = _choose_directory(options)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.status import run_status
+
+        return partial(run_status, options.dir, credentials, printer)
+
+
+class OnNode(Command):
+    """The commands that act on one node differ only in their names."""
+
+    def __init__(self, name: str, summary: str) -> None:
+        self.name, self.summary, self.examples = name, summary, f"  shoal {name} 7001"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("node", action=NodeAction, metavar="NODE", help="port or address of the node")
+        parser.add_argument("--dir", type=path_name, help="the --dir of shoal up, if it had one")
+
+    def prepare(self, options: Namespace) -> None:
+        from shoal.cli.local.state import directory_of_node
+
+        options.dir = Path(options.dir).absolute() if options.dir else directory_of_node(options.node.port)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.local_node import run_on_node
+
+        return partial(run_on_node, self.name, options.dir, options.node, credentials, printer)
+
+
+NODE_COMMANDS = (
+    OnNode("stop", "shut down one node of a local cluster"),
+    OnNode("kill", "crash one node of a local cluster, without saving"),
+    OnNode("pause", "make one node of a local cluster hang"),
+    OnNode("resume", "end the pause of a node"),
+    OnNode("restart", "start one node of a local cluster again, after stopping it if it runs"),
+)
+
+
+def _add_port(parser: ArgumentParser) -> None:
+    parser.add_argument("--port", type=port, help="port of the first node (default 7000)")
+
+
+def _add_directory(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--dir", type=path_name, help="where the nodes keep their data (default: ~/.local/state/shoal/PORT)"
+    )
+
+
+def _choose_directory(options: Namespace, *, may_guess: bool = True) -> Path:
+    """Return the directory of the local cluster that a command is for."""
+    from shoal.cli.local.state import FIRST_PORT, default_directory, implied_directory
+
+    if options.dir:
+        return Path(options.dir).absolute()
+    if options.port or not may_guess:
+        return default_directory(options.port or FIRST_PORT)
+    return implied_directory()

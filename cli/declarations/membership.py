@@ -1,0 +1,145 @@
+"""The commands that form a cluster, and add and remove its nodes."""
+
+from __future__ import annotations
+
+import argparse
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.argument_values import NodeAction, SeedAction, natural, path_name, positive
+from shoal.cli.console.output import Printer
+from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.shared_options import add_move_options, add_option, add_seed, migrate_options
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+
+class Create(Command):
+    name = "create"
+    summary = "create a cluster from empty nodes"
+    examples = (
+        "  shoal create 10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000 --yes\n"
+        "  shoal create 7000 7001 7002 7003 7004 7005 --replicas 1       ports of this machine"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("addresses", action=SeedAction, nargs="+", metavar="HOST:PORT")
+        add_option(parser, "replicas", type=natural, default=0, help="replicas of each primary (default 0)")
+        add_option(parser, "yes", action="store_true", help="do not ask")
+        parser.add_argument(
+            "--if-needed",
+            action="store_true",
+            help="if the cluster exists, reconnect nodes whose addresses changed and wait until it serves",
+        )
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.create import run_create
+
+        return partial(
+            run_create,
+            options.addresses,
+            credentials,
+            printer,
+            replicas=options.replicas,
+            yes=options.yes,
+            if_needed=options.if_needed,
+        )
+
+
+class AddNode(Command):
+    name = "add-node"
+    summary = "add an empty node to a cluster"
+    examples = (
+        "  shoal add-node 7006 --start            a new node in the cluster of shoal up\n"
+        "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000\n"
+        "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --replica\n"
+        "  shoal add-node 127.0.0.1:7006 127.0.0.1:7000 --primary-id 127.0.0.1:7001"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("new", action=NodeAction, metavar="NEW", help="address of the node that joins")
+        add_seed(parser, alone=False)
+        add_option(
+            parser,
+            "replica",
+            "slave",
+            action="store_true",
+            help="replicate the primary with the fewest replicas",
+        )
+        add_option(
+            parser, "primary-id", "master-id", "primaries-id", metavar="NODE", help="replicate this primary"
+        )
+        parser.add_argument(
+            "--start", action="store_true", help="first start it, as a node of a local cluster"
+        )
+        parser.add_argument(
+            "--dir",
+            dest="local_dir",
+            type=path_name,
+            metavar="DIR",
+            help="the --dir of shoal up, if it had one",
+        )
+        add_option(parser, "yes", action="store_true", help=argparse.SUPPRESS)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.add_node import run_add_node
+        from shoal.cli.local.state import directory_of_node
+
+        start_in = None
+        if options.start:
+            start_in = Path(options.local_dir or directory_of_node(options.seed.port)).absolute()
+        return partial(
+            run_add_node,
+            options.new,
+            options.seed,
+            credentials,
+            printer,
+            replica=options.replica,
+            primary_id=options.primary_id,
+            start_in=start_in,
+        )
+
+
+class DelNode(Command):
+    name = "del-node"
+    summary = "move a node's slots to the other primaries, and remove it"
+    examples = "  shoal del-node 127.0.0.1:7000 127.0.0.1:7006\n  shoal del-node 127.0.0.1:7000 NODE_ID"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser, alone=False)
+        parser.add_argument("node", metavar="NODE", help="id or address of the node to remove")
+        add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
+        add_option(parser, "yes", action="store_true", help="do not ask before moving slots")
+        add_move_options(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.del_node import run_del_node
+
+        return partial(
+            run_del_node,
+            options.seed,
+            credentials,
+            printer,
+            migrate_options(options),
+            node_id=options.node,
+            dry_run=options.dry_run,
+            yes=options.yes,
+        )
+
+
+class SetTimeout(Command):
+    name = "set-timeout"
+    summary = "set cluster-node-timeout on every node, and in its configuration file"
+    examples = "  shoal set-timeout 127.0.0.1:7000 10000"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser, alone=False)
+        parser.add_argument("milliseconds", type=positive, help="how long a node may be silent; at least 100")
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.set_timeout import run_set_timeout
+
+        return partial(run_set_timeout, options.seed, credentials, printer, milliseconds=options.milliseconds)

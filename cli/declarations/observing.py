@@ -1,0 +1,114 @@
+"""The commands that watch and explain a cluster."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.argument_values import natural, port_or_zero
+from shoal.cli.console.output import Printer
+from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.shared_options import add_seed
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+
+class Dashboard(Command):
+    name = "dashboard"
+    summary = "serve a live, read-only web page about a cluster"
+    examples = "  shoal dashboard\n  shoal dashboard 10.0.0.1:7000 --port 9000"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("--host", default="127.0.0.1", help="address to listen on (default 127.0.0.1)")
+        parser.add_argument(
+            "--port", type=port_or_zero, default=8379, help="port of the page (default 8379; 0: a free port)"
+        )
+        parser.add_argument(
+            "--allow-host",
+            action="append",
+            default=[],
+            metavar="NAME",
+            help="another name that browsers may use",
+        )
+        add_seed(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.dashboard import run_dashboard
+        from shoal.cli.network.addresses import Address
+
+        listen = Address(options.host, options.port)
+        return partial(
+            run_dashboard, options.seed, credentials, printer, listen=listen, names=options.allow_host
+        )
+
+
+class Top(Command):
+    name = "top"
+    summary = "watch a cluster's nodes, hot keys and events in the terminal"
+    examples = "  shoal top\n  shoal top 10.0.0.1:7000 --json        one report"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.top import run_top
+
+        return partial(run_top, options.seed, credentials, printer)
+
+
+class Events(Command):
+    name = "events"
+    summary = "list the failures, votes and slot moves of all nodes"
+    examples = (
+        "  shoal events --last 20\n  shoal events 10.0.0.1:7000 --follow --json        one event per line"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument("-f", "--follow", action="store_true", help="keep printing new events")
+        parser.add_argument(
+            "-n", "--last", type=natural, default=100, metavar="N", help="how many past events (default 100)"
+        )
+        add_seed(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.events import run_events
+
+        return partial(
+            run_events, options.seed, credentials, printer, last=options.last, follow=options.follow
+        )
+
+
+class Why(Command):
+    name = "why"
+    summary = "explain the state of a node, slot or key; exit status 1 if it has a problem"
+    examples = (
+        "  shoal why 7001                        why is this node down, or not replaced?\n"
+        "  shoal why user:1000 10.0.0.1:7000     why is this key redirected or refused?\n"
+        "  shoal why 7001 --as slot\n"
+        "  shoal why cluster                     all problems"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument(
+            "subject", metavar="NODE|SLOT|KEY|cluster", help="a node can be named by its port, address or id"
+        )
+        add_seed(parser, alone=False)
+        parser.add_argument(
+            "--as",
+            dest="kind",
+            choices=("node", "slot", "key"),
+            help="what it is (default: the first that fits)",
+        )
+
+    def prepare(self, options: Namespace) -> None:
+        from shoal.cli.seeds import seeds_for_subject
+
+        if not options.seeds and options.kind in (None, "node"):
+            options.seeds = seeds_for_subject(options.subject)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.why import run_why
+
+        return partial(run_why, options.seed, credentials, printer, text=options.subject, kind=options.kind)

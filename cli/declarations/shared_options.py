@@ -1,0 +1,84 @@
+"""The options that several commands take.
+
+Cluster options are named as in `redis-cli --cluster`. Its longer spelling, such as `--cluster-yes` for
+`--yes`, also works.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.argument_values import SeedAction, positive
+
+if TYPE_CHECKING:
+    from shoal.cli.migration.key_mover import MigrateOptions
+
+
+def add_option(parser: argparse.ArgumentParser, *names: str, **settings: object) -> None:
+    """Add an option under each name, with and without redis-cli's `cluster-` prefix."""
+    spellings = [f"--{prefix}{name}" for prefix in ("", "cluster-") for name in names]
+    parser.add_argument(*spellings, dest=names[0].replace("-", "_"), **settings)  # type: ignore[arg-type]
+
+
+def add_seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
+    """Add the seed argument. It may be several words if it is the only positional argument (`alone`)."""
+    help_text = "any node of the cluster, or several separated by commas; a port alone means this machine"
+    help_text += "; default: the cluster that shoal up started"
+    parser.add_argument(
+        "seeds", nargs="*" if alone else None, action=SeedAction, metavar="HOST:PORT", help=help_text
+    )
+
+
+def add_login_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "-a",
+        "--password",
+        "--pass",
+        default=os.environ.get("REDISCLI_AUTH"),
+        help="password of the nodes (default: the environment variable REDISCLI_AUTH)",
+    )
+    parser.add_argument("--user", help="user name that goes with the password")
+    parser.add_argument("--askpass", action="store_true", help="ask for the password on the terminal")
+    _add_tls_options(parser.add_argument_group("TLS"))
+
+
+def _add_tls_options(tls: argparse._ArgumentGroup) -> None:
+    tls.add_argument("--tls", action="store_true", help="use TLS; each option below implies it")
+    tls.add_argument("--cacert", metavar="FILE", help="CA certificates to trust (default: the system's)")
+    tls.add_argument("--cacertdir", metavar="DIR", help="folder of CA certificates to trust")
+    tls.add_argument("--cert", metavar="FILE", help="client certificate")
+    tls.add_argument("--key", metavar="FILE", help="private key of the client certificate")
+    tls.add_argument("--sni", metavar="HOST", help="server name to ask for")
+    tls.add_argument("--insecure", action="store_true", help="do not verify the server's certificate")
+    tls.add_argument("--tls-ciphers", metavar="LIST", help="ciphers for TLS 1.2, separated by colons")
+    tls.add_argument("--tls-ciphersuites", metavar="LIST", help="ciphers for TLS 1.3, separated by colons")
+
+
+def add_transfer_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that control MIGRATE."""
+    add_option(
+        parser, "timeout", type=positive, default=60000, metavar="MS",
+        help="milliseconds one transfer may take (default 60000)",
+    )  # fmt: skip
+    add_option(
+        parser, "pipeline", type=positive, metavar="N",
+        help="move key by key, with this many keys per transfer",
+    )  # fmt: skip
+    add_option(parser, "replace", action="store_true", help="overwrite keys the target already has")
+
+
+def add_move_options(parser: argparse.ArgumentParser) -> None:
+    add_transfer_options(parser)
+    parser.add_argument(
+        "--key-by-key", action="store_true", help="use MIGRATE even if the nodes can move slots atomically"
+    )
+
+
+def migrate_options(options: argparse.Namespace) -> MigrateOptions:
+    """Read the options of `add_transfer_options` or `add_move_options`."""
+    from shoal.cli.migration.key_mover import MigrateOptions
+
+    key_by_key = options.pipeline is not None or getattr(options, "key_by_key", False)
+    return MigrateOptions(options.timeout, options.pipeline, options.replace, key_by_key)

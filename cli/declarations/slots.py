@@ -1,0 +1,165 @@
+"""The commands that move and repair slots."""
+
+from __future__ import annotations
+
+import argparse
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from shoal.cli.console.argument_values import percentage, ranges, slot_amount, weight
+from shoal.cli.console.output import Printer
+from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.shared_options import (
+    add_move_options,
+    add_option,
+    add_seed,
+    add_transfer_options,
+    migrate_options,
+)
+
+if TYPE_CHECKING:
+    from shoal.cli.network.client import Credentials
+
+
+class Reshard(Command):
+    name = "reshard"
+    summary = "move slots with their keys to one node"
+    examples = (
+        "  shoal reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7002 --slots 1000 --yes\n"
+        "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --ranges 0-99,200\n"
+        "Slots that an interrupted run left open are continued; with the same --ranges, the rest is done."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+        add_option(
+            parser, "from", metavar="NODES", help="ids or addresses of sources, comma-separated, or all"
+        )
+        add_option(parser, "to", metavar="NODE", help="id or address of the node that gets the slots")
+        amount = parser.add_mutually_exclusive_group()
+        amount.add_argument("--slots", "--cluster-slots", type=slot_amount, help="how many slots to move")
+        amount.add_argument("--ranges", type=ranges, default=(), help="which slots to move, such as 0-99,200")
+        add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
+        add_option(parser, "yes", action="store_true", help="do not ask")
+        add_move_options(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.reshard import run_reshard
+
+        return partial(
+            run_reshard,
+            options.seed,
+            credentials,
+            printer,
+            migrate_options(options),
+            sources=getattr(options, "from"),
+            target=options.to,
+            count=options.slots,
+            ranges=options.ranges,
+            dry_run=options.dry_run,
+            yes=options.yes,
+        )
+
+
+class Rebalance(Command):
+    name = "rebalance"
+    summary = "give every primary its share of the slots"
+    examples = (
+        "  shoal rebalance 127.0.0.1:7000 --simulate\n"
+        "  shoal rebalance 127.0.0.1:7000 --use-empty-primaries\n"
+        "  shoal rebalance 127.0.0.1:7000 --weight 127.0.0.1:7001=2 127.0.0.1:7002=0"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+        add_option(
+            parser,
+            "weight",
+            type=weight,
+            action="extend",
+            nargs="+",
+            default=[],
+            metavar="NODE=WEIGHT",
+            help="share of a node, named by id or address; 0 empties it (default 1 for each)",
+        )
+        add_option(
+            parser,
+            "use-empty-primaries",
+            "use-empty-masters",
+            action="store_true",
+            help="also give slots to primaries that have none",
+        )
+        add_option(
+            parser, "threshold", type=percentage, default=2.0, metavar="PERCENT",
+            help="do nothing while every node is this close to its share (default 2)",
+        )  # fmt: skip
+        parser.add_argument(
+            "--by",
+            choices=("slots", "keys", "bytes"),
+            default="slots",
+            help="what to even out (default slots)",
+        )
+        add_option(
+            parser, "simulate", "dry-run", action="store_true", help="show the moves without making them"
+        )
+        add_option(parser, "yes", action="store_true", help=argparse.SUPPRESS)
+        add_move_options(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.rebalance import run_rebalance
+
+        return partial(
+            run_rebalance,
+            options.seed,
+            credentials,
+            printer,
+            migrate_options(options),
+            weights=options.weight,
+            use_empty=options.use_empty_primaries,
+            threshold=options.threshold,
+            by=options.by,
+            simulate=options.simulate,
+        )
+
+
+class Fix(Command):
+    name = "fix"
+    summary = "repair a cluster: close open slots, cover unowned slots, move stray keys to their owner"
+    examples = (
+        "  shoal fix 127.0.0.1:7000 --dry-run          show what would be done\n"
+        "  shoal fix 127.0.0.1:7000 --yes\n"
+        "  shoal fix 127.0.0.1:7000 --search-multiple-owners\n"
+        "Completes an interrupted reshard. No key is dropped: if a key has different values on two nodes,\n"
+        "the hidden one is saved as shoal-conflict:..., unless --replace lets the source's value win."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+        add_option(
+            parser, "search-multiple-owners", action="store_true",
+            help="also look for keys on nodes that do not own their slot",
+        )  # fmt: skip
+        add_option(
+            parser, "fix-with-unreachable-masters", "fix-with-unreachable-primaries", action="store_true",
+            help="give away the slots of primaries that do not answer; "
+            "their keys are lost when they come back",
+        )  # fmt: skip
+        parser.add_argument("--dry-run", action="store_true", help="show the plan, change nothing")
+        add_option(parser, "yes", action="store_true", help="do not ask")
+        add_transfer_options(parser)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.fix import run_fix
+
+        return partial(
+            run_fix,
+            options.seed,
+            credentials,
+            printer,
+            migrate_options(options),
+            search_multiple_owners=options.search_multiple_owners,
+            with_unreachable=options.fix_with_unreachable_masters,
+            dry_run=options.dry_run,
+            yes=options.yes,
+        )

@@ -1,0 +1,79 @@
+"""The commands that need no cluster to start from, and have options of their own kind."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+
+from shoal.cli.console.command_parser import SubcommandParser
+from shoal.cli.console.output import Printer
+from shoal.cli.declarations.command import Declaration, Subparsers
+from shoal.cli.declarations.shared_options import add_login_options
+from shoal.cli.shell.options import add_shell_command
+from shoal.cli.torture.options import add_torture_command
+
+
+class Shell(Declaration):
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        parser = add_shell_command(commands)
+        add_login_options(parser)
+        return parser
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        from shoal.cli.shell.modes import run_shell
+
+        return run_shell(options)
+
+
+class Torture(Declaration):
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        return add_torture_command(commands)
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        import trio
+
+        from shoal.cli.commands.torture import run_torture
+
+        return trio.run(run_torture, options, printer, strict_exception_groups=True)
+
+
+class _AboutTheTool(Declaration):
+    def __init__(self, tool: SubcommandParser) -> None:
+        self._tool = tool
+
+
+class Completion(_AboutTheTool):
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        parser = commands.add_parser(
+            "completion",
+            help="print a completion script for a shell",
+            description='Print a completion script. In bash, load it with: eval "$(shoal completion bash)"',
+        )
+        parser.add_argument("shell", choices=("bash", "fish", "zsh"))
+        return parser
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        import shtab
+
+        for line in shtab.complete(self._tool, options.shell).splitlines():
+            printer.line(line)
+        return 0
+
+
+class Help(_AboutTheTool):
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        parser = commands.add_parser("help", help="show this, or the help of a command")
+        parser.add_argument("topic", nargs="?")
+        return parser
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        (self._tool.find(options.topic) if options.topic else self._tool).print_help()
+        return 0
+
+
+class Version(_AboutTheTool):
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        return commands.add_parser("version", help="show the version")
+
+    def run(self, options: Namespace, printer: Printer) -> int:
+        self._tool.parse(["--version"])
+        return 0
