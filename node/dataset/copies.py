@@ -5,16 +5,26 @@ Eviction is such a change. If the copy counted against `maxmemory`, evicting a k
 a stalled receiver would make the node evict until it is empty.
 
 The rule: a copy is not data. Each job reports what it holds, and eviction leaves that out.
+`server/state/copy_limit.py` limits it.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+from enum import Enum, auto
 from sys import getsizeof
 from typing import Protocol
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 PART_BYTES = getsizeof(b"") + 16
 """What a byte string in a list takes besides its content."""
+
+
+class CopyJob(Enum):
+    SAVE = auto()
+    AOF_REWRITE = auto()
+    FULL_SYNC = auto()
+    MIGRATION = auto()
 
 
 class CopyHolder(Protocol):
@@ -27,11 +37,16 @@ class Copies:
     """The holders of one keyspace. One counts for as long as it exists, because its buffers do."""
 
     def __init__(self) -> None:
-        self._holders: WeakSet[CopyHolder] = WeakSet()
+        self._holders: WeakKeyDictionary[CopyHolder, CopyJob] = WeakKeyDictionary()
+        self.failures: Counter[CopyJob] = Counter()
+        """How often each kind of job was given up for its copies since it last succeeded."""
 
-    def add(self, holder: CopyHolder) -> None:
-        self._holders.add(holder)
+    def add(self, holder: CopyHolder, job: CopyJob) -> None:
+        self._holders[holder] = job
 
     @property
     def held_bytes(self) -> int:
-        return sum(holder.held_bytes for holder in self._holders)
+        return sum(holder.held_bytes for holder in self._holders) if self._holders else 0
+
+    def held_by(self, job: CopyJob) -> int:
+        return sum(holder.held_bytes for holder, its_job in self._holders.items() if its_job is job)

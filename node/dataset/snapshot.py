@@ -88,7 +88,6 @@ class SnapshotIterator:
         self._large: deque[_LargeValue] = deque()
         """The values that are held. The first one is being written."""
         keyspace.snapshots.append(self)
-        keyspace.copies.add(self)
 
     @property
     def keys_written(self) -> int:

@@ -40,8 +40,11 @@ class AofWriter:
     def take(self) -> bytes:
         """Return and clear the buffered output."""
         data = b"".join(self._parts)
-        self._parts, self.held_bytes = [], 0
+        self.clear()
         return data
+
+    def clear(self) -> None:
+        self._parts, self.held_bytes = [], 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         """Write a key and return its size in bytes. No command can restore `access`."""

@@ -186,6 +186,11 @@ class RdbWriter:
             self._checksum = crc64(data, self._checksum)
         return data
 
+    def clear(self) -> None:
+        """Drop all output that was not taken. The writer is of no use afterwards."""
+        self._parts, self._deferred = [], None
+        self._ready_bytes = self._deferred_bytes = 0
+
 
 def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
     """Return the lowest RDB version that can hold the dataset. Older readers reject it up front."""

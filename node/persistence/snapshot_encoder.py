@@ -31,9 +31,6 @@ class SnapshotEncoder:
             for code in keyspace.functions:
                 writer.function(code)
         self._iterator = SnapshotIterator(keyspace, writer, slots)
-        self.copies = keyspace.copies
-        """The account for a caller that keeps the bytes from `step` waiting."""
-        self.copies.add(writer)
 
     @classmethod
     def rdb(
@@ -78,6 +75,11 @@ class SnapshotEncoder:
         """Bytes that were written early because their keys were about to change."""
         return self._iterator.copied
 
+    @property
+    def held_bytes(self) -> int:
+        """The memory of the copies that `step` has yet to return."""
+        return self._writer.held_bytes + self._iterator.held_bytes
+
     def step(self, budget: int) -> bytes:
         """Return about `budget` more bytes, plus the keys that were written early since the last step."""
         if self.done:
@@ -93,5 +95,6 @@ class SnapshotEncoder:
             yield self.step(budget)
 
     def stop(self) -> None:
-        """Detach from the keyspace. Does nothing if the snapshot is done."""
+        """Detach from the keyspace and drop the copies. Does nothing if the snapshot is done."""
         self._iterator.stop()
+        self._writer.clear()

@@ -315,6 +315,7 @@ class NodeRuntime:
                 self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
+            self.snapshots.tick()
             after_clients.tick(len(self.server.sessions))
             after_keys.tick(len(keyspace) + sum(map(len, keyspace.discarded)))
             self.migrations.tick()

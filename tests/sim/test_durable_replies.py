@@ -3,6 +3,7 @@
 import pytest
 from hiredis import ReplyError
 
+from shoal.node.server.commands.info_sections import info_text
 from tests.sim.test_durable import KEY, cut_replication, durable_cluster, send
 
 IDLE_WRITES = [
@@ -41,6 +42,17 @@ def test_a_command_that_changes_nothing_waits_for_a_replica(pipelines, is_linear
         replica.resume()
         cluster.run(100)
         assert len(client.replies) == len(commands)
+
+
+def test_info_reports_the_memory_of_held_replies():
+    cluster, primary, replica = durable_cluster(1)
+    cluster.ask(primary, "SET", KEY, "x" * 1000)
+    replica.pause()
+    send(cluster, primary, ("GETDEL", KEY))
+    assert f"mem_held_replies:{1000 + len('$1000') + 4}" in info_text(primary.server, ["memory"])
+    replica.resume()
+    cluster.run(100)
+    assert "mem_held_replies:0" in info_text(primary.server, ["memory"])
 
 
 def test_by_default_a_read_needs_no_replica():

@@ -89,7 +89,9 @@ class AppendOnlyFile:
     def tick(self) -> None:
         """Run the appender's periodic work, and start a rewrite if one is due."""
         self.appender.tick()
-        if self._rewrite is None and (self.server.aof.rewrite_scheduled or self._has_grown()):
+        if self._rewrite is not None:
+            self._rewrite.tick()
+        elif self.server.aof.rewrite_scheduled or self._has_grown():
             self.begin_rewrite(None)
 
     # --- on and off --------------------------------------------------------------------------------

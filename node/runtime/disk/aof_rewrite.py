@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import os
 
+from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.aof_manifest import ManifestEntry
 from shoal.node.persistence.aof_writer import AofWriter
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
@@ -28,6 +29,7 @@ from shoal.node.server.persistence.aof_state import AofMode, timestamp
 from shoal.node.server.replication.auxiliary_fields import basic_fields
 from shoal.node.server.replication.marker_log import marker_command, marker_fields
 from shoal.node.server.server import Server
+from shoal.node.server.state.copy_limit import CopyLimit
 
 
 class AofRewrite:
@@ -42,6 +44,7 @@ class AofRewrite:
         self._replaced_increments = len(directory.manifest.increments)
         self._is_first = server.aof.state is AofMode.WAITING
         self._is_aborted = False
+        self._limit = CopyLimit(server.context, CopyJob.AOF_REWRITE)
         self._suffix = "rdb" if server.config.aof_use_rdb_preamble else "aof"
 
     def start(self) -> Writer:
@@ -52,6 +55,7 @@ class AofRewrite:
             self._directory.temporary_base,
             incremental_fsync=self._server.config.aof_rewrite_incremental_fsync,
         )
+        self._server.keyspace.copies.add(self._base, CopyJob.AOF_REWRITE)
         try:
             self._open_increment(self._server.aof.state)
         except OSError:
@@ -66,12 +70,17 @@ class AofRewrite:
             if not self._is_aborted:
                 self._base.rename(self._directory.path(self._next_base.name))
                 self._replace_manifest()
+                self._limit.succeeded()
         except OSError:
             if not self._is_aborted:
                 raise
         finally:
             self._base.abandon()  # does nothing after the rename
         return not self._is_aborted
+
+    def tick(self) -> None:
+        """Call this between `start` and the end of `run`."""
+        self._base.enforce(self._limit)
 
     def abort(self) -> None:
         """Stop immediately. The previous files remain valid."""

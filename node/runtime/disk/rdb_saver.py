@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.cluster.state.history import Kind
+from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.slices import SLICE_BYTES
@@ -20,6 +21,7 @@ from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.portability import data_hint
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED, SAVE_STARTED
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
+from shoal.node.server.state.copy_limit import CopyLimit
 
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
@@ -44,6 +46,7 @@ class RdbSaver:
         self._disk = disk
         self._running: SnapshotFile | None = None
         """The background save in progress."""
+        self._limit = CopyLimit(server.context, CopyJob.SAVE)
         self.target = self.path
         """The destination of the latest background save. CONFIG SET may have changed `path` since."""
         self._changes_at_start = 0
@@ -80,6 +83,8 @@ class RdbSaver:
             self._failed(error)
             self._reply(waiting, CommandError(f"ERR {error}"))
             return None
+        server.keyspace.copies.add(self._running, CopyJob.SAVE)
+        self._limit = CopyLimit(server.context, CopyJob.SAVE)
         writer = self._running.writer
         score_writer(server, writer.pid, self.log)
         server.statistics.last_writer_start_us = writer.start_us
@@ -130,6 +135,10 @@ class RdbSaver:
     def _reply(self, waiting: Session | None, reply: Reply) -> None:
         if waiting is not None:
             self.server.blocked.end_wait(waiting, reply)
+
+    def tick(self) -> None:
+        if self._running is not None:
+            self._running.enforce(self._limit)
 
     def is_writing(self, save: SnapshotFile | None) -> bool:
         return save is not None and self._running is save
@@ -192,6 +201,7 @@ class RdbSaver:
         state.changes_saved = changes
         state.last_save_copied = copied
         state.saves += 1
+        self._limit.succeeded()
         self.log.notice("DB saved on disk")
 
     def _failed(self, error: OSError) -> None:

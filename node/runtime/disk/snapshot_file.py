@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -10,6 +11,9 @@ from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.slices import background_slice, between_slices
 from shoal.node.server.config.config import Config
+from shoal.node.server.state.copy_limit import CopyLimit
+
+MAX_PART_BYTES = 256 * 1024
 
 SYNC_EVERY_BYTES = 4 * 1024 * 1024
 """The fsync interval with `rdb-save-incremental-fsync` or `aof-rewrite-incremental-fsync`."""
@@ -28,9 +32,11 @@ class SnapshotFile:
         self.encoder = encoder
         self._disk = disk
         self._has_started = False
-        self.held_bytes = 0
-        """The slice that the writer has yet to accept. After a stall, it has all keys that changed."""
-        encoder.copies.add(self)
+        self._unsent: deque[bytes] = deque()
+        """The slice that the writer has yet to get, in parts. After a stall, it has all keys that changed."""
+        self._taken_bytes = 0
+        self._excess: str | None = None
+        """Why the writer was killed, if `enforce` did it."""
         with ExitStack() as on_failure:
             on_failure.callback(encoder.stop)
             self.writer = disk.start_writer(SYNC_EVERY_BYTES if incremental_fsync else 0)
@@ -39,6 +45,10 @@ class SnapshotFile:
             self._fd = disk.create(self.temporary)
             on_failure.pop_all()
         self.writer.take(self._fd)
+
+    @property
+    def held_bytes(self) -> int:
+        return self.encoder.held_bytes + sum(map(len, self._unsent))
 
     async def write(self, config: Config) -> None:
         """Write the whole snapshot and fsync it. Other tasks run between slices."""
@@ -49,16 +59,35 @@ class SnapshotFile:
             try:
                 while not self.encoder.done:
                     self._queue(background_slice(self.encoder, config))
-                    await writer.accepted()
-                    self.held_bytes = 0
+                    await self._send()
                     await between_slices(config, writer.has_failed)
                 await writer.durable()
+            except OSError:
+                if self._excess is None:
+                    raise
             finally:
                 self._close()
+            if self._excess is not None:
+                raise OSError(self._excess)
 
     def _queue(self, data: bytes) -> None:
-        self.writer.write(data)
-        self.held_bytes = len(data)
+        self._unsent.extend(
+            data[start : start + MAX_PART_BYTES] for start in range(0, len(data), MAX_PART_BYTES)
+        )
+
+    async def _send(self) -> None:
+        while self._unsent:
+            self._taken_bytes += len(self._unsent[0])
+            self.writer.write(self._unsent.popleft())
+            await self.writer.accepted()
+
+    def enforce(self, limit: CopyLimit) -> None:
+        """Make `write` fail if there are too many copies. They are freed at once, even if the disk hangs."""
+        if (reason := limit.check(self.held_bytes, self._taken_bytes)) is not None:
+            self._excess = reason
+            self.encoder.stop()
+            self._unsent.clear()
+            self.writer.kill()
 
     def rename(self, path: Path) -> None:
         """Give the complete file its final name. The caller must fsync the directory."""
@@ -80,7 +109,7 @@ class SnapshotFile:
             raise
 
     def _close(self) -> None:
-        self.held_bytes = 0
+        self._unsent.clear()
         if self._has_started:
             self.writer.kill()
         else:

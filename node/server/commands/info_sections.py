@@ -13,6 +13,7 @@ from shoal import __version__
 from shoal.node import implementation
 from shoal.node.commands.registry import PLUG_INS
 from shoal.node.server.commands.info_constants import constant_fields
+from shoal.node.server.commands.job_accounts import held_by_jobs
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.monitoring.latency import percentile_us
 from shoal.node.server.persistence.aof_state import AofMode, AofState
@@ -196,6 +197,7 @@ def _memory(server: Server) -> Fields:
         ("mem_replication_backlog", backlog_bytes),
         ("mem_total_replication_buffers", backlog_bytes + _unsent_bytes(server, to_replicas=True)),
         ("mem_aof_buffer", server.aof.unwritten_bytes),
+        *((account.info_field, size) for account, size in held_by_jobs(server).items()),
         ("mem_allocator", "python"),
         ("active_defrag_running", 0),
         ("lazyfree_pending_objects", sum(map(len, server.keyspace.discarded))),

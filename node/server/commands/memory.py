@@ -10,6 +10,7 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
+from shoal.node.server.commands.job_accounts import held_by_jobs
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
@@ -74,6 +75,7 @@ def memory_stats(session: ServerSession) -> Reply:
         b"total.allocated": used,
         b"startup.allocated": EMPTY_SERVER_BYTES,
         b"clients.normal": sum(client.out_bytes for client in server.sessions.values()),
+        **{account.stats_field: size for account, size in held_by_jobs(server).items()},
         b"overhead.total": overhead,
         b"keys.count": keys,
         b"keys.bytes-per-key": dataset // keys if keys else 0,

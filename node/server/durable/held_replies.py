@@ -18,6 +18,10 @@ class HeldReplies:
         self.clients: dict[Session, int] = {}
         """The number of pieces that each client has in the queue."""
 
+    @property
+    def held_bytes(self) -> int:
+        return sum(len(part) for _, _, out in self._queue for part in out)
+
     def hold(self, sequence: int) -> None:
         """Take the new output that depends on data, or that must follow such output."""
         outgoing, clients, passing = self._context.outgoing, self.clients, []

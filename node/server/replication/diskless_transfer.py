@@ -4,7 +4,8 @@ A snapshot costs the same for one replica as for five. So replicas wait for each
 (`repl-diskless-sync-delay`) and share one. More can join until the first part is sent.
 
 The slowest replica sets the pace, because its unsent data would have to stay in memory. A replica that reads
-nothing for `repl-timeout` is disconnected, and the others continue.
+nothing for `repl-timeout` is disconnected, and the others continue. So is one that makes the copies exceed
+their limit.
 """
 
 from __future__ import annotations
@@ -12,10 +13,11 @@ from __future__ import annotations
 from collections import deque
 from typing import NamedTuple
 
-from shoal.node.dataset.copies import PART_BYTES
+from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.copy_limit import CopyLimit
 from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
@@ -81,13 +83,24 @@ class DisklessTransfer:
         self._paced_until_us: int | None = None
         self._keys_allowed = 0
         """With `rdb-key-save-delay`, the number of keys that may be written by `_paced_until_us`."""
-        context.keyspace.copies.add(self)
+        self._sent_bytes = 0
+        self._limit = CopyLimit(context, CopyJob.FULL_SYNC)
+        context.keyspace.copies.add(self, CopyJob.FULL_SYNC)
 
     @property
     def held_bytes(self) -> int:
         """The memory of the parts that wait for the replicas, here and in their output, which they share."""
         in_output = max((replica.session.out_bytes for replica in self.replicas), default=0)
-        return in_output + self._unsent_bytes + PART_BYTES * len(self._unsent)
+        return in_output + self._unsent_bytes + PART_BYTES * len(self._unsent) + self._encoder.held_bytes
+
+    def over_limit(self) -> dict[Replica, str]:
+        """The replicas to give up because of the copies, with the reason. Those that are behind go first."""
+        in_output = max((replica.session.out_bytes for replica in self.replicas), default=0)
+        reason = self._limit.check(self.held_bytes, self._sent_bytes - in_output)
+        if reason is None:
+            return {}
+        behind = [replica for replica in self.replicas if not replica.has_room]
+        return dict.fromkeys(behind or self.replicas, reason)
 
     @property
     def can_advance(self) -> bool:
@@ -103,16 +116,22 @@ class DisklessTransfer:
         else:
             self._paced_until_us = None
             part = self._next_part(budget, 1 if self.can_be_joined else MIN_PART_BYTES)
+        self._sent_bytes += len(part)
         for replica in self.replicas:
             if part:
                 self.can_be_joined = False
                 replica.send_snapshot_part(part)
             else:
                 replica.keep_alive(steady_ms)
-        return self._encoder.done and not self._unsent
+        if not self._encoder.done or self._unsent:
+            return False
+        self._limit.succeeded()
+        return True
 
     def abort(self) -> None:
         self._encoder.stop()
+        self._unsent.clear()
+        self._unsent_bytes = 0
 
     def _encode(self, budget: int) -> None:
         """Encode about `budget` bytes.

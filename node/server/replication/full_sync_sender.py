@@ -82,9 +82,12 @@ class FullSyncSender:
         return not replica.reads_redis_8 and not replica.needs_valkey_form
 
     def tick(self, steady_ms: int) -> None:
-        """Start the snapshots that are due, and send keep-alives to waiting replicas."""
+        """Limit the copies, start the snapshots that are due, and send keep-alives to waiting replicas."""
         if self.wants_save:
             self._context.effects.append(SaveForReplicas())
+        for transfer in list(self.diskless):
+            for replica, reason in transfer.over_limit().items():
+                self._fail(replica, f"The snapshot was given up because {reason}")
         for replica in (*self._disk_queue, *(self._saving.replicas if self._saving is not None else ())):
             replica.keep_alive(steady_ms)
         for options, queue in list(self._diskless_queues.items()):

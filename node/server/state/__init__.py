@@ -5,5 +5,6 @@
 - `command_table.py` has one `command_entry.py` for each command.
 - `gates.py` has the conditions that restrict commands, among them `client_pause.py` and `paused_slots.py`.
   `flag_input.py` keeps the flags that summarize them up to date.
+- `copy_limit.py` decides when a background job holds too much memory.
 - `statistics.py` has the counters of INFO, and `host.py` describes the process.
 """

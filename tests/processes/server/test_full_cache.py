@@ -86,6 +86,33 @@ def test_a_hung_disk_causes_no_eviction(tmp_path, command, preamble):
         wait_until(lambda: not client.info("memory")["mem_not_counted_for_evict"], "the copies are freed")
 
 
+@pytest.mark.parametrize(
+    ("command", "status", "account"),
+    [
+        ("BGSAVE", "rdb_last_bgsave_status", "mem_rdb_copies"),
+        ("BGREWRITEAOF", "aof_last_bgrewrite_status", "mem_aof_rewrite_copies"),
+    ],
+)
+def test_a_file_with_too_many_copies_fails_and_its_retry_succeeds(tmp_path, command, status, account):
+    directives = (*CACHE, "--logfile", str(tmp_path / "log"), "--rdb-key-save-delay", "100000000")
+    keys = [f"key:{number}" for number in range(300)]
+    with running_node(tmp_path, *directives) as node, redis.Redis(HOST, node.port) as client:
+        write(client, keys)
+        node.ask(command)
+        write(client, keys)
+        assert client.info("memory")[account] > 2 * MEGABYTE
+        client.config_set("maxmemory-copies", "1mb")
+        wait_until(lambda: client.info("persistence")[status] == "err", "it is given up")
+        wait_until(lambda: not client.info("memory")[account], "the copies are freed")
+        assert "over the limit of 1048576 (maxmemory-copies)" in (tmp_path / "log").read_text()
+        assert not [*tmp_path.rglob("*.rdb"), *tmp_path.rglob("*.aof")]
+        assert client.dbsize() == len(keys)
+        node.ask(command)
+        write(client, keys)
+        client.config_set("rdb-key-save-delay", 0)
+        wait_until(lambda: client.info("persistence")[status] == "ok", "the retry succeeds")
+
+
 def test_the_copy_of_a_large_value_for_a_snapshot_causes_no_eviction(tmp_path):
     with running_node(tmp_path, *CACHE) as node, redis.Redis(HOST, node.port) as client:
         client.hset("large", mapping={b"field:%d" % number: b"v" * 50 for number in range(50_000)})

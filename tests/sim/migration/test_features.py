@@ -245,6 +245,17 @@ def test_interference_rolls_the_migration_back(side, command, reason):
     move.assert_rolled_back(reason)
 
 
+def test_a_source_with_too_many_copies_gives_up_and_keeps_its_keys():
+    move = Move(maxmemory_copies=50_000)
+    keys = [f"{TAG}{number}" for number in range(100)]
+    move.ask_all(move.source, [("SET", key, "old" * 300) for key in keys])
+    move.hold_in_snapshot()
+    move.ask_all(move.source, [("SET", key, "new") for key in keys])
+    move.assert_rolled_back("maxmemory-copies")
+    assert move.ask(move.source, "MGET", *keys) == ["new"] * len(keys)
+    assert "mem_cluster_slot_export:0" in move.ask(move.source, "INFO", "memory")
+
+
 def test_a_full_target_gives_up_instead_of_evicting_hidden_keys(monkeypatch):
     move = Move(maxmemory_policy="allkeys-random")
     move.hold_in_snapshot()

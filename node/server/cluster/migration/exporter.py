@@ -9,7 +9,7 @@ from contextlib import closing
 from shoal.cluster.slot_owners.handoffs import recorded_slots
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.view import Node
-from shoal.node.dataset.copies import PART_BYTES
+from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
@@ -18,6 +18,7 @@ from shoal.node.server.cluster.migration.peer_links import PeerLink, PeerLinks, 
 from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.copy_limit import CopyLimit
 
 SLICE_NS = 2_000_000
 """How long one turn encodes keys."""
@@ -53,13 +54,22 @@ class Exporter(Transfer):
         self._is_shoal = False
         self._writes: deque[bytes] = deque()
         self._requests: deque[bytes] = deque()
-        context.keyspace.copies.add(self)
+        self._snapshot: SlotSnapshot | None = None
+        self._limit = CopyLimit(context, CopyJob.MIGRATION)
+        context.keyspace.copies.add(self, CopyJob.MIGRATION)
 
     @property
     def held_bytes(self) -> int:
-        """The memory of the collected writes, and of the output that the target has yet to read."""
-        unsent = 0 if self._link is None else self._link.unsent_bytes
-        return self.job.buffered_bytes + PART_BYTES * len(self._writes) + unsent
+        """The memory of the copies and of the collected writes."""
+        return self._copy_bytes + self.job.buffered_bytes + PART_BYTES * len(self._writes)
+
+    @property
+    def _copy_bytes(self) -> int:
+        return self._unsent_bytes + (0 if self._snapshot is None else self._snapshot.held_bytes)
+
+    @property
+    def _unsent_bytes(self) -> int:
+        return 0 if self._link is None else self._link.unsent_bytes
 
     def steps(self) -> Steps:
         while self.job.slots & recorded_slots(self._view, *Stage) or not self._journal.has_all_replicas:
@@ -92,11 +102,13 @@ class Exporter(Transfer):
         context, job = self._context, self.job
         self._start(State.SNAPSHOTTING)
         with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._is_shoal)) as snapshot:
-            job.total_keys = snapshot.total_keys
+            self._snapshot, job.total_keys = snapshot, snapshot.total_keys
             while not snapshot.done:
                 while not link.has_room:
                     yield WAIT
                 yield from self._send_slice(link, snapshot)
+        self._snapshot = None
+        self._limit.succeeded()
         self._send(protocol.SNAPSHOT_EOF)
 
     def _send_slice(self, link: PeerLink, snapshot: SlotSnapshot) -> Steps:
@@ -157,7 +169,7 @@ class Exporter(Transfer):
     def roll_back(self) -> None:
         """Without a grant, the target cannot take the slots, so the pause may end."""
         self._writes.clear()
-        self._link, self.job.buffered_bytes = None, 0
+        self._link, self._snapshot, self.job.buffered_bytes = None, None, 0
         if self.job.name in self._journal.records:
             self._journal.drop(self.job.name)
 
@@ -224,5 +236,8 @@ class Exporter(Transfer):
             raise MigrationError("Slots are no longer owned by myself")
         if 0 < context.config.client_output_buffer_limit["replica"].hard_bytes < job.buffered_bytes:
             raise MigrationError("The collected writes exceed client-output-buffer-limit for replicas")
+        taken_bytes = job.copied_bytes - self._unsent_bytes
+        if self._snapshot is not None and (reason := self._limit.check(self._copy_bytes, taken_bytes)):
+            raise MigrationError(f"The snapshot was given up because {reason}")
         if job.state in (State.PAUSED, State.GRANTED) and self._state_ms > reply_timeout_ms(context):
             raise MigrationError("Timed out before streaming completed")

@@ -30,6 +30,8 @@ STEP_BYTES = 60 * 1024
 """The target reads this much in one turn."""
 STRING_STEPS = 3 if IS_COMPILED else 1
 """Steps per message while there are only short strings. They load so fast that its overhead matters."""
+MAX_MESSAGE_BYTES = 4 * STEP_BYTES
+"""After a stall, many keys have been written early. The target makes room only between messages."""
 LARGE_BYTES = 1024 * 1024
 _SAMPLES = 3
 
@@ -42,11 +44,11 @@ class SlotSnapshot:
         self._rdb = _RdbSink(self._commands) if as_rdb else None
         self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
         self.total_keys = self._iterator.total
-        keyspace.copies.add(self)
 
     @property
     def held_bytes(self) -> int:
-        return self._commands.held_bytes + (0 if self._rdb is None else self._rdb.held_bytes)
+        as_rdb = 0 if self._rdb is None else self._rdb.held_bytes
+        return as_rdb + self._commands.held_bytes + self._iterator.held_bytes
 
     @property
     def done(self) -> bool:
@@ -68,8 +70,9 @@ class SlotSnapshot:
             commands = self._commands.take()
             if self.done or commands or self._rdb is None or self._rdb.has_other_values:
                 break
-        part = b"" if self._rdb is None else self._rdb.take()
-        return (protocol.message(protocol.RDB, part) if part else b"") + commands
+        data = b"" if self._rdb is None else self._rdb.take()
+        parts = (data[start : start + MAX_MESSAGE_BYTES] for start in range(0, len(data), MAX_MESSAGE_BYTES))
+        return b"".join([*(protocol.message(protocol.RDB, part) for part in parts), commands])
 
     def _write(self, budget: int) -> None:
         if self._rdb is not None:

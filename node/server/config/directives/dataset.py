@@ -46,6 +46,7 @@ class DatasetDirectives:
     )
 
     maxmemory = Memory(0, 0, ULONG_MAX)
+    maxmemory_copies = Memory(0, 0, ULONG_MAX, origin="shoal")
     maxmemory_policy = Choice("noeviction", _POLICIES)
     maxmemory_samples = Integer(5, 1, INT_MAX)
     maxmemory_eviction_tenacity = Integer(10, 0, 100)

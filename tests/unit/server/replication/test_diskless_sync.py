@@ -9,6 +9,7 @@ import pytest
 
 from shoal.cluster.effects import LogLine
 from shoal.node import builtin_commands
+from shoal.node.dataset.copies import CopyJob
 from shoal.node.replication.psync_client import (
     SnapshotBegins,
 )
@@ -351,3 +352,58 @@ def test_info_reports_snapshot_progress_and_copied_bytes() -> None:
     assert found["current_save_keys_processed"] == "1"
     assert found["current_fork_perc"] == "2.50"
     assert len(VALUE) < int(found["current_cow_size"]) < len(VALUE) + 100
+
+
+def overwrite_all(primary: Primary) -> None:
+    for number in range(KEYS):
+        primary.write(b"SET", b"key:%d" % number, VALUE)
+
+
+def stalled_replica(primary: Primary, port: int = 7000) -> Replica:
+    """A replica that reads nothing, while all keys change."""
+    replica = Replica(primary, port=port)
+    primary.turns(2)
+    overwrite_all(primary)
+    return replica
+
+
+def test_a_full_sync_over_maxmemory_copies_is_given_up_and_its_retries_wait_longer() -> None:
+    primary = Primary(delay=0)
+    primary.server.config.maxmemory_copies = KEYS * len(VALUE) // 2
+    for patience_turns in (0, 20, 40):
+        replica = stalled_replica(primary)
+        assert primary.server.keyspace.copies.held_by(CopyJob.FULL_SYNC) > KEYS * len(VALUE)
+        turns = 0
+        while primary.server.replication.full_sync.diskless:
+            primary.turns(1)
+            turns += 1
+        assert abs(turns - patience_turns) < 5
+        assert replica.session.id not in primary.server.sessions
+        assert not primary.server.keyspace.copies.held_bytes
+    assert len(primary.server.keyspace) == KEYS
+
+
+def test_the_retry_of_a_full_sync_may_exceed_maxmemory_copies_while_it_makes_progress() -> None:
+    primary = Primary(delay=0)
+    primary.server.config.maxmemory_copies = 1
+    stalled_replica(primary)
+    primary.turns(2)
+    retry = stalled_replica(primary)
+    for _ in range(15):
+        primary.turns(9)
+        primary.turns(1, retry)
+    assert retry.session.id in primary.server.sessions
+    assert not primary.server.replication.full_sync.diskless
+    assert not primary.server.keyspace.copies.failures
+
+
+def test_only_the_replica_that_is_behind_is_given_up_for_the_copies() -> None:
+    primary = Primary(max_replicas=2)
+    stalled, reading = Replica(primary), Replica(primary, port=7001)
+    primary.turns(30, reading)
+    primary.server.config.maxmemory_copies = KEYS * len(VALUE) // 2
+    overwrite_all(primary)
+    primary.turns(30, reading)
+    assert stalled.session.id not in primary.server.sessions
+    assert reading.session.id in primary.server.sessions
+    assert not primary.server.replication.full_sync.diskless
