@@ -7,8 +7,9 @@ return as a replica and lose the writes that it accepted.
 
 The rule: a node commits itself to only two things, a vote and its own config epoch. Until they are on disk,
 
-- it sends no votes and no requests for votes. To other nodes, this looks like packet loss.
-- its other packets describe it as nodes.conf does, so it stays a member in its old role.
+- it sends only messages that are declared safe, so no votes and no requests for votes. To other nodes, this
+  looks like packet loss.
+- those messages describe it as nodes.conf does, so it stays a member in its old role.
 - it postpones role changes. They happen in order once the save succeeds.
 
 What it knows about other nodes need not be durable, because gossip restores that after a crash. So it may
@@ -24,16 +25,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TypeVar
 
-from shoal.cluster.bus.messages import (
-    FailoverAuthAck,
-    FailoverAuthRequest,
-    Header,
-    ManualFailoverStart,
-    Message,
-    Module,
-    NodeFlag,
-    Update,
-)
+from shoal.cluster.bus.messages import Fail, Header, Message, NodeFlag, Ping, Publish
 from shoal.cluster.effects import (
     BecomePrimary,
     Effect,
@@ -45,9 +37,11 @@ from shoal.lazy_dataclasses import dataclass
 
 Other = TypeVar("Other")
 _ROLES = NodeFlag.PRIMARY | NodeFlag.REPLICA
-_NEED_SAVE = (FailoverAuthAck, FailoverAuthRequest, ManualFailoverStart, Module, Update)
-"""An UPDATE may carry this node's own epoch, and a MODULE message its promised term. A manual failover ends
-in a request for votes.
+SAFE_WHILE_UNSAVED = (Ping, Fail, Publish)
+"""The messages that commit this node to nothing beyond their header. Every other one waits for the save.
+
+An UPDATE may carry this node's own epoch, and a MODULE message its promised term. A manual failover ends in a
+request for votes.
 """
 
 
@@ -81,7 +75,7 @@ class SavedIdentity:
 
     def restrict(self, message: Message) -> Message | None:
         """Remove unsaved state from a message. Return None if the message must not be sent."""
-        if isinstance(message, _NEED_SAVE):
+        if not isinstance(message, SAFE_WHILE_UNSAVED):
             return None
         if message.header is None or message.header.flags & NodeFlag.HANDSHAKE:  # a probe stays anonymous
             return message
