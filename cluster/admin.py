@@ -159,7 +159,7 @@ def _reset(context: Context, *, hard: bool) -> None:
         links.forget(context, node)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
-    me.migrate_to = view.awaiting_failover = context.probing = False
+    me.migrate_to = view.awaiting_failover = view.spares_replicas = context.probing = False
     if hard:
         view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
         view.rename(me, context.random_id())

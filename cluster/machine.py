@@ -222,7 +222,7 @@ class ClusterMachine:
             terms.advance(context, context.terms)
             if context.terms is None:
                 empty_restart.start_silence_if_empty(context)  # it restarted without the directive
-        empty_restart.end_silence_if_due(context)
+        empty_restart.advance(context)
         if context.view.handoffs:
             ownership.follow_successor(context)
             handoffs.advance(context)

@@ -45,7 +45,7 @@ def apply_setting(context: Context) -> None:
             followers.leave(context)
     elif has_directive:
         context.terms = TermState(context.myself.shard_id, context.marker)
-        if context.myself.is_primary and not context.view.awaiting_failover:
+        if context.myself.is_primary and not context.view.spares_replicas:
             context.terms.complete_at = NO_POSITION
     elif context.view.promised_term != NO_TERM:
         followers.begin(context)

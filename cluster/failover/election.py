@@ -131,7 +131,8 @@ def _reason_ineligible(context: Context) -> str | None:
         return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
         return "this replica does not have its primary's data yet"
-    if _data_too_old(context):
+    primary = context.myself.primary
+    if _data_too_old(context) and not (primary is not None and primary.has_resigned):
         return "disconnected from the primary for longer than allowed"
     return None
 
@@ -229,10 +230,10 @@ def _rank(context: Context) -> int:
 
     A replica that has not been in sync with its primary since it started or was demoted goes after all
     others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.
-    Such a replica is a candidate only with `cluster-replica-validity-factor 0`.
+    Such a replica is a candidate only with `cluster-replica-validity-factor 0`, or if the primary is empty.
     """
     siblings = [node for node in _reachable_siblings(context) if not node.nofailover]
-    mine = (-context.offset, context.myself.id)
+    mine = (-context.reported_offset, context.myself.id)
     rank = sum((-node.replication_offset, node.id) < mine for node in siblings)
     if siblings and context.primary_last_seen_ms is None:
         rank += len(siblings) + 1

@@ -1,28 +1,37 @@
-"""A primary that restarts empty stays silent, so that a replica with the data can take over.
+"""A primary that restarts empty stands aside, so that a replica with the data can take over.
 
 How it arises: a supervisor restarts a primary that has no persistence, or has lost its disk, within the node
-timeout. The primary still owns its slots but has no keys.
+timeout. The primary still owns its slots but has no keys. This may hit most or all primaries at once.
 Why it matters: no node detects a failure. The replicas sync from the empty primary and so delete the last
 copies of the data.
-The rule: while `view.awaiting_failover` is set, the primary serves no keys, refuses PSYNC and sends nothing
-on the cluster bus. Its peers fail it over, and the winner's claim makes it a replica, which ends the silence.
-The silence also ends once every replica has reported an offset no greater than the primary's. There is
-nothing to save then: the whole shard restarted empty.
-Why it ends: after three node timeouts plus the time for an election, the primary serves in any case. No
-replica was able to take over, and an empty shard is better than one that stays down.
+The rule:
+- While `view.awaiting_failover` is set, the primary is *silent*: it serves no keys, refuses PSYNC and answers
+  no ping. Its peers fail it over, and the winner's claim makes it a replica.
+- A failover needs a majority of the primaries, and those may be silent too. So a silent primary still votes.
+  And once a replica reports a greater offset than its own, it *resigns*: it sends a FAIL message about
+  itself, which needs no majority. It first waits for all replicas to report, so that the best one wins.
+- A replica whose primary has resigned runs for election however old its data is.
+- The silence ends when every replica has reported that it has nothing to save.
+Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
+primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
+(`view.spares_replicas`). If a replica with data has turned up by then, the silence starts again.
 
-To its peers the node simply looks down, so this also works among Redis and Valkey nodes. If the replicas do
-not know its address, it has to find them (see probes.py).
+A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
+operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. If the replicas do
+not know the primary's address, it has to find them (see probes.py).
 """
 
 from __future__ import annotations
 
-from shoal.cluster.effects import Level
-from shoal.cluster.failover import election
+from shoal.cluster.bus.messages import Fail
+from shoal.cluster.effects import CloseLink, Level
+from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
-from shoal.cluster.state.context import Context
+from shoal.cluster.state.context import Context, Silence
+from shoal.cluster.state.view import Node
 
 GRACE_TIMEOUTS = 3
+QUIET_TIMEOUTS = 2
 
 
 def start_silence_if_empty(context: Context) -> None:
@@ -33,9 +42,9 @@ def start_silence_if_empty(context: Context) -> None:
     me = context.myself
     if context.terms is not None or not (me.votes and me.replicas and context.dataset.is_empty()):
         return
-    grace_ms = GRACE_TIMEOUTS * context.settings.node_timeout_ms + election.vote_wait_ms(context)
-    context.view.awaiting_failover = True
-    context.awaiting_failover_until_ms = context.now_ms + grace_ms
+    links.close_all(context)
+    context.view.awaiting_failover = context.view.spares_replicas = True
+    context.silence = Silence(since_ms=context.now_ms)
     context.log(
         Level.WARNING,
         "This primary owns slots and has replicas, but came back without data: "
@@ -43,16 +52,80 @@ def start_silence_if_empty(context: Context) -> None:
     )
 
 
-def end_silence_if_due(context: Context) -> None:
-    """Serve again if no replica has data to save, or if none took over in time."""
-    if not context.view.awaiting_failover:
-        return
-    replicas = context.myself.replicas
-    nothing_to_save = bool(replicas) and all(
-        replica.data_received_ms and replica.replication_offset <= context.offset for replica in replicas
-    )
-    if nothing_to_save or not replicas or context.now_ms >= context.awaiting_failover_until_ms:
-        links.end_silence(context)
-        context.log(Level.NOTICE, "No replica took over: serving again.")
-        context.changed(announce=True)
-        links.connect_missing(context)
+def advance(context: Context) -> None:
+    """Runs after every event, before the cluster state is updated."""
+    if context.view.awaiting_failover:
+        _wait(context)
+    elif context.view.spares_replicas and _could_serve(context):
+        context.view.spares_replicas = False
+        if any(node.data_received_ms >= context.silence.since_ms for node in _replicas_with_data(context)):
+            start_silence_if_empty(context)
+
+
+def _wait(context: Context) -> None:
+    holders = _replicas_with_data(context)
+    have_all_reported = all(replica.data_received_ms for replica in context.myself.replicas)
+    # A replica that has only answered a probe does not know our address, so it cannot get our vote.
+    heard_ms = max((node.data_received_ms for node in holders if node.inbound_link), default=0)
+    is_overdue = context.now_ms >= context.silence.since_ms + _grace_ms(context)
+    if have_all_reported and not holders:
+        _serve(context)
+    elif is_overdue and context.now_ms >= heard_ms + _grace_ms(context):
+        _serve(context)
+        context.view.spares_replicas = context.awaits_majority = True
+        context.silence = Silence(since_ms=context.now_ms)
+    elif holders and (have_all_reported or is_overdue):
+        _resign(context)
+        _renew_quiet_links(context, holders)
+        if is_overdue:
+            _ask_for_an_operator(context, holders)
+
+
+def _grace_ms(context: Context) -> int:
+    return GRACE_TIMEOUTS * context.settings.node_timeout_ms + election.vote_wait_ms(context)
+
+
+def _replicas_with_data(context: Context) -> list[Node]:
+    return [replica for replica in context.myself.replicas if replica.replication_offset > context.offset]
+
+
+def _could_serve(context: Context) -> bool:
+    return not context.awaits_majority and context.now_ms >= cluster_state.writable_at_ms(context)
+
+
+def _serve(context: Context) -> None:
+    links.end_silence(context)
+    context.log(Level.NOTICE, "No replica took over: serving again.")
+    context.changed(announce=True)
+    links.connect_missing(context)
+
+
+def _resign(context: Context) -> None:
+    """Send FAIL once on each link that a known node has opened. Our own links carry only probes."""
+    silence = context.silence
+    inbound = {link.id: link for link in context.view.links.values() if link.node and not link.is_outbound}
+    for link_id, link in inbound.items():
+        if link_id not in silence.resigned_on:
+            context.send(link, Fail(context.header(), context.myself.id), despite_silence=True)
+    silence.resigned_on = frozenset(inbound)
+
+
+def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:
+    """A peer pings again only on a new link. With a longer node timeout than ours, it would seem dead."""
+    for replica in replicas:
+        quiet_ms = context.now_ms - replica.data_received_ms
+        is_open = replica.inbound_link in context.view.links
+        if is_open and quiet_ms > QUIET_TIMEOUTS * context.settings.node_timeout_ms:
+            del context.view.links[replica.inbound_link]
+            context.emit(CloseLink(replica.inbound_link))
+
+
+def _ask_for_an_operator(context: Context, replicas: list[Node]) -> None:
+    if not context.silence.has_warned:
+        context.silence.has_warned = True
+        best = max(replicas, key=lambda replica: replica.replication_offset)
+        context.log(
+            Level.WARNING,
+            f"Replica {best.id} has data, but has not taken over. This empty primary keeps waiting. "
+            "Send CLUSTER FAILOVER FORCE to that replica, or CLUSTER RESET to discard its data.",
+        )

@@ -138,6 +138,7 @@ def fail_if_quorum(context: Context, node: Node) -> None:
 def receive_fail(context: Context, sender: Node, node_id: str) -> None:
     """Accept a FAIL message, unless it is about this node."""
     node = context.view.nodes.get(node_id)
+    sender.has_resigned |= node is sender
     if node is None or node.is_myself or node.fail:
         return
     context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
@@ -156,6 +157,7 @@ def receive_pong(context: Context, node: Node) -> None:
     """Handle a PONG on our link to `node`. It always clears PFAIL, and may clear FAIL."""
     node.pong_received_ms = context.now_ms
     node.ping_sent_ms = node.refused_ms = 0
+    node.has_resigned = False
     for replica in node.replicas:
         replica.has_lost_primary = False
     if node.pfail:

@@ -17,6 +17,8 @@ from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.view import Link, Node
 
 REVOTE_FACTOR = 2
+QUIET_FACTOR = 2
+"""A running node pings a silent one about once in each node timeout."""
 
 
 def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
@@ -37,7 +39,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     Source: Redis Cluster specification, "Replica election and promotion".
     """
     view, me = context.view, context.myself
-    if not me.votes or view.awaiting_failover:
+    if not me.votes:
         return
     refusal = _reason_to_deny(context, sender, header)
     candidacy = f"{sender.id} in epoch {header.current_epoch}"
@@ -50,8 +52,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
         sender.primary.voted_about_ms = context.now_ms
         sender.primary.voted_for, sender.primary.voted_in_epoch = sender.id, view.current_epoch
     context.persist(fsync=True)
-    link = sender.link if sender.link is not None and sender.link.connected else arrived_on
-    context.send(link, FailoverAuthAck(context.header()))
+    link = sender.link if sender.connected and not view.awaiting_failover else arrived_on
+    context.send(link, FailoverAuthAck(context.header()), despite_silence=True)
     context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
     context.record(Note(Kind.VOTE, sender.id, f"{me.id} voted for {candidacy}"))
 
@@ -66,7 +68,7 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return "it is a master node"
     if primary is None:
         return "I don't know its master"
-    if not primary.fail and not header.message_flags & MessageFlag.FORCE_ACK:
+    if not _has_failed(context, primary) and not header.message_flags & MessageFlag.FORCE_ACK:
         return "its master is up"
     wait = primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms
     voted_for_sibling = primary.voted_for not in ("", sender.id)
@@ -77,6 +79,14 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
             return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
     return None
+
+
+def _has_failed(context: Context, primary: Node) -> bool:
+    """Silent primaries have no links to each other, and flag no node. They go by what they have not heard."""
+    if primary.fail or not context.view.awaiting_failover:
+        return primary.fail
+    quiet_ms = context.now_ms - primary.data_received_ms
+    return not primary.data_received_ms or quiet_ms > QUIET_FACTOR * context.settings.node_timeout_ms
 
 
 def _defended_slots(context: Context, owner: Node) -> int:

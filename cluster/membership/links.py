@@ -98,9 +98,14 @@ def end_silence(context: Context) -> None:
     a peer would neither reconnect nor ping again, and would never get the PONG that clears its PFAIL. Our
     outbound links have carried only probes, so they restart too, as do all handshakes.
     """
-    if not context.view.awaiting_failover:
-        return
-    context.view.awaiting_failover = context.probing = False
+    context.view.spares_replicas = False
+    if context.view.awaiting_failover:
+        context.view.awaiting_failover = context.probing = False
+        close_all(context)
+
+
+def close_all(context: Context) -> None:
+    """Close the links in both directions, and restart the handshakes."""
     for link_id in context.view.links:
         context.emit(CloseLink(link_id))
     context.view.links.clear()

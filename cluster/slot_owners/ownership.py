@@ -260,7 +260,7 @@ def receive_role(context: Context, sender: Node, header: Header, shard_id: str |
         if primary.is_primary:
             open_slots.follow_failover(context, primary)
         context.changed()
-        context.persist()
+        context.persist(fsync=primary.is_myself)  # after an empty restart, we must know whom to wait for
     if primary is not None and primary.is_primary:
         open_slots.correct_marks_of_replica(context, sender, primary)
 
@@ -343,7 +343,7 @@ def become_replica(context: Context, primary: Node) -> None:
         context.has_shard_data = False
         context.offset = 0
         context.persist(fsync=True)  # before we follow: see unsaved.py
-    elif view.awaiting_failover:
+    elif view.spares_replicas:
         context.has_shard_data = False  # we restarted empty
     view.make_replica(me, primary)
     links.end_silence(context)

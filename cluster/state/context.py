@@ -108,6 +108,17 @@ class ManualFailover:
         return self.until_ms > 0
 
 
+@dataclass(slots=True)
+class Silence:
+    """The wait of a primary that has restarted empty (see empty_restart.py)."""
+
+    since_ms: int = 0
+    """When the silence began or, afterward, when it ended."""
+    resigned_on: frozenset[int] = frozenset()
+    """The open links on which we have sent FAIL about ourselves."""
+    has_warned: bool = False
+
+
 class Context:
     """The cluster state of one node, with the methods that rules use to emit effects."""
 
@@ -154,7 +165,7 @@ class Context:
         self.not_writable_until_ms = 0
         self.awaits_majority = False
         """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
-        self.awaiting_failover_until_ms = 0
+        self.silence = Silence()
         self.probing = False
         """Whether this node is silent and a MEET has made it look for its replicas (see probes.py)."""
         self.announced_ip = ""
@@ -174,6 +185,18 @@ class Context:
     @property
     def myself(self) -> Node:
         return self.view.myself
+
+    @property
+    def reported_offset(self) -> int:
+        """The offset in our headers. An empty primary reads from it whether a replica has data to save."""
+        primary = self.myself.primary
+        if primary is None:
+            return self.offset
+        if primary.has_resigned and self.settings.replica_no_failover and self.dataset.is_empty():
+            return 0
+        if not self.offset and self.has_shard_data and self.primary_last_seen_ms is None:
+            return int(not self.dataset.is_empty())  # an AOF brings back keys, but no offset
+        return self.offset
 
     # Steps
 
@@ -248,7 +271,7 @@ class Context:
             sender=me.id,
             current_epoch=self.view.current_epoch,
             config_epoch=primary.config_epoch,
-            replication_offset=self.offset,
+            replication_offset=self.reported_offset,
             slots=primary.bitmap,
             replica_of=me.primary.id if me.primary is not None else None,
             ip=self.bus_ip,
@@ -260,9 +283,9 @@ class Context:
             message_flags=message_flags | MessageFlag.EXT_DATA,
         )
 
-    def send(self, link: Link | None, message: Message) -> None:
+    def send(self, link: Link | None, message: Message, *, despite_silence: bool = False) -> None:
         """Send a message, unless the link is down or this node is silent (see empty_restart.py)."""
-        if link is None or not link.connected or self.view.awaiting_failover:
+        if link is None or not link.connected or (self.view.awaiting_failover and not despite_silence):
             return
         kind = message_type(message)
         if kind is not None:

@@ -70,6 +70,7 @@ class Node:
     - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
     - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
     - `has_lost_primary` is set while this replica reports its primary as failing.
+    - `has_resigned` is set from its FAIL message about itself until its next PONG (see empty_restart.py).
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     """
 
@@ -101,6 +102,7 @@ class Node:
     is_early: bool = False
     allows_early_replacement: bool = False
     has_lost_primary: bool = False
+    has_resigned: bool = False
 
     primary: Node | None = None
     replicas: list[Node] = field(default_factory=list)
@@ -263,6 +265,8 @@ class ClusterView:
     state_ok: bool = False
     size: int = 0
     awaiting_failover: bool = False
+    spares_replicas: bool = False
+    """Set while this primary is silent, and for a while after it has given up (see empty_restart.py)."""
     unix_offset_ms: int = 0
     """Unix time minus the machine's monotonic `now_ms`."""
     forgotten_until_ms: dict[str, int] = field(default_factory=dict)

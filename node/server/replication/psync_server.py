@@ -76,7 +76,7 @@ class PsyncServer:
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
         if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):
             raise CommandError("NOMASTERLINK Can't SYNC: this node has left the replica's shard")
-        if cluster is not None and cluster.view.awaiting_failover:
+        if cluster is not None and cluster.view.spares_replicas:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.terms is not None:
             self._check_term(replica, cluster.terms.leading)

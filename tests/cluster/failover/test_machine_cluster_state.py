@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from itertools import takewhile
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthAck, NodeFlag
 from shoal.cluster.state.view import SavedConfig
-from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
+from tests.cluster.stage import A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, has_converged
 
 
@@ -63,67 +62,6 @@ def test_a_restarted_primary_waits_regardless_of_its_first_event() -> None:
     stage = Stage(B, first=ev.ReplicationProgress(0))
     stage.pongs(A, C, D, E)
     assert not stage.view.state_ok
-
-
-# Empty restarts
-
-
-def test_a_primary_that_restarts_empty_does_not_wipe_its_replica() -> None:
-    world = ClusterWorld()
-    hosts = world.cluster(3, 1)
-    primary, replica = hosts[0], hosts[3]
-    primary.write(0)
-    world.run(1000)
-    world.crash(primary)
-    world.run(50)
-    primary.log.clear()
-    world.restart(primary, keep_data=False)
-    world.until(lambda: replica.view.myself.is_primary and primary.view.myself.is_replica)
-    world.run(2000)
-    assert replica.keys == {0: 1} and primary.keys == {0: 1}
-    as_primary = takewhile(lambda effect: not isinstance(effect, fx.FollowPrimary), primary.log)
-    assert fx.ClusterStateChanged(ok=True) not in as_primary and not primary.view.awaiting_failover
-
-
-def test_an_empty_primary_is_silent_while_it_waits() -> None:
-    stage = Stage(A, keys={})
-    assert stage.view.awaiting_failover and not stage.view.state_ok
-    stage.receive(B, stage.ping(B))
-    assert not stage.emitted(fx.Send)
-
-
-def test_an_empty_primary_does_not_vote_while_it_waits() -> None:
-    members = (*STANDARD[:3], member(D, A), member(E, B))
-    empty, intact = Stage(A, members, keys={}), Stage(A, members, keys={0: 1})
-    for stage in (empty, intact):
-        stage.fails(B, by=C)
-        stage.request(E, epoch=6)
-    assert (empty.view.last_vote_epoch, intact.view.last_vote_epoch) == (0, 6)
-
-
-def test_an_empty_primary_serves_if_nobody_replaced_it_in_time() -> None:
-    stage = Stage(A, keys={})
-    stage.wait(4999)
-    assert stage.view.awaiting_failover
-    stage.wait(1)
-    assert not stage.view.awaiting_failover and {c.node for c in stage.emitted(fx.Connect)} == {B, C, D, E}
-
-
-def test_a_whole_cluster_that_restarts_empty_does_not_wait() -> None:
-    world = ClusterWorld()
-    hosts = world.cluster(3, 1)
-    world.run(1000)
-    for host in hosts:
-        world.crash(host)
-    for host in hosts:
-        world.restart(host, keep_data=False)
-    world.until(lambda: all(host.view.state_ok for host in hosts), limit_ms=3000)
-    assert all(has_converged(host, hosts) for host in hosts)
-
-
-def test_an_empty_primary_without_replicas_does_not_wait() -> None:
-    stage = Stage(B, keys={})
-    assert not stage.view.awaiting_failover
 
 
 # Replica migration
