@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from shoal.cluster.slots import key_slot
+from shoal.node.compatibility.listeners import ChangeListener, EventListener
 from shoal.node.compatibility.table_views import AccessView, ExpiryView, ValueView
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, slots_of_group
@@ -54,6 +55,19 @@ class OldDatabase(Database):
 
 
 class OldKeyspace(Keyspace):
+    def set_event_listener(self, listener: Callable[[int, str, bytes], None] | None) -> None:
+        """Set or remove the function that is called with each keyspace event's database, name and key."""
+        EventListener.replace(self, listener)
+
+    def set_change_listener(self, listener: Callable[..., None] | None) -> None:
+        """Set or remove the function that is called with each changed key, or with None for a flush."""
+        ChangeListener.replace(self, listener)
+
+    @property
+    def has_listeners(self) -> bool:
+        """Whether a command that counts its change itself must call `announce`."""
+        return bool(self.observers.writes) or any(database.indexes.filters for database in self.databases)
+
     def new_access_table(self) -> dict[bytes, int]:
         """Return an empty table for `Database.replace_access_table`."""
         return {}

@@ -4,8 +4,8 @@ A write has two steps:
 
 1. Get the value with `for_change` or a typed variant and modify it, or call `set` or `delete`. These let
    snapshots in progress save the old value first.
-2. Call `changed`. It triggers WATCH and keyspace events and counts the change. A command that skips it is not
-   propagated.
+2. Call `changed`. It counts the change, and reports it to watchers, indexes and observers (`observers.py`).
+   A command that skips it is not propagated.
 
 Keys expire lazily on access and actively in `expire_due`. A primary deletes an expired key and propagates a
 DEL. A replica only hides the key and waits for that DEL, so that both hold the same data.
@@ -16,11 +16,10 @@ from __future__ import annotations
 from collections.abc import Sequence, Sized
 from typing import TypeVar, cast
 
-from shoal.cluster.slots import key_slot
-from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading
+from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading, watch_fields
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
-from shoal.node.dataset.observers import Watcher
+from shoal.node.dataset.observers import Change, Watcher
 from shoal.node.dataset.stored_keys import StoredKeys
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
@@ -63,8 +62,8 @@ class Database(StoredKeys):
             keyspace.hits += 1
         else:
             keyspace.misses += 1
-            if keyspace.on_miss is not None:
-                keyspace.on_miss(self.index, key)
+            if keyspace.observers.misses:
+                keyspace.observers.report(self, key, Change.MISSED, "keymiss")
         return value
 
     def touch(self, key: bytes) -> Value | None:
@@ -157,34 +156,52 @@ class Database(StoredKeys):
 
     def set(self, key: bytes, value: Value, *, keep_expiry: bool = False) -> None:
         """Set or overwrite a key. Removes its expiry unless `keep_expiry`. Call `changed` afterwards."""
-        keyspace = self.keyspace
         expiry_ms = self.store.expiry(key) if keep_expiry else None
         if expiry_ms is not None and self.peek(key) is None:
             expiry_ms = None
-        if keyspace.snapshots:
-            self.save_for_snapshots(key)
-        if self.store.put(key, value, expiry_ms) and keyspace.on_new_key is not None:
-            keyspace.on_new_key(self.index, key)
+        self._put(key, value, expiry_ms)
 
     def set_until(self, key: bytes, value: Value, at_ms: int) -> None:
         """`set` with an expiry in Unix milliseconds."""
+        self._put(key, value, at_ms)
+        self._track_local_expiry(key)
+
+    def load(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
+        """Set or overwrite a key that comes from a snapshot. No `changed` needed."""
+        self._put(key, value, expiry_ms)
+        self.indexes.put(key, value)
+        self.keyspace.observers.report(self, key, Change.LOADED)
+
+    @property
+    def observes_loaded_strings(self) -> bool:
+        """Whether each string needs a `load`. Otherwise the store may take a whole batch."""
+        observers = self.keyspace.observers.of
+        filters = *self.indexes.filters, *(observers[Change.LOADED] | observers[Change.CREATED]).values()
+        return any(keys.has_value(b"") for keys in filters)
+
+    def _put(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
         keyspace = self.keyspace
         if keyspace.snapshots:
             self.save_for_snapshots(key)
-        if self.store.put(key, value, at_ms) and keyspace.on_new_key is not None:
-            keyspace.on_new_key(self.index, key)
-        self._track_local_expiry(key)
+        if self.indexes.filters:
+            self.indexes.remove(key, self.store.get(key), value)
+        if self.store.put(key, value, expiry_ms) and keyspace.observers.writes:
+            keyspace.observers.report(self, key, Change.CREATED, "new")
+        if isinstance(value, ExpiringHash):
+            watch_fields(self, key, value)
 
     def replace(self, key: bytes, value: Value) -> None:
         """Change only the value of a key that was just found. Call `changed` afterwards."""
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
+        if self.indexes.filters:
+            self.indexes.remove(key, self.store.get(key), value)
         self.store.replace(key, value)
 
     def set_strings(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """`set` and `changed` for several keys, with a fast path for when nothing observes them."""
         keyspace = self.keyspace
-        if keyspace.snapshots or keyspace.has_listeners or keyspace.on_new_key or self.watchers:
+        if keyspace.snapshots or self.is_observed:
             for key, value in zip(keys, values, strict=True):
                 self.set(key, value)
                 self.changed(key, "set")
@@ -228,6 +245,8 @@ class Database(StoredKeys):
         self.announce(key, "del")
         return True
 
+    # --- reporting ---------------------------------------------------------------------------------
+
     def changed(self, key: bytes, event: str | None, elements: int = 1) -> None:
         """Record that a key was modified, added or removed.
 
@@ -237,24 +256,32 @@ class Database(StoredKeys):
         """
         keyspace = self.keyspace
         keyspace.changes += elements
-        if self.watchers or keyspace.has_listeners:
-            self.announce(key, event)
+        if self.watchers or self.indexes.filters or keyspace.observers.writes:  # `is_observed`, inlined
+            self.report(key, Change.WRITTEN, event)
 
     def changed_unwatched(self, key: bytes, event: str | None = None, elements: int = 1) -> None:
         """Record a change that does not trigger WATCH, such as one to a stream's consumer groups."""
         self.keyspace.changes += elements
-        if event is not None and self.keyspace.on_event is not None:
-            self.keyspace.on_event(self.index, event, key)
+        self.report(key, Change.BOOKKEEPING, event)
 
     def announce(self, key: bytes, event: str | None, *, by_command: bool = True) -> None:
-        """Notify watchers and listeners without counting a change: for a second event, or for expiry."""
-        for watcher in self.watchers.get(key, ()):
-            watcher.watched_key_changed()
-        keyspace = self.keyspace
-        if keyspace.on_change is not None:
-            keyspace.on_change(key, by_command=by_command)
-        if keyspace.on_event is not None and event is not None:
-            keyspace.on_event(self.index, event, key)
+        """Report a change without counting it, as for a command's second event."""
+        self.report(key, Change.WRITTEN if by_command else Change.DROPPED, event)
+
+    def report(self, key: bytes, change: Change, event: str | None, fields: Sequence[bytes] = ()) -> None:
+        """Tell the watchers, indexes and observers of a key that it has changed."""
+        if self.watchers and change is not Change.BOOKKEEPING:
+            for watcher in self.watchers.get(key, ()):
+                watcher.watched_key_changed()
+        if self.indexes.filters and (value := self.store.get(key)) is not None:
+            self.indexes.put(key, value)
+        if self.keyspace.observers.of[change]:
+            self.keyspace.observers.report(self, key, change, event, fields)
+
+    @property
+    def is_observed(self) -> bool:
+        """Whether a write to any key may have to be reported."""
+        return bool(self.watchers or self.indexes.filters or self.keyspace.observers.writes)
 
     def watch(self, key: bytes, watcher: Watcher) -> None:
         """Notify the watcher of every change to the key."""
@@ -316,8 +343,8 @@ class Database(StoredKeys):
 
     def _expire(self, key: bytes) -> None:
         self.keyspace.expired += 1
-        self.drop(key, "expired")
-        self.keyspace.on_expired(self.index, key)
+        self._remove(key)
+        self.report(key, Change.EXPIRED, "expired")
 
     def flush(self, *, lazily: bool = False) -> int:
         """Drop every key at once; returns how many. No `changed` needed.
@@ -325,12 +352,11 @@ class Database(StoredKeys):
         With `lazily`, their memory is freed in the background.
         """
         removed = self.drop_all(lazily=lazily)
-        if self.keyspace.on_change is not None:
-            self.keyspace.on_change(None, by_command=True)
+        self.keyspace.observers.report_replaced([self], "flushdb")
         return removed
 
     def drop_all(self, *, lazily: bool = False) -> int:
-        """`flush` without calling the change listener. Snapshots keep the old keys."""
+        """`flush` without telling the observers. Snapshots keep the old keys."""
         removed = len(self)
         for key in self.watchers:
             if self.peek(key) is not None:
@@ -345,23 +371,24 @@ class Database(StoredKeys):
         self.keyspace.flushes += 1
         return removed
 
-    def drop(self, key: bytes, event: str) -> None:
-        """Delete an expired or evicted key. The caller propagates the deletion."""
+    def drop(self, key: bytes, event: str | None) -> None:
+        """Delete a key without a command, as eviction does. The caller propagates the deletion."""
         self._remove(key)
-        self.announce(key, event, by_command=False)
+        self.report(key, Change.DROPPED, event)
 
     def drop_from_slot(self, slot: int, limit: int) -> list[bytes]:
-        """Remove and return up to `limit` keys of a slot, expired or not. Nothing is counted or announced."""
+        """`drop` and return up to `limit` keys of a slot, expired or not."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
         if not self.drop_whole_slot(slot, len(keys)):
             for key in keys:
-                self._remove(key)
+                self.drop(key, None)
         return keys
 
     def drop_whole_slot(self, slot: int, limit: int) -> int:
         """Like `drop_from_slot`, but only if all keys can go at once. Returns their number, or else 0."""
         count = self.count_in_slot(slot)
-        if not 0 < count <= limit or self.keyspace.snapshots or self.expiring_hashes.count:
+        needs_names = self.watchers or self.indexes.filters or self.keyspace.observers.of[Change.DROPPED]
+        if not 0 < count <= limit or self.keyspace.snapshots or needs_names:
             return 0
         self.store.remove_slot(slot)
         return count
@@ -369,9 +396,9 @@ class Database(StoredKeys):
     def _remove(self, key: bytes) -> None:
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
+        if self.indexes.filters:
+            self.indexes.remove(key, self.store.get(key))
         self.store.remove(key)
-        if self.expiring_hashes.count:
-            self.expiring_hashes.discard(key_slot(key), key)
 
     # --- snapshots ---------------------------------------------------------------------------------
 
@@ -384,6 +411,7 @@ class Database(StoredKeys):
         if id(value) in self.keyspace.held_values:
             value = cast(L, copy_value(value))
             self.store.replace(key, value)
+            self.indexes.put(key, value)  # an index may refer to the old object
         return value
 
     def save_for_snapshots(self, key: bytes, slot: int | None = None) -> None:

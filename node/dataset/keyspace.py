@@ -1,6 +1,6 @@
 """The keyspace: all databases of a node, and the operations that span several of them.
 
-Its clocks, counters and listeners are in the base class, in `keyspace_state.py`.
+Its clocks, counters and observers are in the base class, in `keyspace_state.py`.
 """
 
 from __future__ import annotations
@@ -8,9 +8,9 @@ from __future__ import annotations
 from itertools import islice
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.structures.lfu import LfuSettings
+from shoal.node.dataset.subscriptions import IndexFactory
 
 
 class Keyspace(KeyspaceState):
@@ -50,11 +50,24 @@ class Keyspace(KeyspaceState):
         """Start to count accesses for LFU, or stop with None."""
         self.lfu_settings = settings
 
+    def add_index(self, factory: IndexFactory) -> None:
+        """Give each database a `KeyIndex`, now and after every flush. `Database.index_of` returns it."""
+        self.index_factories.append(factory)
+        for database in self.databases:
+            database.build_indexes()
+
+    def remove_index(self, factory: IndexFactory) -> None:
+        self.index_factories.remove(factory)
+        for database in self.databases:
+            database.build_indexes()
+
     def empty_copy(self) -> Keyspace:
         """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
         copy = Keyspace(len(self.databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
         copy.lfu_settings, copy.discarded = self.lfu_settings, self.discarded
+        for factory in self.index_factories:
+            copy.add_index(factory)
         return copy
 
     def close(self) -> None:
@@ -66,11 +79,10 @@ class Keyspace(KeyspaceState):
         self.databases.clear()
         del self.unix_us
 
-    def flush(self, *, lazily: bool = False) -> int:
+    def flush(self, *, lazily: bool = False, cause: str = "reset") -> int:
         """Drop every key of every database; returns how many. See `Database.flush`."""
         removed = sum(database.drop_all(lazily=lazily) for database in self.databases)
-        if self.on_change is not None:
-            self.on_change(None, by_command=True)
+        self.observers.report_replaced(self.databases, cause)
         return removed
 
     def shares_keys_with(self, other: Keyspace) -> bool:
@@ -85,23 +97,24 @@ class Keyspace(KeyspaceState):
         """Add all keys of `other`, replacing existing ones. Each key keeps its last access."""
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for key, value in theirs.items():
-                mine.set(key, value)
-                mine.set_expiry(key, theirs.expiry(key))
-                watch_fields(mine, key, value)
+                mine.load(key, value, theirs.expiry(key))
                 if last_access := theirs.store.last_access(key):
                     mine.store.set_last_access(key, *last_access)
 
     def adopt(self, other: Keyspace) -> None:
         """Replace the contents with those of `other`, which must not be used afterwards."""
-        self.flush(lazily=True)
+        for database in self.databases:
+            database.drop_all(lazily=True)
         self.local_expiries.clear()
         self.functions = other.functions
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             mine.exchange_keys(theirs)
+            mine.build_indexes()  # in case one was added or removed during the load
             for watchers in mine.watchers.values():
                 for watcher in watchers:
                     watcher.watched_key_changed()
         self.changes += 1
+        self.observers.report_replaced(self.databases, "sync")
 
     def swap(self, first: int, second: int) -> None:
         """Exchange the contents of two databases, for SWAPDB. Clients keep their database number.
@@ -120,3 +133,4 @@ class Keyspace(KeyspaceState):
         for watcher in touched:
             watcher.watched_key_changed()
         self.changes += 1
+        self.observers.report_replaced([a, b], "swapdb")

@@ -1,4 +1,4 @@
-"""The state that all databases of a node share: clocks, counters, settings and listeners.
+"""The state that all databases of a node share: clocks, counters, settings and observers.
 
 There are two clocks, and the server sets both once per turn. `now_ms` is Unix time, used for expiry and
 stream ids. It jumps when the system clock is corrected. `steady_ms` is monotonic and measures durations.
@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 from shoal.node.dataset.copies import Copies
 from shoal.node.dataset.expiry_mode import ExpiryMode
-from shoal.node.dataset.observers import ChangeListener, Snapshot
+from shoal.node.dataset.observers import Snapshot
 from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
 from shoal.node.dataset.structures.lfu import LfuSettings
-from shoal.node.dataset.types.values import Value
+from shoal.node.dataset.subscriptions import IndexFactory, Observers
 
 
 class KeyspaceState:
@@ -58,30 +58,10 @@ class KeyspaceState:
         self.copies = Copies()
         self.discarded: list[DiscardedKeys] = []
         """Flushed keys that the server frees in the background."""
-        self.on_expired: Callable[[int, bytes], None] = lambda index, key: None
-        self.on_fields_expired: Callable[[int, bytes, list[bytes]], None] = lambda index, key, fields: None
-        self.on_flushed: Callable[[], None] | None = None
-        """Called when a client has deleted all keys, so that no snapshot brings them back."""
-        self.on_restored: Callable[[bytes, Value], None] | None = None
-        """Called with each key and value that RESTORE creates."""
-        self.on_new_key: Callable[[int, bytes], None] | None = None
-        self.on_miss: Callable[[int, bytes], None] | None = None
-        """Called when a read does not find its key."""
-        self.on_event: Callable[[int, str, bytes], None] | None = None
-        self.on_change: ChangeListener | None = None
-        self.has_listeners = False
-        """Whether `on_event` or `on_change` is set. Cached because every write checks it."""
+        self.observers = Observers()
+        self.index_factories: list[IndexFactory] = []
+        """Each store has one index from each. See `Keyspace.add_index`."""
 
     def reset_statistics(self) -> None:
         """Zero the counters that INFO reports."""
         self.hits = self.misses = self.expired = self.expired_fields = self.evicted = self.lazily_freed = 0
-
-    def set_event_listener(self, listener: Callable[[int, str, bytes], None] | None) -> None:
-        """Set or remove the function that is called with each keyspace event's database, name and key."""
-        self.on_event = listener
-        self.has_listeners = listener is not None or self.on_change is not None
-
-    def set_change_listener(self, listener: ChangeListener | None) -> None:
-        """Set or remove the function that is called with each changed key."""
-        self.on_change = listener
-        self.has_listeners = listener is not None or self.on_event is not None

@@ -1,22 +1,118 @@
-"""The interfaces through which the keyspace reports changes."""
+"""The interfaces through which the keyspace reports changes.
+
+- A `KeyObserver` hears the events of all databases, as they happen. `Keyspace.observers` holds them.
+- A `KeyIndex` holds data that is derived from the keys of one database, and stays with these keys.
+- A `Watcher` follows one key. See `Database.watch`.
+
+All are called in the middle of a command, so they must not change keys. An exception in an observer or an
+index stops the node, because the change that it interrupts would not reach the replicas.
+"""
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Collection, Container, Sequence, Set
+from enum import IntEnum
+from typing import NamedTuple, Protocol
+
+from shoal.node.dataset.types.values import Value
+
+
+class Change(IntEnum):
+    """What has happened to a key."""
+
+    WRITTEN = 0
+    """A command has created, modified or deleted it."""
+    BOOKKEEPING = 1
+    """A command has changed something that WATCH ignores, such as a stream's consumer groups."""
+    LOADED = 2
+    """It has come from a snapshot, or with a slot that is being imported."""
+    EXPIRED = 3
+    FIELDS_EXPIRED = 4
+    DROPPED = 5
+    """The node has deleted it: it was evicted, its slot has left, or its last field has expired."""
+    CREATED = 6
+    """It is new. WRITTEN or LOADED follows once its value is complete."""
+    RESTORED = 7
+    """Follows WRITTEN if the command was RESTORE."""
+    MISSED = 8
+    """A read did not find it."""
+
+
+ALL_CHANGES = frozenset(Change) - {Change.CREATED, Change.RESTORED, Change.MISSED}
+"""Together, these report every change to a single key."""
+
+
+class ObservedDatabase(Protocol):
+    """The part of `Database` that an observer may use."""
+
+    index: int
+
+    def stored(self, key: bytes) -> Value | None: ...
+    def expiry(self, key: bytes) -> int | None: ...
+    def is_hidden(self, key: bytes) -> bool: ...
+
+
+class KeyEvent(NamedTuple):
+    database: ObservedDatabase
+    key: bytes
+    change: Change
+    name: str | None
+    """The name of the keyspace notification, such as "hset", if there is one."""
+    fields: Sequence[bytes]
+    """The fields of a hash that have expired."""
+
+
+class KeyObserver:
+    """Set the attributes to the events that you need: other keys and changes then keep their speed."""
+
+    changes: Collection[Change] = ALL_CHANGES
+    prefixes: Collection[bytes] = (b"",)
+    exact_keys: Container[bytes] = ()
+    """Keys to observe whatever their prefix. The container may change at any time."""
+    types: tuple[type, ...] | None = None
+    """Leaves out the events after which the key has a value of another class."""
+
+    def key_changed(self, event: KeyEvent) -> None:
+        """Called after each change. A command may make several."""
+
+    def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        """Called after all keys of some databases have changed at once. No event names these keys.
+
+        `cause` is "flushdb", "flushall", "swapdb", "sync", or "reset" before a dataset is loaded.
+        """
+
+
+class KeyIndex:
+    """Data derived from some keys of one database. See `Keyspace.add_index`.
+
+    An index belongs to the keys. SWAPDB moves it with them, a flush replaces it with an empty one, and a
+    full sync fills a new one while it loads. So none of these takes a pause to rebuild it.
+
+    It lists every stored key, also those that are expired but not yet deleted, or in a hidden slot. A query
+    must skip these: see `Database.peek` and `Database.is_visible`.
+    """
+
+    prefixes: Collection[bytes] = (b"",)
+    types: tuple[type, ...] | None = None
+    """The classes of the values to index, or None for all."""
+
+    def put(self, key: bytes, value: Value) -> None:
+        """A key is new or has changed. A container may be empty just before it is removed."""
+        raise NotImplementedError
+
+    def remove(self, key: bytes) -> None:
+        """A key is gone, or has a value of another class. It may be one that the index does not list."""
+        raise NotImplementedError
+
+    def slots_hidden(self, slots: Set[int]) -> None:
+        """Called with all hidden slots when they change."""
 
 
 class Watcher(Protocol):
     """Observes single keys, for WATCH and blocked clients."""
 
     def watched_key_changed(self) -> None:
-        """Called once per change, in the middle of the command that makes it."""
-
-
-class ChangeListener(Protocol):
-    """Observes all keys, for client-side caching."""
-
-    def __call__(self, key: bytes | None, *, by_command: bool) -> None:
-        """Called after a change. `key` is None for a flush; `by_command` is False for expiry or eviction."""
+        """Called once per change, except for `Change.BOOKKEEPING` and `Change.LOADED`."""
 
 
 class Snapshot(Protocol):

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
+from typing import TypeVar, cast
 
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
-from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
+from shoal.node.dataset.expiry.field_expiry import ExpiringHashes
 from shoal.node.dataset.keyspace_state import KeyspaceState
+from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
+from shoal.node.dataset.subscriptions import Indexes
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 
@@ -18,28 +21,29 @@ if IS_COMPILED:
 else:
     from shoal.node.dataset.storage.key_store import KeyStore
 
+Index = TypeVar("Index", bound=KeyIndex)
+
 MAX_DRAWS = 16
 """How often a sample tries to replace a hidden key."""
 
 
 class StoredKeys:
-    """The part of `Database` that owns its store."""
+    """The part of `Database` that owns its store and the indexes of that store."""
 
     def __init__(self, keyspace: KeyspaceState) -> None:
         self.keyspace = keyspace
         self.store = KeyStore(keyspace)
-        self.expiring_hashes = ExpiryIndex()
-        """The hashes with expiring fields, by their earliest expiry."""
+        self.indexes = Indexes([ExpiringHashes, *keyspace.index_factories])
         self._hidden: frozenset[int] = frozenset()
 
     def exchange_keys(self, other: StoredKeys) -> None:
-        """Swap all keys with another database. Snapshots follow the keys; hidden slots do not."""
+        """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
         self.store, other.store = other.store, self.store
-        self.expiring_hashes, other.expiring_hashes = other.expiring_hashes, self.expiring_hashes
+        self.indexes, other.indexes = other.indexes, self.indexes
         for database in (self, other):
             database.store.keyspace = database.keyspace
             if self._hidden != other._hidden:
-                database._pause_expiry()
+                database._apply_hidden()
 
     def __len__(self) -> int:
         return len(self.store)
@@ -47,6 +51,32 @@ class StoredKeys:
     def stored(self, key: bytes) -> Value | None:
         """Return the key's value even if it is expired."""
         return self.store.get(key)
+
+    # --- indexes -----------------------------------------------------------------------------------
+
+    def index_of(self, factory: Callable[[], Index]) -> Index:
+        """Return an index of the present keys. Do not keep it: a flush or SWAPDB replaces it."""
+        return cast(Index, self.indexes.by_factory[factory])
+
+    @property
+    def expiring_hashes(self) -> ExpiringHashes:
+        return self.index_of(ExpiringHashes)
+
+    def build_indexes(self) -> None:
+        """Bring the indexes in line with the keyspace's factories. A new index reads all keys at once."""
+        wanted, present = [ExpiringHashes, *self.keyspace.index_factories], self.indexes.by_factory
+        added = Indexes(factory for factory in wanted if factory not in present)
+        for index in added.by_factory.values():
+            index.slots_hidden(self._hidden)
+        for key, value in self.items() if added.filters else ():
+            added.put(key, value)
+        self.indexes.by_factory = {factory: (present | added.by_factory)[factory] for factory in wanted}
+        self.indexes.refresh()
+
+    def update_indexes(self, keys: Iterable[bytes]) -> None:
+        """Report keys that compiled handlers may have changed."""
+        for key in keys:
+            self.indexes.update(key, self.store.get(key))
 
     # --- by slot, hidden or not --------------------------------------------------------------------
 
@@ -90,14 +120,18 @@ class StoredKeys:
         active expiry nor eviction picks them.
         """
         self._hidden = frozenset(bitmap_to_slots(bits.to_bytes(SLOT_COUNT // 8, "little")))
-        self._pause_expiry()
+        self._apply_hidden()
 
-    def _pause_expiry(self) -> None:
+    def _apply_hidden(self) -> None:
         self.store.pause_expiry(self._hidden)
-        self.expiring_hashes.pause(self._hidden)
+        for index in self.indexes.by_factory.values():
+            index.slots_hidden(self._hidden)
+
+    def is_hidden(self, key: bytes) -> bool:
+        return bool(self._hidden) and key_slot(key) in self._hidden
 
     def is_visible(self, key: bytes) -> bool:
-        return self.store.get(key) is not None and not (self._hidden and key_slot(key) in self._hidden)
+        return self.store.get(key) is not None and not self.is_hidden(key)
 
     def count_visible(self) -> int:
         return len(self.store) - sum(map(self.store.count_in_slot, self._hidden))

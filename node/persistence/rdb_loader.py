@@ -6,9 +6,7 @@ from collections.abc import Iterable
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
-from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
@@ -64,7 +62,7 @@ class RdbLoader:
 
     def _add_short_strings(self, batch: ShortStrings) -> None:
         index, strings = batch
-        if self._keyspace.on_new_key is not None:
+        if self._database(index).observes_loaded_strings:
             self.apply(batch.entries())
             return
         try:
@@ -86,12 +84,9 @@ class RdbLoader:
         if expiry_ms is not None and expiry_ms <= keyspace.now_ms and not self._keep_expired:
             self.expired.append((index, key))
             return
-        if not database.add(key, value):
+        if database.stored(key) is not None:
             raise RdbError(f"the key {key!r} comes twice")
-        if isinstance(value, ExpiringHash):
-            watch_fields(database, key, value)
-        if expiry_ms is not None:
-            database.set_expiry(key, expiry_ms)
+        database.load(key, value, expiry_ms)
         if frequency is not None:
             set_frequency(database, key, frequency)
         if idle_seconds is not None:

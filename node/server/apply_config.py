@@ -16,7 +16,7 @@ from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.clients.keyspace_notifications import notify_as_configured
+from shoal.node.server.clients.keyspace_notifications import KeyspaceNotifier
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.config.config import DIRECTIVES, Hook
@@ -83,7 +83,7 @@ def register_client_hooks(
         (["requirepass"], lambda: acl.set_default_password(context.config.requirepass)),
         (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
         (["client-output-buffer-limit"], limits.apply_config),
-        (["notify-keyspace-events"], lambda: notify_as_configured(context, pubsub)),
+        (["notify-keyspace-events"], KeyspaceNotifier(context, pubsub).apply_config),
         (["maxmemory-clients", "maxmemory"], eviction.apply_config),
         (["tracking-table-max-keys"], tracking.limit_table),
     ]

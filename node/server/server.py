@@ -48,7 +48,7 @@ from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
@@ -124,9 +124,8 @@ class Server:
         self.rdb = RdbState(context)
         self.aof = AofState(context, self.blocked)
         self.propagation = propagation = Propagation(self.aof, ReplicationStream(context))
-        self.keyspace.on_expired = propagation.record_deletion
-        self.keyspace.on_fields_expired = propagation.record_field_deletion
-        self.keyspace.on_flushed = self._replace_snapshot
+        self.keyspace.observers.add(propagation)
+        self.keyspace.observers.add(AfterFlushAll(self._replace_snapshot))
         self.active_expiry = ActiveExpiry(context, propagation, self.timer)
         self.blocked_on_keys = BlockedOnKeys(context, self.blocked, propagation.propagate_each, self.acl)
         self.runner = CommandRunner(

@@ -27,11 +27,13 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.registry import find
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import Change
 from shoal.node.dataset.types.encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.resp.writer import encode, encode_command
 from tests.patience import DEADLINE_SECONDS
 from tests.sanitize import without_sanitizers
+from tests.unit.dataset.observing import observe
 
 Argument = bytes | str | int
 DATABASES = 16
@@ -88,7 +90,11 @@ class LocalServer:
         """A fixed time set by a test, or None for the real clock."""
         self.propagated: list[list[bytes]] = []
         """The commands that the last command propagated."""
-        self.keyspace.on_expired = lambda database, key: self.expired.append((database, key))
+        observe(
+            self.keyspace,
+            lambda event: self.expired.append((event.database.index, event.key)),
+            Change.EXPIRED,
+        )
         self.expired: list[tuple[int, bytes]] = []
         """Database and name of the keys that expired during the last command; replicas get a DEL first."""
 

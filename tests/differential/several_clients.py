@@ -55,7 +55,7 @@ class OurClients:
     def send(self, name: str, argv: list[str]) -> None:
         server = self.world.server
         server.receive(self.clients[name].session, encode_command(with_ids(argv, self.ids)))
-        if server.tracking.has_broadcasts:
+        if server.tracking.to_broadcast:
             server.tracking.broadcast()
 
     def wait(self, milliseconds: int) -> None:

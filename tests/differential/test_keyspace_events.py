@@ -18,6 +18,7 @@ from tests.differential.test_newer_strings import VALKEY_COMMANDS
 from tests.differential.test_sorted_sets import AGGREGATE, PAIRS, TWO_KEYS
 from tests.differential.test_streams import ENTRIES, GROUP_COMMANDS
 from tests.peers import REDIS8_SERVER, VALKEY9_SERVER, needs
+from tests.unit.dataset.observing import observe
 
 pytestmark = [pytest.mark.peers, needs(REDIS8_SERVER, VALKEY9_SERVER)]
 
@@ -117,7 +118,7 @@ def test_events_are_those_of_the_real_server(
     commands = data.draw(st.lists(drawn(*family), min_size=1, max_size=25))
     listener = listeners[name]
     ours, mine = LocalServer(), list[Event]()
-    ours.keyspace.set_event_listener(lambda _, event, key: mine.append((event.encode(), key)))
+    observe(ours.keyspace, lambda event: event.name and mine.append((event.name.encode(), event.key)))
     listener.server.run("FLUSHALL")
     listener.events()
     for command in commands:

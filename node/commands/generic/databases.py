@@ -50,10 +50,8 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
 def flushall(call: Call, *mode: bytes) -> Reply:
     """Propagated even if the dataset is empty, because a replica's may not be."""
     _require_flush_mode(mode)
-    _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(mode)))
+    _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(mode), cause="flushall"))
     call.propagate(b"FLUSHALL", *mode)
-    if call.keyspace.on_flushed is not None:
-        call.keyspace.on_flushed()
     return OK
 
 

@@ -7,7 +7,6 @@ from shoal.node.commands.options import SYNTAX_ERROR, parse_database
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, key_arg, key_at, one_key, token
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.types.lazy_freeing import counts_as_lazy
 from shoal.node.dataset.types.values import Value, copy_value, type_name
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
@@ -171,7 +170,6 @@ def place(db: Database, key: bytes, value: Value, expiry: int | None) -> None:
     """Store a value under a key with the given expiry, replacing any old key. Call `changed` afterwards."""
     db.delete(key)
     db.set(key, value)
-    watch_fields(db, key, value)
     if expiry is not None:
         db.set_expiry(key, expiry)
 

@@ -12,6 +12,7 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key, token
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
+from shoal.node.dataset.observers import Change
 from shoal.node.dataset.types.encodings import encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
@@ -185,8 +186,7 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) ->
     if options.frequency is not None:
         set_frequency(db, key, options.frequency)
     db.changed(key, "restore")
-    if call.keyspace.on_restored is not None:
-        call.keyspace.on_restored(key, value)
+    call.keyspace.observers.report(db, key, Change.RESTORED)
     if call.keyspace.restores_as_commands and dump_payload.has_deadlines(value):
         for argv in restoring(key, value, expiry):
             call.propagate(*argv)

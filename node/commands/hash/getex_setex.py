@@ -19,7 +19,6 @@ from shoal.node.commands.hash.options import (
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer
-from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, new_hash
 from shoal.node.resp.replies import CommandError, Reply, quoted
 
@@ -152,7 +151,6 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
         value.put_pairs(request.pairs)
     call.db.changed(key, "hset", len(fields))
     if at_ms is None:
-        watch_fields(call.db, key, value)
         if not (isinstance(value, ExpiringHash) and value.expiries.at):
             call.propagate(b"HSET", key, *request.pairs)  # for replicas that know no field TTLs
     elif has_passed(call, at_ms):

@@ -5,9 +5,11 @@
 # then runs the command, so each error text and each rare rule exists only once. What a declining handler has
 # written to `reply` and `propagated` is discarded.
 #
-# The caller has checked the arity, the slot of every key and the gates, and knows that nothing listens for
-# keyspace events. A command that adds to `changes` is propagated as it was sent, unless it writes exactly one
-# other command to `propagated`.
+# The caller has checked the arity, the slot of every key and the gates. A command that adds to `changes` is
+# propagated as it was sent, unless it writes exactly one other command to `propagated`.
+#
+# Handlers send no key events, so the lookups make them decline for a key that a watcher or an observer
+# follows. An index needs only the final value: `end` reports the keys that it may list.
 
 cimport cython
 from libc.stdint cimport int64_t
@@ -43,8 +45,11 @@ cdef class NativeCall:
     cdef bint is_propagating
     cdef bint hides_expired, ignores_expiry  # the expiry mode
     cdef KeyStore store
-    cdef object keyspace, lfu_settings, expiring_hashes
+    cdef object keyspace, lfu_settings
     cdef dict watchers, held_values
+    cdef tuple observed, indexed  # the `KeyFilter` of each observer of writes, and of each index
+    cdef bint reports_misses
+    cdef dict to_index  # an ordered set of keys
 
     cdef Place place  # of the key that was looked up last
 
@@ -70,6 +75,8 @@ cdef class NativeCall:
     cdef void count_lookup(self) noexcept
     cdef void prefetch_keys(self, int step) noexcept
     cdef int store_string(self, Slice text, int64_t expiry_ms) except -1
+    cdef bint _may_change(self, int position, type created) except -1
+    cdef int _note_for_indexes(self, type kind) except -1
     cdef int _record_write(self, Entry* entry) except -1
 
 

@@ -1,6 +1,7 @@
 """A compiled handler's access to the dataset. `call.pxd` explains the rule that handlers follow."""
 
 cimport cython
+from cpython.type cimport PyType_IsSubtype
 
 from shoal.node.dataset.native cimport key_table
 from shoal.node.dataset.native.key_cursor cimport can_preserve_in_batch
@@ -11,12 +12,16 @@ from shoal.node.resp.native.buffer cimport release, to_bytes
 
 from shoal.node.dataset.expiry_mode import ExpiryMode
 
+cdef object NO_KEYS = ()
 cdef object HIDE = ExpiryMode.HIDE, IGNORE = ExpiryMode.IGNORE
 
 
 @cython.final
 cdef class NativeCall:
     """The running command. One object serves all clients."""
+
+    def __cinit__(self):
+        self.to_index = {}
 
     def __dealloc__(self):
         release(&self.reply)
@@ -25,7 +30,8 @@ cdef class NativeCall:
     cdef int begin(self, session) except -1:
         """Read the state that stays the same while only compiled handlers run on `session.db`."""
         keyspace, db = session.keyspace, session.db
-        self.store, self.watchers, self.expiring_hashes = <KeyStore?>db.store, db.watchers, db.expiring_hashes
+        self.store, self.watchers, self.indexed = <KeyStore?>db.store, db.watchers, db.indexes.filters
+        self.observed, self.reports_misses = keyspace.observers.writes, keyspace.observers.misses
         self.now_ms, self.steady_ms = keyspace.now_ms, keyspace.steady_ms
         self.lfu_settings, self.held_values = keyspace.lfu_settings, keyspace.held_values
         self.is_propagating = keyspace.is_propagating
@@ -43,7 +49,10 @@ cdef class NativeCall:
         if self.misses:
             self.keyspace.misses += self.misses
         self.changes = self.hits = self.misses = 0
-        self.session = self.db = self.store = self.expiring_hashes = None
+        if self.to_index:
+            keys, self.to_index = self.to_index, {}
+            self.db.update_indexes(keys)
+        self.session = self.db = self.store = self.observed = None
 
     cdef void prefetch(self, const Slice* keys, const int* slots, int count) noexcept:
         """Ask the CPU to load the keys of the next commands, so that their cache misses overlap."""
@@ -57,7 +66,7 @@ cdef class NativeCall:
 
     cdef object find_for_change(self):
         """Like `find`, but the result may be modified, and `add` or `remove` may follow."""
-        if not self.look_up_for_change(1):
+        if not self._may_change(1, None):
             return NotImplemented
         value = _container(self.place.entry)
         return NotImplemented if self.held_values and id(value) in self.held_values else value
@@ -74,6 +83,8 @@ cdef class NativeCall:
 
     cdef int add(self, value) except -1:
         """Create the key, which is missing."""
+        if self.indexed:
+            self._note_for_indexes(type(value))
         self._record_write(key_table.write_value(&self.store.table, &self.place, value, NO_EXPIRY))
 
     cdef int remove(self) except -1:
@@ -82,8 +93,6 @@ cdef class NativeCall:
             locate(&self.store.table, self.place.key, self.place.slot_number, &self.place)
         key_table.remove(&self.store.table, &self.place)
         self.place.entry = NULL
-        if self.expiring_hashes.count:
-            self.expiring_hashes.discard(self.place.slot_number, to_bytes(self.place.key))
 
     # --- any key -------------------------------------------------------------------------------------
 
@@ -91,13 +100,28 @@ cdef class NativeCall:
         """Set `place` to the key at a position of `argv`. If the result is False, decline."""
         cdef Slice key = self.argv[position]
         locate(&self.store.table, key, self.slot if position == 1 else slot_of(key), &self.place)
-        return self.place.entry is NULL or self.ignores_expiry or not is_due(self.place.entry, self.now_ms)
+        if self.place.entry is NULL:
+            return not self.reports_misses
+        return self.ignores_expiry or not is_due(self.place.entry, self.now_ms)
 
     cdef bint look_up_for_change(self, int position) except -1:
-        """Like `look_up`, but one change to the key may follow."""
+        """Like `look_up`, but one change to the key may follow, which may store a string."""
+        return self._may_change(position, bytes)
+
+    cdef bint _may_change(self, int position, type created) except -1:
+        """`created` is the class of a value that may be stored, or None for any container."""
         cdef Place* place = &self.place
-        if not self.look_up(position) or (self.watchers and to_bytes(place.key) in self.watchers):
+        if not self.look_up(position) and place.entry is not NULL:  # a write reports no miss
             return False
+        if self.watchers and to_bytes(place.key) in self.watchers:
+            return False
+        if self.observed:
+            if place.entry is not NULL and _matches(self.observed, place.key, _class_of(place.entry)):
+                return False
+            if (place.entry is NULL or created is not None) and _matches(self.observed, place.key, created):
+                return False
+        if self.indexed and place.entry is not NULL:
+            self._note_for_indexes(_class_of(place.entry))
         if place.entry is NULL or place.slot.visits is NULL:
             return True
         return can_preserve_in_batch(place.slot, place.entry, place.key_hash)
@@ -124,13 +148,45 @@ cdef class NativeCall:
 
     cdef int store_string(self, Slice text, int64_t expiry_ms) except -1:
         """Create or overwrite the key, and count an access and a change."""
+        if self.indexed:
+            self._note_for_indexes(bytes)
         self._record_write(key_table.write_string(&self.store.table, &self.place, text, expiry_ms))
         self.changes += 1
+
+    cdef int _note_for_indexes(self, type kind) except -1:
+        if _matches(self.indexed, self.place.key, kind):
+            self.to_index[to_bytes(self.place.key)] = None
 
     cdef int _record_write(self, Entry* entry) except -1:
         cdef bint is_new = self.place.entry is NULL
         self.place.entry = NULL  # it may have moved
         record_access(entry, self.steady_ms, None if is_new else self.lfu_settings)
+
+
+cdef bint _matches(tuple filters, Slice key, type kind) except -1:
+    """Whether any `KeyFilter` has this key, and values of this class. None stands for any class."""
+    cdef Py_ssize_t length
+    for each in filters:
+        types, prefixes, lengths, exact_keys = <tuple>each
+        if types is not None and kind is not None and not _is_among(kind, <tuple>types):
+            continue
+        for length in <tuple>lengths:
+            if length <= key.size and to_bytes(Slice(key.data, length)) in <frozenset>prefixes:
+                return True
+        if exact_keys is not NO_KEYS and to_bytes(key) in exact_keys:
+            return True
+    return False
+
+
+cdef inline bint _is_among(type kind, tuple types) except -1:
+    for each in types:
+        if PyType_IsSubtype(kind, <type?>each):
+            return True
+    return False
+
+
+cdef inline type _class_of(const Entry* entry):
+    return type(<object>object_of(entry)) if entry.has_object else bytes
 
 
 cdef inline object _container(const Entry* entry):

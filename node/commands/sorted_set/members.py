@@ -59,10 +59,7 @@ def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> R
     is_new = value.add(second, score or stored_zero(call, value, second, score))
     if is_new is None:
         return 0
-    keyspace = db.keyspace
-    keyspace.changes += 1  # `changed`, inlined
-    if keyspace.has_listeners or db.watchers:
-        db.announce(key, "zadd")
+    db.changed(key, "zadd")
     return 1 if is_new else 0
 
 

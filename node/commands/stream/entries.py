@@ -59,9 +59,7 @@ def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
         db.set(key, stream)
     keyspace = db.keyspace
     text = stream.append_next(keyspace.now_ms, pairs, call.encoding_limits.stream_nodes)
-    keyspace.changes += 1  # `changed`, inlined
-    if keyspace.has_listeners or db.watchers:
-        db.announce(key, "xadd")
+    db.changed(key, "xadd")
     if keyspace.is_propagating:
         call.propagate(b"XADD", key, text, *pairs)
     return text

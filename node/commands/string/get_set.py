@@ -135,8 +135,7 @@ def set_until(call: Call, key: bytes, value: bytes, expiry: int) -> Reply:
     db, keyspace = call.db, call.keyspace
     db.set_until(key, value, expiry)
     db.changed(key, "set")
-    if db.watchers or keyspace.has_listeners:
-        db.announce(key, "expire")
+    db.announce(key, "expire")
     if keyspace.is_propagating:
         call.propagate(b"SET", key, value, b"PXAT", b"%d" % expiry)
     return OK

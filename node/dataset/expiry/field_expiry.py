@@ -10,6 +10,7 @@ replica, `read_hash` needs a copy for that. So commands that read only a part of
 
 from __future__ import annotations
 
+from collections.abc import Sequence, Set
 from math import inf
 from typing import Protocol
 
@@ -18,31 +19,56 @@ from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
 from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
+from shoal.node.dataset.observers import Change, KeyIndex
+from shoal.node.dataset.subscriptions import Indexes
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.values import Value
+
+
+class ExpiringHashes(ExpiryIndex, KeyIndex):
+    """The hashes with expiring fields, by their earliest expiry."""
+
+    types: tuple[type, ...] = ()
+    """Stays empty until `watch_fields` sees such a hash, so that other datasets pay nothing."""
+
+    def put(self, key: bytes, value: Value) -> None:
+        assert isinstance(value, ExpiringHash)
+        slot, next_ms = key_slot(key), value.expiries.next_ms()
+        if next_ms is None:
+            self.discard(slot, key)
+        elif self.group_table(slot).get(key) != next_ms:
+            self.set(slot, key, next_ms)
+
+    def remove(self, key: bytes) -> None:
+        self.discard(key_slot(key), key)
+
+    def slots_hidden(self, slots: Set[int]) -> None:
+        self.pause(slots)
 
 
 class HashStore(Protocol):
     """The part of `Database` that field expiry uses."""
 
-    index: int
     keyspace: KeyspaceState
-    expiring_hashes: ExpiryIndex
+    indexes: Indexes
 
+    @property
+    def expiring_hashes(self) -> ExpiringHashes: ...
     def stored(self, key: bytes) -> Value | None: ...
     def writable(self, key: bytes, value: ExpiringHash) -> ExpiringHash: ...
-    def announce(self, key: bytes, event: str | None, *, by_command: bool) -> None: ...
+    def report(self, key: bytes, change: Change, event: str | None, fields: Sequence[bytes]) -> None: ...
     def drop(self, key: bytes, event: str) -> None: ...
 
 
 def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
-    """Index a hash by its earliest field expiry. Call after setting an expiry or storing a new hash."""
+    """Index a hash that may be the first with a field expiry. From then on, the index follows by itself."""
     if not isinstance(value, ExpiringHash):
         return
-    next_ms = value.expiries.next_ms()
-    slot = key_slot(key)
-    if next_ms is not None and database.expiring_hashes.group_table(slot).get(key) != next_ms:
-        database.expiring_hashes.set(slot, key, next_ms)
+    index = database.expiring_hashes
+    index.put(key, value)
+    if not index.types:
+        index.types = (ExpiringHash,)
+        database.indexes.refresh()
 
 
 def live_fields(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | LiveFields | None:
@@ -81,8 +107,7 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
         if isinstance(value, ExpiringHash):
             value, count = _expire_fields(database, key, value, limit - expired)
             expired += count
-            if value:
-                watch_fields(database, key, value)
+            watch_fields(database, key, value)
     return expired
 
 
@@ -100,8 +125,7 @@ def _expire_fields(
     value = database.writable(key, value)
     fields = value.take_due(keyspace.now_ms, limit)
     keyspace.expired_fields += len(fields)
-    database.announce(key, "hexpired", by_command=False)
+    database.report(key, Change.FIELDS_EXPIRED, "hexpired", fields)
     if not value:
         database.drop(key, "del")
-    keyspace.on_fields_expired(database.index, key, fields)
     return value, len(fields)

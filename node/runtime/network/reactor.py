@@ -211,7 +211,7 @@ class Reactor:
             self.node.perform_effects()
         if server.durable is not None:  # an effect may have turned it on
             server.durable.perform_with_markers(self.node.perform_effects)
-        if server.tracking.has_broadcasts:
+        if server.tracking.to_broadcast:
             server.tracking.broadcast()
         self.allows_quick_turns = server.durable is None
         if server.durable is not None:

@@ -2,13 +2,19 @@
 
 An event has two messages: its name on `__keyspace@<database>__:<key>`, and the key on
 `__keyevent@<database>__:<name>`. The letters of `notify-keyspace-events` select the messages and the event
-classes. While it is empty, the keyspace has no listener.
+classes. The notifier observes only what these can publish, so other commands keep their speed.
 
 Source: Redis's "Keyspace notifications" page.
 """
 
 from __future__ import annotations
 
+from shoal.node.dataset.observers import Change, KeyEvent, KeyObserver
+from shoal.node.dataset.types.hashes import HashValue
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.sets import SetValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.streams import Stream
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.state.context import ServerContext
 
@@ -35,39 +41,51 @@ _PLUG_IN = "d"
 CLASS_OF = {event: letter for letter, events in _EVENTS_BY_CLASS.items() for event in events.split()}
 """The class of each built-in event. Events of plug-ins have class `d`."""
 
+_TYPES_BY_CLASS: dict[str, tuple[type, ...]] = {
+    "$": (bytes, bytearray),
+    "l": (ListValue,),
+    "s": (SetValue,),
+    "h": (HashValue,),
+    "z": (SortedSet,),
+    "t": (Stream,),
+}
+_CLASSES_BY_CHANGE = {
+    Change.WRITTEN: "g$lshztd",
+    Change.BOOKKEEPING: "g$lshztd",
+    Change.EXPIRED: "x",
+    Change.FIELDS_EXPIRED: "h",
+    Change.DROPPED: "gxed",
+    Change.CREATED: "n",
+    Change.MISSED: "m",
+}
 
-class KeyspaceNotifier:
+
+class KeyspaceNotifier(KeyObserver):
     """Publishes the events of the configured classes."""
 
-    def __init__(self, pubsub: PubSub, classes: str) -> None:
-        self.pubsub = pubsub
-        self.classes = classes
-        self.to_keyspace = "K" in classes
-        self.to_keyevent = "E" in classes
+    def __init__(self, context: ServerContext, pubsub: PubSub) -> None:
+        self._context, self._pubsub = context, pubsub
+        self._classes = ""
 
-    def event(self, database: int, event: str, key: bytes) -> None:
-        if self.pubsub.has_listeners and CLASS_OF.get(event, _PLUG_IN) in self.classes:
-            self._publish(database, event.encode(), key)
+    def apply_config(self) -> None:
+        self._classes = classes = self._context.config.notify_keyspace_events
+        letters = set(classes) if "K" in classes or "E" in classes else set()
+        self.changes = [change for change, wanted in _CLASSES_BY_CHANGE.items() if letters & set(wanted)]
+        types = tuple(kind for letter in classes for kind in _TYPES_BY_CLASS.get(letter, ()))
+        self.types = None if letters & set("gdmn") else types
+        self._context.keyspace.observers.add(self)
 
-    def new_key(self, database: int, key: bytes) -> None:
-        self.event(database, "new", key)
-
-    def miss(self, database: int, key: bytes) -> None:
-        self.event(database, "keymiss", key)
-
-    def _publish(self, database: int, event: bytes, key: bytes) -> None:
-        if self.to_keyspace:
-            self.pubsub.publish(b"__keyspace@%d__:%b" % (database, key), event)
-        if self.to_keyevent:
-            self.pubsub.publish(b"__keyevent@%d__:%b" % (database, event), key)
-
-
-def notify_as_configured(context: ServerContext, pubsub: PubSub) -> None:
-    """Install exactly the keyspace listeners that `notify-keyspace-events` needs."""
-    classes = context.config.notify_keyspace_events
-    notifier = KeyspaceNotifier(pubsub, classes)
-    is_on = notifier.to_keyspace or notifier.to_keyevent
-    keyspace = context.keyspace
-    keyspace.set_event_listener(notifier.event if is_on and set(classes) - set("KEmn") else None)
-    keyspace.on_new_key = notifier.new_key if is_on and "n" in classes else None
-    keyspace.on_miss = notifier.miss if is_on and "m" in classes else None
+    def key_changed(self, event: KeyEvent) -> None:
+        database, key, _, name, _ = event
+        if (
+            name is None
+            or not self._pubsub.has_listeners
+            or CLASS_OF.get(name, _PLUG_IN) not in self._classes
+        ):
+            return
+        if database.is_hidden(key) and self._context.gates.is_primary:
+            return  # an import repeats writes that the source has already published
+        if "K" in self._classes:
+            self._pubsub.publish(b"__keyspace@%d__:%b" % (database.index, key), name.encode())
+        if "E" in self._classes:
+            self._pubsub.publish(b"__keyevent@%d__:%b" % (database.index, name.encode()), key)

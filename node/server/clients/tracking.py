@@ -8,16 +8,19 @@ In BCAST mode, reads are not recorded. At the end of each turn, the client gets 
 prefixes, with all changed keys that match.
 
 The table holds client IDs. Removing a departed client would cost as much as all its reads, so stale IDs stay
-and are skipped. While no client tracks, the table is empty and the keyspace has no listener.
+and are skipped. While no client tracks, the table is empty and observes nothing. Otherwise only
+writes to keys in the table, or with a BCAST prefix, leave the compiled path.
 
 Source: Redis's "Client-side caching reference" page.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from shoal.node.commands.spec import Flag
+from shoal.node.dataset.observers import ALL_CHANGES, Change, KeyEvent, KeyObserver, ObservedDatabase
 from shoal.node.dataset.structures.table import Table
 from shoal.node.resp.replies import Push
 from shoal.node.server.clients.client_eviction import ClientEviction
@@ -32,19 +35,10 @@ EVICTED_AT_ONCE = 1000
 _READONLY, _PUBSUB = int(Flag.READONLY), int(Flag.PUBSUB)
 
 
-class _Broadcast:
-    """The clients of one BCAST prefix, and the keys that changed in this turn."""
-
-    __slots__ = ("changed", "trackers")
-
-    def __init__(self) -> None:
-        self.trackers: dict[Tracker, None] = {}
-        self.changed: dict[bytes, Session | None] = {}
-        """The last writer of each key."""
-
-
-class Tracking:
+class Tracking(KeyObserver):
     """The tracking table and the BCAST prefixes of one server."""
+
+    changes = ALL_CHANGES - {Change.BOOKKEEPING, Change.LOADED}
 
     def __init__(self, context: ServerContext, client_eviction: ClientEviction) -> None:
         self._context = context
@@ -56,21 +50,31 @@ class Tracking:
         """The number of (key, client) pairs in the table."""
         self.running: Session | None = None
         """The client whose command is running. Only the slow path sets it, which trackers always take."""
-        self.has_broadcasts = False
-        """Whether there is something to broadcast."""
         self._holders: Table[set[int] | frozenset[int]] = Table()
         """The IDs of the clients that have read each key since it last changed."""
-        self._broadcasts: dict[bytes, _Broadcast] = {}
+        self._broadcasts: dict[bytes, dict[Tracker, None]] = {}
+        """The clients of each BCAST prefix."""
+        self._prefix_lengths: Counter[int] = Counter()
+        self.to_broadcast: dict[bytes, dict[bytes, Session | None]] = {}
+        """For each prefix, the keys that have changed in this turn, with their last writer."""
 
     @property
-    def keys(self) -> int:
+    def key_count(self) -> int:
         """The number of keys in the table."""
         return len(self._holders)
 
     @property
-    def prefixes(self) -> int:
+    def prefix_count(self) -> int:
         """The number of BCAST prefixes."""
         return len(self._broadcasts)
+
+    def _subscribe(self) -> None:
+        """As in Redis, a client gets an invalidation before the keyspace notification of the same write."""
+        self.prefixes, self.exact_keys = self._broadcasts, self._holders
+        if self.trackers:
+            self._context.keyspace.observers.add(self, first=True)
+        else:
+            self._context.keyspace.observers.discard(self)
 
     # --- clients -----------------------------------------------------------------------------------
 
@@ -79,7 +83,8 @@ class Tracking:
         if session.tracker is None:
             session.tracker = self.trackers[session.id] = Tracker(session.id)
             self._sessions[session.tracker] = session
-            self._context.keyspace.set_change_listener(self._key_changed)
+            if len(self.trackers) == 1:
+                self._subscribe()
         return session.tracker
 
     def redirect(self, tracker: Tracker, target: Session | None) -> None:
@@ -95,7 +100,9 @@ class Tracking:
             tracker.prefixes = set()
         for prefix in prefixes:
             tracker.prefixes.add(prefix)
-            self._broadcasts.setdefault(prefix, _Broadcast()).trackers[tracker] = None
+            self._prefix_lengths[len(prefix)] += prefix not in self._broadcasts
+            self._broadcasts.setdefault(prefix, {})[tracker] = None
+        self._subscribe()
 
     def end(self, session: Session) -> None:
         """Turn tracking off for a client."""
@@ -105,13 +112,15 @@ class Tracking:
         session.tracker = None
         del self._sessions[tracker]
         for prefix in tracker.prefixes or ():
-            broadcast = self._broadcasts[prefix]
-            del broadcast.trackers[tracker]
-            if not broadcast.trackers:
+            del self._broadcasts[prefix][tracker]
+            if not self._broadcasts[prefix]:
                 del self._broadcasts[prefix]
+                self.to_broadcast.pop(prefix, None)
+                self._prefix_lengths -= Counter([len(prefix)])
         if not self.trackers:
-            self._context.keyspace.set_change_listener(None)
             self._forget_keys()
+        elif tracker.prefixes:
+            self._subscribe()
 
     # --- reads -------------------------------------------------------------------------------------
 
@@ -148,16 +157,11 @@ class Tracking:
 
     # --- writes ------------------------------------------------------------------------------------
 
-    def _key_changed(self, key: bytes | None, *, by_command: bool) -> None:
-        """See `Keyspace.set_change_listener`."""
-        if key is None:
-            self._invalidate_all()
-            return
-        writer = self.running if by_command else None
-        for prefix, broadcast in self._broadcasts.items():
-            if key.startswith(prefix):
-                broadcast.changed[key] = writer
-                self.has_broadcasts = True
+    def key_changed(self, event: KeyEvent) -> None:
+        key, writer = event.key, self.running if event.change is Change.WRITTEN else None
+        for length in self._prefix_lengths:
+            if key[:length] in self._broadcasts:
+                self.to_broadcast.setdefault(key[:length], {})[key] = writer
         if key in self._holders:
             self._invalidate(key, writer)
 
@@ -174,8 +178,10 @@ class Tracking:
             if not (tracker.no_loop and self._sessions[tracker] is writer):
                 self._send_or_hold(tracker, invalidation)
 
-    def _invalidate_all(self) -> None:
-        """Notify all clients that the dataset was flushed or replaced."""
+    def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        """Notify all clients that the dataset was flushed or replaced. As in Redis, SWAPDB sends nothing."""
+        if cause == "swapdb":
+            return
         invalidation = Invalidation(None)
         for tracker in list(self.trackers.values()):
             self._send_or_hold(tracker, invalidation)
@@ -184,6 +190,7 @@ class Tracking:
     def _forget_keys(self) -> None:
         self._holders = Table()
         self.items = 0
+        self._subscribe()
 
     # --- sending -----------------------------------------------------------------------------------
 
@@ -201,12 +208,10 @@ class Tracking:
 
     def broadcast(self) -> None:
         """Send this turn's BCAST invalidations, one message per prefix."""
-        self.has_broadcasts = False
-        for prefix in sorted(self._broadcasts):
-            broadcast = self._broadcasts[prefix]
-            changed, broadcast.changed = broadcast.changed, {}
+        to_broadcast, self.to_broadcast = self.to_broadcast, {}
+        for prefix, changed in sorted(to_broadcast.items()):
             invalidation = Invalidation(sorted(changed))
-            for tracker in list(broadcast.trackers):
+            for tracker in list(self._broadcasts[prefix]):
                 if not tracker.no_loop:
                     message = invalidation
                 else:

@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 
 from shoal.cluster.slots import key_slot
+from shoal.node.dataset.observers import Change, KeyEvent, KeyObserver
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value
 from shoal.node.server.state.context import ServerContext
@@ -41,8 +42,10 @@ class _Arrival:
         self.is_changed = True
 
 
-class ImportedKeys:
+class ImportedKeys(KeyObserver):
     """The latest arrivals in importing slots, oldest first."""
+
+    changes = (Change.RESTORED,)
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
@@ -50,7 +53,11 @@ class ImportedKeys:
         self._closings: dict[int, int] = {}
         """How often each slot was closed. That outdates its arrivals without a search for them."""
         if self._context.config.cluster_enabled:
-            self._context.keyspace.on_restored = lambda key, value: self.record(key_slot(key), {key: value})
+            self._context.keyspace.observers.add(self)
+
+    def key_changed(self, event: KeyEvent) -> None:
+        if (value := event.database.stored(event.key)) is not None:
+            self.record(key_slot(event.key), {event.key: value})
 
     def record(self, slot: int, values: Mapping[bytes, Value]) -> None:
         """Record keys that were just stored.

@@ -330,9 +330,9 @@ def _stats(server: Server) -> Fields:
         ("latest_fork_usec", statistics.last_writer_start_us),
         ("total_forks", statistics.snapshots_begun),  # Redis forks once per snapshot
         ("migrate_cached_sockets", statistics.migrate_links),
-        ("tracking_total_keys", server.tracking.keys),
+        ("tracking_total_keys", server.tracking.key_count),
         ("tracking_total_items", server.tracking.items),
-        ("tracking_total_prefixes", server.tracking.prefixes),
+        ("tracking_total_prefixes", server.tracking.prefix_count),
         ("unexpected_error_replies", 0),
         ("total_error_replies", server.statistics.error_counts.total()),
         ("total_reads_processed", statistics.reads),

@@ -101,15 +101,9 @@ cdef class NativeDispatcher:
     # --- checking ----------------------------------------------------------------------------------
 
     cdef int begin(self, bint is_replay=False) except -1:
-        """Replayed commands have passed the gates before, so only listeners keep them from running here."""
-        keyspace = self._keyspace
+        """Replayed commands have passed the gates before."""
         reads, writes = (True, True) if is_replay else self._gates.open_for
-        self._open = 0
-        if keyspace.on_miss is None:
-            if reads:
-                self._open |= READS_OPEN
-            if writes and not keyspace.has_listeners and keyspace.on_new_key is None:
-                self._open |= WRITES_OPEN
+        self._open = (READS_OPEN if reads else 0) | (WRITES_OPEN if writes else 0)
         self._is_metered = self._meter.is_on and not is_replay
         self._served = None if is_replay else self._gates.served
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns

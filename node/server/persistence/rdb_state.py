@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
 from shoal.node.resp.replies import Status
 from shoal.node.server.state.context import ServerContext
 
@@ -18,6 +21,19 @@ class Loading:
     since: int
     total_bytes: int
     loaded_bytes: int = 0
+
+
+class AfterFlushAll(KeyObserver):
+    """Calls a function when a client has deleted all keys, so that no snapshot brings them back."""
+
+    changes = ()
+
+    def __init__(self, callback: Callable[[], None]) -> None:
+        self._callback = callback
+
+    def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        if cause == "flushall":
+            self._callback()
 
 
 @dataclass(slots=True)

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from shoal.node.commands.call import AS_TYPED
+from shoal.node.dataset.observers import Change, KeyEvent, KeyObserver
 from shoal.node.replication.stream import Operations, render, render_each
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.persistence.aof_state import AofState
@@ -24,8 +25,10 @@ FINDS_UNNAMED_KEYS = frozenset({"SCAN", "RANDOMKEY"})
 """Commands that can expire keys which are not among their arguments."""
 
 
-class Propagation:
+class Propagation(KeyObserver):
     """Collects changes and appends them to the replication stream and the AOF."""
+
+    changes = (Change.EXPIRED, Change.FIELDS_EXPIRED)
 
     def __init__(self, aof: AofState, stream: ReplicationStream) -> None:
         self._aof = aof
@@ -72,10 +75,11 @@ class Propagation:
         if self.is_wanted:
             self.operations.append((database, (b"DEL", *keys)))
 
-    def record_field_deletion(self, database: int, key: bytes, fields: Sequence[bytes]) -> None:
-        """Record the deletion of expired hash fields."""
+    def key_changed(self, event: KeyEvent) -> None:
+        """Record the deletion of an expired key, or of expired hash fields."""
         if self.is_wanted:
-            self.operations.append((database, (b"HDEL", key, *fields)))
+            name = b"DEL" if event.change is Change.EXPIRED else b"HDEL"
+            self.operations.append((event.database.index, (name, event.key, *event.fields)))
 
     # --- sending -----------------------------------------------------------------------------------
 

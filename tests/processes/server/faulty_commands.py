@@ -55,7 +55,7 @@ def break_part(call, part, error):
         raise ERRORS[error]
 
     if part == b"expiry":
-        call.keyspace.on_expired = fail
+        call.server.propagation.key_changed = fail
     elif part == b"trio":
         trio.lowlevel.current_trio_token().run_sync_soon(fail)
     elif part == b"recording":

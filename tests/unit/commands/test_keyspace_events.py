@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.differential.executor import LocalServer
+from tests.unit.dataset.observing import named_events
 
 
 class FlaggingWatcher:
@@ -66,8 +67,7 @@ def test_a_change_is_counted_and_notifies_listeners_and_watchers(
     server = LocalServer()
     for line in before:
         server.run(*line.split())
-    events: list[str] = []
-    server.keyspace.set_event_listener(lambda database, event, key: events.append(f"{event} {key.decode()}"))
+    events = named_events(server.keyspace)
     watchers = {key: FlaggingWatcher() for key in (b"k", b"j")}
     server.call.db.watchers = {key: [watcher] for key, watcher in watchers.items()}
     changes = server.keyspace.changes
@@ -84,8 +84,7 @@ def test_expiry_emits_an_event_but_is_not_counted_as_a_change() -> None:
     server.frozen_ms = 1000
     server.run("SET", "k", "v", "PX", 5)
     changes = server.keyspace.changes
-    events: list[str] = []
-    server.keyspace.set_event_listener(lambda database, event, key: events.append(f"{event} {key.decode()}"))
+    events = named_events(server.keyspace)
     server.frozen_ms = 1006
     server.run("GET", "k")
     assert (events, server.expired, server.propagated) == (["expired k"], [(0, b"k")], [])
@@ -112,8 +111,7 @@ def test_consumer_group_changes_are_counted_but_do_not_trigger_watch(
     server = LocalServer()
     for line in ("XADD k 1 a 1", "XGROUP CREATE k g 0", "XREADGROUP GROUP g a STREAMS k >", "XADD k 2 a 1"):
         server.run(*line.split())
-    events: list[str] = []
-    server.keyspace.set_event_listener(lambda database, event, key: events.append(f"{event} {key.decode()}"))
+    events = named_events(server.keyspace)
     watcher = FlaggingWatcher()
     server.call.db.watchers = {b"k": [watcher]}
     changes = server.keyspace.changes

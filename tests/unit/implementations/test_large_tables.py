@@ -40,5 +40,5 @@ def test_replies_propagation_and_counters_are_the_same(size: int, width: int) ->
     in_python = World()
     assert in_python.client()("CONFIG", "SET", "notify-keyspace-events", "KEA") == "OK"
     in_python.client()("SUBSCRIBE", "channel")  # compiled handlers send no events, so they do not run
-    assert in_python.server.keyspace.has_listeners
+    assert in_python.server.keyspace.observers.writes
     assert outcome(World(), members) == outcome(in_python, members)

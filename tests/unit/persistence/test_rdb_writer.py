@@ -11,6 +11,7 @@ from shoal.cluster.slots import key_slot
 from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import Change
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SnapshotIterator
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.types.lists import ListValue
@@ -20,6 +21,7 @@ from shoal.node.persistence.rdb_reader import RdbEntry, RdbReader, ShortStrings
 from shoal.node.persistence.rdb_writer import RdbWriter
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
+from tests.unit.dataset.observing import observe
 from tests.unit.real_server import fill, real_server
 from tests.unit.samples import NOW_MS, load, plain_keyspace, save, values
 
@@ -269,7 +271,7 @@ def test_loading_a_batch_equals_loading_keys_one_by_one(is_watched):
     iterators = []
     if is_watched:
         for keyspace, keys in new.items():
-            keyspace.on_new_key = lambda index, key, keys=keys: keys.append(key)
+            observe(keyspace, lambda event, keys=keys: keys.append(event.key), Change.CREATED)
             iterators.append(SnapshotIterator(keyspace, RdbWriter()))
     RdbLoader(one_by_one).apply(RdbEntry(0, key, value, None, None, None) for key, value in values.items())
     loader = RdbLoader(together)

@@ -125,14 +125,10 @@ class Completion:
 
     def _delete_some(self, slot: int) -> int:
         """Returns the number of deleted keys. Listing them costs more than deleting them."""
-        keyspace, database = self._context.keyspace, self._context.keyspace.databases[0]
-        is_watched = database.watchers or keyspace.on_change is not None
-        needs_names = is_watched or self._propagation.is_wanted
-        if not needs_names and (count := database.drop_whole_slot(slot, KEYS_PER_DELETION)):
+        database = self._context.keyspace.databases[0]
+        if not self._propagation.is_wanted and (count := database.drop_whole_slot(slot, KEYS_PER_DELETION)):
             return count
         keys = database.drop_from_slot(slot, KEYS_PER_DELETION)
-        for key in keys if is_watched else ():
-            database.announce(key, None, by_command=False)
         self._propagation.record_deletion(0, *keys)
         self._propagation.propagate_each()
         return len(keys)

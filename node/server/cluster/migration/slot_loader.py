@@ -98,16 +98,13 @@ class SlotLoader:
             raise
 
     def _unobserved(self, write: Callable[[], object]) -> None:
-        """Write without keyspace events and without expiry: the keys existed when the source wrote them."""
+        """Write without expiry: the keys existed when the source wrote them."""
         keyspace = self._keyspace
-        mode, on_event, on_new_key = keyspace.expiry_mode, keyspace.on_event, keyspace.on_new_key
-        keyspace.expiry_mode, keyspace.on_new_key = ExpiryMode.IGNORE, None
-        keyspace.set_event_listener(None)
+        mode, keyspace.expiry_mode = keyspace.expiry_mode, ExpiryMode.IGNORE
         try:
             write()
         finally:
-            keyspace.expiry_mode, keyspace.on_new_key = mode, on_new_key
-            keyspace.set_event_listener(on_event)
+            keyspace.expiry_mode = mode
 
 
 def _commands(events: Iterable[RdbEntry | ShortStrings]) -> Iterator[tuple[bytes, ...]]:

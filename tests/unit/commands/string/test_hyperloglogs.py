@@ -9,6 +9,7 @@ import pytest
 from shoal.node.dataset.types import hyperloglog
 from shoal.node.resp.replies import OK
 from tests.unit.commands.client import Client
+from tests.unit.dataset.observing import observe
 
 
 @pytest.fixture
@@ -34,7 +35,7 @@ def test_dense_registers_do_not_overlap() -> None:
 def test_caching_the_cardinality_is_propagated_without_an_event(client: Client) -> None:
     events: list[str] = []
     client("PFADD k a b c")
-    client.keyspace.set_event_listener(lambda database, event, key: events.append(event))
+    observe(client.keyspace, lambda event: event.name and events.append(event.name))
     assert client("PFCOUNT k") == 3
     assert client.sent == ["PFCOUNT k"]
     assert client("PFCOUNT k") == 3

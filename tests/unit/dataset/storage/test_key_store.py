@@ -9,10 +9,12 @@ import pytest
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import Change
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import SHORT_BYTES
 from shoal.node.implementation import IS_COMPILED
 from tests.unit.allocations import traced
+from tests.unit.dataset.observing import observe
 from tests.unit.dataset.test_snapshot import RecordingSink
 from tests.unit.samples import plain_keyspace
 
@@ -83,7 +85,7 @@ def test_keys_expire_in_order():
     expiries = {key: rng.randrange(500) for key in TAGGED}
     for key, at_ms in expiries.items():
         database.set_until(key, b"v", at_ms)
-    database.keyspace.on_expired = lambda index, key: expired.append(key)
+    observe(database.keyspace, lambda event: expired.append(event.key), Change.EXPIRED)
     for database.keyspace.now_ms in range(0, 600, 100):
         database.expire_due(len(TAGGED))
         database.store.check()

@@ -49,17 +49,17 @@ def test_an_invalidated_key_leaves_the_table(world: World) -> None:
 def test_the_table_and_the_listener_go_with_the_last_tracking_client(world: World) -> None:
     keyspace = world.server.keyspace
     reader, by_prefix = resp3(world), resp3(world)
-    assert not keyspace.has_listeners
+    assert not keyspace.observers.writes
     reader("CLIENT", "TRACKING", "on")
     by_prefix("CLIENT", "TRACKING", "on", "BCAST", "PREFIX", "a", "PREFIX", "b")
     reader("GET", "k")
     assert table(reader) == [2, 1, 1, 2]
-    assert keyspace.has_listeners
+    assert keyspace.observers.writes
     world.server.disconnect(by_prefix.session)
     assert table(reader) == [1, 1, 1, 0]
     reader("CLIENT", "TRACKING", "off")
     assert table(reader) == [0, 0, 0, 0]
-    assert not keyspace.has_listeners
+    assert not keyspace.observers.writes
 
 
 @pytest.mark.parametrize("end", [lambda c: c("CLIENT", "TRACKING", "off"), lambda c: c("RESET")])

@@ -25,10 +25,10 @@ NOW_MS = 1_700_000_000_000
 class Pair:
     """A primary, a replica and the bytes in flight between them."""
 
-    def __init__(self, seed: int = 1) -> None:
+    def __init__(self, seed: int = 1, **directives: object) -> None:
         self.now_ms = NOW_MS
-        self.primary = make_server(seed)
-        self.replica = make_server(seed + 1)
+        self.primary = make_server(seed, **directives)
+        self.replica = make_server(seed + 1, **directives)
         self.client = self.primary.connect("127.0.0.1:50000", "127.0.0.1:6379")
         self.at_primary: Session | None = None
         """The replica's session on the primary, once connected."""
@@ -102,8 +102,8 @@ class Pair:
             self.deliver()
 
 
-def make_server(seed: int) -> Server:
-    config = Config()
+def make_server(seed: int, **directives: object) -> Server:
+    config = Config(**directives)
     config.repl_diskless_sync_delay = 0
     return Server(config, Random(seed), lambda: 0, now_ms=NOW_MS, run_id="0" * 40)
 

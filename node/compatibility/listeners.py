@@ -1,0 +1,39 @@
+"""The two listeners that a plug-in could set on a keyspace, as observers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import ALL_CHANGES, Change, KeyEvent, KeyObserver, ObservedDatabase
+
+
+class Listener(KeyObserver):
+    def __init__(self, call: Callable[..., None]) -> None:
+        self.call = call
+
+    @classmethod
+    def replace(cls, keyspace: Keyspace, call: Callable[..., None] | None) -> None:
+        """A keyspace has at most one listener of each class."""
+        for observer in list(keyspace.observers.of[Change.WRITTEN]):
+            if type(observer) is cls:
+                keyspace.observers.discard(observer)
+        if call is not None:
+            keyspace.observers.add(cls(call))
+
+
+class EventListener(Listener):
+    def key_changed(self, event: KeyEvent) -> None:
+        if event.name is not None:
+            self.call(event.database.index, event.name, event.key)
+
+
+class ChangeListener(Listener):
+    changes = ALL_CHANGES - {Change.BOOKKEEPING, Change.LOADED}
+
+    def key_changed(self, event: KeyEvent) -> None:
+        self.call(event.key, by_command=event.change is Change.WRITTEN)
+
+    def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        if cause != "swapdb":
+            self.call(None, by_command=True)

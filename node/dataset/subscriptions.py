@@ -1,0 +1,146 @@
+"""Finds the observers and indexes that a key concerns, and calls them. `Database` feeds both."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from typing import NamedTuple
+
+from shoal.node.dataset.observers import Change, KeyEvent, KeyIndex, KeyObserver, ObservedDatabase
+from shoal.node.dataset.types.values import Value
+
+IndexFactory = Callable[[], KeyIndex]
+"""Creates an empty index, and identifies it. Usually this is its class."""
+
+
+class ObserverError(Exception):
+    """An observer or an index has raised an exception."""
+
+
+class KeyFilter(NamedTuple):
+    """The keys of one subscription. `commands/native/call.pyx` unpacks the fields and tests them itself."""
+
+    types: tuple[type, ...] | None
+    prefixes: frozenset[bytes]
+    lengths: tuple[int, ...]
+    """Those of the prefixes. A key needs one lookup for each length, however many prefixes there are."""
+    exact_keys: Container[bytes]
+
+    @classmethod
+    def of(
+        cls, types: tuple[type, ...] | None, prefixes: Collection[bytes], exact_keys: Container[bytes] = ()
+    ) -> KeyFilter:
+        lengths = tuple(sorted(set(map(len, prefixes))))
+        return cls(types if types is None else tuple(types), frozenset(prefixes), lengths, exact_keys)
+
+    def has_key(self, key: bytes) -> bool:
+        for length in self.lengths:
+            if key[:length] in self.prefixes:
+                return True
+        return key in self.exact_keys
+
+    def has_value(self, value: Value | None) -> bool:
+        return value is not None and (self.types is None or isinstance(value, self.types))
+
+
+class Observers:
+    """The observers of a keyspace, in the order in which they are called."""
+
+    def __init__(self) -> None:
+        self._filters: dict[KeyObserver, KeyFilter] = {}
+        self._refresh()
+
+    def add(self, observer: KeyObserver, *, first: bool = False) -> None:
+        """Subscribe an observer. Call this again after its attributes have changed."""
+        if first:
+            self._filters = dict.fromkeys([observer], _NOTHING) | self._filters
+        self._filters[observer] = KeyFilter.of(observer.types, observer.prefixes, observer.exact_keys)
+        self._refresh()
+
+    def discard(self, observer: KeyObserver) -> None:
+        self._filters.pop(observer, None)
+        self._refresh()
+
+    def _refresh(self) -> None:
+        self.of = [
+            {observer: keys for observer, keys in self._filters.items() if change in observer.changes}
+            for change in Change
+        ]
+        """For each `Change`, its observers."""
+        self.writes = tuple((self.of[Change.WRITTEN] | self.of[Change.CREATED]).values())
+        """The keys whose writes must be reported. Cached, like `misses`, because every command checks it."""
+        self.misses = bool(self.of[Change.MISSED])
+
+    def report(
+        self,
+        database: ObservedDatabase,
+        key: bytes,
+        change: Change,
+        name: str | None = None,
+        fields: Sequence[bytes] = (),
+    ) -> None:
+        for observer, keys in self.of[change].items():
+            if keys.has_key(key) and (
+                keys.types is None or (value := database.stored(key)) is None or keys.has_value(value)
+            ):
+                try:
+                    observer.key_changed(KeyEvent(database, key, change, name, fields))
+                except Exception as error:
+                    raise _failure(observer, error) from error
+
+    def report_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        for observer in list(self._filters):
+            try:
+                observer.keys_replaced(databases, cause)
+            except Exception as error:
+                raise _failure(observer, error) from error
+
+
+class Indexes:
+    """The indexes of one store."""
+
+    def __init__(self, factories: Iterable[IndexFactory]) -> None:
+        self.by_factory = {factory: factory() for factory in factories}
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Call this after `by_factory` or the attributes of an index have changed."""
+        indexes = [index for index in self.by_factory.values() if index.types != ()]
+        self.filters = tuple(KeyFilter.of(index.types, index.prefixes) for index in indexes)
+        self._subscribed = tuple(zip(indexes, self.filters, strict=True))
+
+    def put(self, key: bytes, value: Value) -> None:
+        """Report a key's current value."""
+        for index, keys in self._subscribed:
+            if keys.has_value(value) and keys.has_key(key):
+                _update(index, key, value)
+
+    def remove(self, key: bytes, old: Value | None, new: Value | None = None) -> None:
+        """Report that a key loses its value. The indexes that also take the new one get a `put` later."""
+        for index, keys in self._subscribed:
+            if keys.has_value(old) and not keys.has_value(new) and keys.has_key(key):
+                _update(index, key, None)
+
+    def update(self, key: bytes, value: Value | None) -> None:
+        """Report a key's current value or its absence, when its old value is unknown."""
+        for index, keys in self._subscribed:
+            if keys.has_key(key):
+                _update(index, key, value if keys.has_value(value) else None)
+
+
+_NOTHING = KeyFilter.of((), ())
+
+
+def _update(index: KeyIndex, key: bytes, value: Value | None) -> None:
+    try:
+        if value is None:
+            index.remove(key)
+        else:
+            index.put(key, value)
+    except Exception as error:
+        raise _failure(index, error) from error
+
+
+def _failure(subscriber: object, error: Exception) -> Exception:
+    if isinstance(error, MemoryError):
+        return MemoryError()
+    return ObserverError(f"{type(subscriber).__name__} has raised {error!r}")
