@@ -26,24 +26,10 @@ from shoal.node.persistence.rdb_reader import (
     RdbEntry,
     RdbReader,
     ShortStrings,
+    SkippedKey,
 )
 
 READ_BYTES = 1 << 20
-_KINDS = {
-    "bytes": "string",
-    "bytearray": "string",
-    "ListValue": "list",
-    "SetValue": "set",
-    "WideSet": "set",
-    "HashValue": "hash",
-    "PackedHash": "hash",
-    "ExpiringHash": "hash",
-    "WideHash": "hash",
-    "WideExpiringHash": "hash",
-    "SortedSet": "zset",
-    "Stream": "stream",
-}
-"""The reply of TYPE for each value class."""
 
 
 @dataclass(slots=True)
@@ -62,9 +48,9 @@ class SnapshotReport:
     error: str = ""
 
     def count(self, event: Event, now_ms: int) -> None:
-        if isinstance(event, RdbEntry):
+        if isinstance(event, RdbEntry | SkippedKey):
             self.keys += 1
-            self.types[_KINDS[type(event.value).__name__]] += 1
+            self.types[event.type_name] += 1
             if event.expiry_ms is not None:
                 self.expires += 1
                 self.expired += event.expiry_ms < now_ms
@@ -103,9 +89,14 @@ def _read_chunks(path: Path) -> Iterator[bytes]:
             yield chunk
 
 
+def _reader(*, verify_checksum: bool = True) -> RdbReader:
+    """The tool does not load plug-ins. So it checks only the framing of their values, as Redis's tools do."""
+    return RdbReader(verify_checksum=verify_checksum, skips_unknown_types=True)
+
+
 def read_header(path: Path) -> dict[bytes, bytes]:
     """Return the auxiliary fields at the start of a valid snapshot. Raises OSError."""
-    events = chain.from_iterable(map(RdbReader(verify_checksum=False).feed, _read_chunks(path)))
+    events = chain.from_iterable(map(_reader(verify_checksum=False).feed, _read_chunks(path)))
     fields = {}
     for event in events:
         if not isinstance(event, Auxiliary):
@@ -116,7 +107,7 @@ def read_header(path: Path) -> dict[bytes, bytes]:
 
 def check_snapshot(path: Path, now_ms: int) -> SnapshotReport:
     """Read a snapshot up to its end or its first error. Raises OSError."""
-    report, reader = SnapshotReport(), RdbReader()
+    report, reader = SnapshotReport(), _reader()
     for chunk in _read_chunks(path):
         report.size += len(chunk)
         if not _feed_snapshot(report, reader, chunk, now_ms):
@@ -146,7 +137,7 @@ def check_aof(path: Path, now_ms: int) -> AofReport:
     reader: RdbReader | None = None
     for chunk in _read_chunks(path):
         if check.fed == 0 and reader is None and chunk.startswith(SIGNATURES):
-            reader, report.snapshot = RdbReader(), SnapshotReport()
+            reader, report.snapshot = _reader(), SnapshotReport()
         if reader is not None and report.snapshot is not None:
             if not _feed_snapshot(report.snapshot, reader, chunk, now_ms):
                 report.error = report.snapshot.error

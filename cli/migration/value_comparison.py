@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command
@@ -16,15 +17,6 @@ from shoal.cli.tasks import for_each
 
 _VALUES_AT_ONCE = 64
 _LIMITS = Limits()
-_LENGTHS = {
-    b"string": ("STRLEN", _LIMITS.bulk),
-    b"list": ("LLEN", _LIMITS.elements),
-    b"set": ("SCARD", _LIMITS.elements),
-    b"hash": ("HLEN", _LIMITS.elements // 2),
-    b"zset": ("ZCARD", _LIMITS.elements // 2),
-    b"stream": ("XLEN", _LIMITS.elements // 5),
-}
-"""For each type, the command that returns the length, and the length above which no value fits in a reply."""
 
 
 async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
@@ -96,23 +88,20 @@ async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bo
 
 async def _lengths(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[int | None]:
     """Return each value's length, or None if it is too long. The length of an unknown type is 1."""
-    queries = [
-        (key, *_LENGTHS.get(kind if isinstance(kind, bytes) else b"", ("EXISTS", 1))) for key, kind in keys
-    ]
-    replies = await call_asking(node, [(command, key) for key, command, _ in queries])
+    replies = await call_asking(node, [(_reading(kind).length_command, key) for key, kind in keys])
     return [
-        reply if isinstance(reply, int) and reply <= longest else None
-        for reply, (_, _, longest) in zip(replies, queries, strict=True)
+        reply if isinstance(reply, int) and reply <= _reading(kind).longest else None
+        for reply, (_, kind) in zip(replies, keys, strict=True)
     ]
 
 
 async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
     """Read the values in a canonical form. A malformed reply compares unequal to everything."""
-    replies = await call_asking(node, [_read_command(key, kind) for key, kind in keys])
+    replies = await call_asking(node, [_reading(kind).command(key) for key, kind in keys])
     contents: list[object] = []
     for (_, kind), reply in zip(keys, replies, strict=True):
         try:
-            contents.append(_NORMALIZERS[kind](reply) if kind in _NORMALIZERS else _unchanged(reply))
+            contents.append(_reading(kind).normalize(reply))
         except (KeyError, TypeError, ValueError):
             contents.append(object())
     return contents
@@ -133,25 +122,6 @@ async def call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:
     for command in commands:
         asked += [("ASKING",), command]
     return (await node.call_many(asked))[1::2]
-
-
-def _read_command(key: bytes, kind: Reply) -> Command:
-    """The command that reads a whole value. Unknown types, such as a module's, fall back to DUMP."""
-    match kind:
-        case b"string":
-            return ("GET", key)
-        case b"list":
-            return ("LRANGE", key, 0, -1)
-        case b"set":
-            return ("SMEMBERS", key)
-        case b"hash":
-            return ("HGETALL", key)
-        case b"zset":
-            return ("ZRANGE", key, 0, -1, "WITHSCORES")
-        case b"stream":
-            return ("XINFO", "STREAM", key, "FULL", "COUNT", 0)
-        case _:
-            return ("DUMP", key)
 
 
 def _unchanged(reply: Reply) -> object:
@@ -208,9 +178,31 @@ def _items(reply: Reply) -> list[Reply]:
     return reply
 
 
-_NORMALIZERS: dict[Reply, Callable[[Reply], object]] = {
-    b"set": _members,
-    b"hash": _pairs,
-    b"zset": _scores,
-    b"stream": _stream,
+class _Reading(NamedTuple):
+    """How to read a whole value of one type."""
+
+    length_command: str
+    longest: int
+    """The length above which no value fits in a reply."""
+    command: Callable[[bytes], Command]
+    normalize: Callable[[Reply], object] = _unchanged
+
+
+_READINGS = {
+    b"string": _Reading("STRLEN", _LIMITS.bulk, lambda key: ("GET", key)),
+    b"list": _Reading("LLEN", _LIMITS.elements, lambda key: ("LRANGE", key, 0, -1)),
+    b"set": _Reading("SCARD", _LIMITS.elements, lambda key: ("SMEMBERS", key), _members),
+    b"hash": _Reading("HLEN", _LIMITS.elements // 2, lambda key: ("HGETALL", key), _pairs),
+    b"zset": _Reading(
+        "ZCARD", _LIMITS.elements // 2, lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"), _scores
+    ),
+    b"stream": _Reading(
+        "XLEN", _LIMITS.elements // 5, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
+    ),
 }
+_ANY_TYPE = _Reading("EXISTS", 1, lambda key: ("DUMP", key))
+"""For the other types, such as a module's."""
+
+
+def _reading(kind: Reply) -> _Reading:
+    return _READINGS.get(kind, _ANY_TYPE) if isinstance(kind, bytes) else _ANY_TYPE

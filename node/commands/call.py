@@ -9,7 +9,7 @@ from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.types.encodings import EncodingLimits
+from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 

@@ -10,6 +10,7 @@ from typing import TypeVar
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.stored_keys import StoredKeys
 from shoal.node.dataset.structures.lfu import NEW
+from shoal.node.dataset.types.value_type import VALUE_TYPES, unregistered
 from shoal.node.dataset.types.values import Value
 
 T = TypeVar("T")
@@ -38,6 +39,8 @@ class ValueView(_View[Value]):
         return value
 
     def __setitem__(self, key: bytes, value: Value) -> None:
+        if type(value) not in VALUE_TYPES:
+            raise unregistered(value)
         self._database.store.replace(key, value)
 
     def put(self, key: bytes, value: Value) -> bool:

@@ -25,12 +25,13 @@ from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.value_type import VALUE_TYPES, unregistered
 from shoal.node.dataset.types.values import SetValue, StringValue, Value, copy_value
 from shoal.node.resp.replies import CommandError
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 
-K = TypeVar("K", ListValue, SetValue, SortedSet, Stream)
+K = TypeVar("K", bound=ListValue | SetValue | SortedSet | Stream)
 L = TypeVar("L", bound=Value)
 
 
@@ -156,6 +157,12 @@ class Database(StoredKeys):
 
     def set(self, key: bytes, value: Value, *, keep_expiry: bool = False) -> None:
         """Set or overwrite a key. Removes its expiry unless `keep_expiry`. Call `changed` afterwards."""
+<<<<<<< HEAD
+=======
+        if type(value) not in VALUE_TYPES:
+            raise unregistered(value)
+        keyspace = self.keyspace
+>>>>>>> 91d2b0a (Describe each value type by one record and one codec)
         expiry_ms = self.store.expiry(key) if keep_expiry else None
         if expiry_ms is not None and self.peek(key) is None:
             expiry_ms = None
@@ -163,6 +170,7 @@ class Database(StoredKeys):
 
     def set_until(self, key: bytes, value: Value, at_ms: int) -> None:
         """`set` with an expiry in Unix milliseconds."""
+<<<<<<< HEAD
         self._put(key, value, at_ms)
         self._track_local_expiry(key)
 
@@ -180,6 +188,10 @@ class Database(StoredKeys):
         return any(keys.has_value(b"") for keys in filters)
 
     def _put(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
+=======
+        if type(value) not in VALUE_TYPES:
+            raise unregistered(value)
+>>>>>>> 91d2b0a (Describe each value type by one record and one codec)
         keyspace = self.keyspace
         if keyspace.snapshots:
             self.save_for_snapshots(key)
@@ -192,6 +204,8 @@ class Database(StoredKeys):
 
     def replace(self, key: bytes, value: Value) -> None:
         """Change only the value of a key that was just found. Call `changed` afterwards."""
+        if type(value) not in VALUE_TYPES:
+            raise unregistered(value)
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:

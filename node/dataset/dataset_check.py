@@ -10,7 +10,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.invariants import InvariantError, ensure
 from shoal.node.dataset.types.hashes import ExpiringHash
-from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.values import is_empty, type_of
 
 
 def check_dataset(keyspace: Keyspace) -> None:
@@ -38,9 +38,8 @@ def _check_key(database: Database, key: bytes) -> None:
     value = database.stored(key)
     if value is None:
         raise InvariantError("the key is in a slot that is not its own")
-    if not isinstance(value, bytes | bytearray):
-        ensure(len(value) > 0 or isinstance(value, Stream), "only strings and streams may be empty")
-        value.check()
+    ensure(not is_empty(value), "only strings and streams may be empty")
+    type_of(value).check(value)
     if isinstance(value, ExpiringHash) and value.expiries.at:
         indexed = database.expiring_hashes.group_table(key_slot(key)).get(key)
         is_indexed = indexed is not None and indexed <= min(value.expiries.at.values())

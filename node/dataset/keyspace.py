@@ -10,7 +10,11 @@ from itertools import islice
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.structures.lfu import LfuSettings
+<<<<<<< HEAD
 from shoal.node.dataset.subscriptions import IndexFactory
+=======
+from shoal.node.dataset.types.module_values import ModuleData
+>>>>>>> 91d2b0a (Describe each value type by one record and one codec)
 
 
 class Keyspace(KeyspaceState):
@@ -21,6 +25,8 @@ class Keyspace(KeyspaceState):
         self.databases = [Database(self, index) for index in range(databases)]
         self.functions: tuple[bytes, ...] = ()
         """The sources of the function libraries, which are saved and replicated with the data."""
+        self.module_data: dict[type[ModuleData], ModuleData] = {}
+        """The data of plug-ins that belongs to no key. Like the functions, it survives a flush."""
         self.saves_for_valkey = False
         """Whether files and DUMP use Valkey's format for hashes with field expiry instead of Redis's."""
         self.pads_listpacks = False
@@ -95,6 +101,7 @@ class Keyspace(KeyspaceState):
 
     def merge(self, other: Keyspace) -> None:
         """Add all keys of `other`, replacing existing ones. Each key keeps its last access."""
+        self.module_data.update(other.module_data)
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for key, value in theirs.items():
                 mine.load(key, value, theirs.expiry(key))
@@ -106,7 +113,7 @@ class Keyspace(KeyspaceState):
         for database in self.databases:
             database.drop_all(lazily=True)
         self.local_expiries.clear()
-        self.functions = other.functions
+        self.functions, self.module_data = other.functions, other.module_data
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             mine.exchange_keys(theirs)
             mine.build_indexes()  # in case one was added or removed during the load

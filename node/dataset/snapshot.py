@@ -12,7 +12,7 @@ The cases:
   delivers the key now and skips it later. Short strings are copied and wait for a batch.
 - A change to a large value: writing it all at once would stall the node. The iterator holds the object and
   writes it in pieces. A command checks `held_values` and modifies a copy, which replaces the original in the
-  keyspace. The key may be renamed or deleted meanwhile.
+  keyspace. The key may be renamed or deleted meanwhile. A type that `saves_while_changing` needs no copy.
 - FLUSHALL installs a new store, and SWAPDB moves stores between databases. A cursor stays with its keys, and
   they are written under their original index.
 
@@ -30,7 +30,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import AccessInfo, Record, StringBatch
 from shoal.node.dataset.types.sizes import value_bytes
-from shoal.node.dataset.types.values import Value, parts_of
+from shoal.node.dataset.types.values import Value, parts_of, type_of
 
 LARGE_VALUE_ELEMENTS = 4096
 """Larger containers are written in pieces, so that one value does not overrun a slice."""
@@ -50,7 +50,10 @@ class Sink(Protocol):
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
-        """Write a key one piece per step, yielding sizes. Other keys may be added between steps."""
+        """Write a key one piece per step, yielding sizes. Other keys may be added between steps.
+
+        This call, and not the first step, must start the value's encoding, for `saves_while_changing`.
+        """
 
 
 @runtime_checkable
@@ -162,8 +165,9 @@ class SnapshotIterator:
         if type(value) is bytes or parts_of(value) <= LARGE_VALUE_ELEMENTS:
             return self._sink.add(index, key, value, expiry_ms, access)
         self._large.append(_LargeValue(index, key, value, self._sink.add_in_pieces(index, *record), is_early))
-        held = self._keyspace.held_values
-        held[id(value)] = held.get(id(value), 0) + 1
+        if not type_of(value).saves_while_changing:
+            held = self._keyspace.held_values
+            held[id(value)] = held.get(id(value), 0) + 1
         return 0
 
     def _write_piece(self) -> int:
@@ -176,7 +180,8 @@ class SnapshotIterator:
         return size
 
     def _release_first(self) -> None:
-        held, identity = self._keyspace.held_values, id(self._large.popleft().value)
-        held[identity] -= 1
-        if not held[identity]:
-            del held[identity]
+        held, value = self._keyspace.held_values, self._large.popleft().value
+        if not type_of(value).saves_while_changing:
+            held[id(value)] -= 1
+            if not held[id(value)]:
+                del held[id(value)]

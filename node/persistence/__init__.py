@@ -1,6 +1,7 @@
 """The stored formats: RDB files, DUMP payloads and the AOF. Pure codecs, without I/O.
 
-- Writing: start at `snapshot_encoder.py`, which drives `rdb_writer.py` or `aof_writer.py`.
+- Writing: start at `snapshot_encoder.py`, which drives `rdb_writer.py` or `aof_writer.py`. Both take
+  the forms of each value type from `codecs.py`. The types of plug-ins use `module_encoding.py`.
 - Reading RDB: `rdb_reader.py` turns bytes into events, and `rdb_loader.py` stores them in a keyspace. The
   other `rdb_*` modules handle parts of the format.
 - Reading the AOF: `aof_manifest.py` lists its files, and `aof_reader.py` parses their commands.

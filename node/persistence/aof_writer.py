@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain, islice
+from itertools import chain
 
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.eviction.last_access import AccessInfo
-from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
-from shoal.node.dataset.types.lists import ListValue
-from shoal.node.dataset.types.sorted_sets import SortedSet
-from shoal.node.dataset.types.values import SetValue, Value
+from shoal.node.dataset.types.module_values import Command, ModuleData
+from shoal.node.dataset.types.values import Value
+from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.dump_payload import dump
-from shoal.node.resp.floats import format_float
 from shoal.node.resp.writer import encode_command
-
-ELEMENTS_PER_COMMAND = 64
-"""Loading a large container from a single command would stall the server."""
 
 _NO_DATABASE = -1
 
@@ -28,14 +23,24 @@ class AofWriter:
         self._pads_listpacks = pads_listpacks
         self._parts = [annotation]
         self._database = _NO_DATABASE
+        self._after_keys: list[Command] = []
         self.held_bytes = 0
 
     def function(self, code: bytes) -> None:
         """Write the source of one function library."""
         self._parts.append(encode_command((b"FUNCTION", b"LOAD", code)))
 
+    def module_data(self, data: ModuleData) -> None:
+        """Write a plug-in's data that belongs to no key."""
+        for argv in data.commands():
+            if data.follows_keys:
+                self._after_keys.append(argv)
+            else:
+                self._write(0, argv)
+
     def end(self) -> None:
-        """Write nothing: an AOF has no trailer."""
+        for argv in self._after_keys:
+            self._write(0, argv)
 
     def take(self) -> bytes:
         """Return and clear the buffered output."""
@@ -54,8 +59,8 @@ class AofWriter:
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
         """Write a key, one command per step. Commands for other keys may come in between."""
-        for argv in commands_for(key, value, expiry_ms, pads_listpacks=self._pads_listpacks):
-            yield self._write(database, argv)
+        commands = commands_for(key, value, expiry_ms, pads_listpacks=self._pads_listpacks)
+        return (self._write(database, argv) for argv in commands)
 
     def _write(self, database: int, argv: tuple[bytes, ...]) -> int:
         encoded = encode_command(argv)
@@ -69,37 +74,19 @@ class AofWriter:
 
 def commands_for(
     key: bytes, value: Value, expiry_ms: int | None, *, pads_listpacks: bool = False
-) -> Iterator[tuple[bytes, ...]]:
-    """Yield the commands that create a key that does not exist."""
-    if isinstance(value, bytes | bytearray):
-        yield b"SET", key, bytes(value)
-    elif isinstance(value, ListValue):
-        yield from _with_elements(b"RPUSH", key, iter(value), 1)
-    elif isinstance(value, SetValue):
-        yield from _with_elements(b"SADD", key, iter(value), 1)
-    elif isinstance(value, HashValue):
-        yield from _with_elements(b"HMSET", key, value.flattened(), 2)
-        if isinstance(value, ExpiringHash):
-            for field, at_ms in value.expiries.at.items():
-                yield b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"1", field
-    elif isinstance(value, SortedSet):
-        pairs = ((format_float(score), member) for score, member in value)
-        yield from _with_elements(b"ZADD", key, chain.from_iterable(pairs), 2)
-    else:
-        yield b"RESTORE", key, b"0", dump(value, pads_listpacks=pads_listpacks)
-    if expiry_ms is not None:
-        yield b"PEXPIREAT", key, b"%d" % expiry_ms
+) -> Iterator[Command]:
+    """Return the commands that create a key that does not exist."""
+    commands = codec_of(value).commands(key, value)
+    if commands is None:
+        commands = iter([(b"RESTORE", key, b"0", dump(value, pads_listpacks=pads_listpacks))])
+    return with_expiry(commands, key, expiry_ms)
+
+
+def with_expiry(commands: Iterator[Command], key: bytes, expiry_ms: int | None) -> Iterator[Command]:
+    return commands if expiry_ms is None else chain(commands, [(b"PEXPIREAT", key, b"%d" % expiry_ms)])
 
 
 def restoring(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tuple[bytes, ...]]:
     """Yield the commands that create a key, replacing any existing value."""
     yield b"DEL", key
     yield from commands_for(key, value, expiry_ms)
-
-
-def _with_elements(
-    name: bytes, key: bytes, argv: Iterator[bytes], arguments_per_element: int
-) -> Iterator[tuple[bytes, ...]]:
-    """Repeat a command with batches of elements."""
-    while batch := tuple(islice(argv, ELEMENTS_PER_COMMAND * arguments_per_element)):
-        yield name, key, *batch

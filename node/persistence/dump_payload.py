@@ -7,12 +7,13 @@ little-endian.
 from __future__ import annotations
 
 from shoal.node.dataset.types.hashes import ExpiringHash
-from shoal.node.dataset.types.values import Value
+from shoal.node.dataset.types.values import Value, is_empty
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError
+from shoal.node.persistence.rdb_primitives import seal as seal
 from shoal.node.persistence.rdb_source import RdbSource
-from shoal.node.persistence.rdb_values import ValueReader, is_empty
+from shoal.node.persistence.rdb_values import ValueReader
 from shoal.node.persistence.rdb_writer import encode_value
 from shoal.node.resp.replies import CommandError
 
@@ -39,12 +40,6 @@ def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False
 def has_deadlines(value: Value) -> bool:
     """Whether `value` is a hash with an expiring field."""
     return isinstance(value, ExpiringHash) and bool(value.expiries.at)
-
-
-def seal(body: bytes, version: int = rdb.RDB_VERSION) -> bytes:
-    """Append the footer."""
-    payload = body + version.to_bytes(2, "little")
-    return payload + crc64(payload).to_bytes(8, "little")
 
 
 def checked(payload: bytes, *, trusted: bool = False) -> bytes:

@@ -11,6 +11,14 @@ class DuplicateElementError(RdbError):
     """A set, hash or sorted set contains a duplicate."""
 
 
+class UnknownModuleError(RdbError):
+    """A value has a module type that no plug-in has registered. Its id has been read, but not its items."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"it holds a module's value of the type {name}, which no loaded plug-in supports")
+        self.name = name
+
+
 class AofError(Exception):
     """An AOF is corrupt at `offset`, or contains an unknown command there."""
 

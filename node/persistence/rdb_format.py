@@ -72,6 +72,7 @@ SET = 2
 SORTED_SET_TEXT = 3
 HASH = 4
 SORTED_SET = 5
+MODULE = 7
 HASH_ZIPMAP = 9
 LIST_ZIPLIST = 10
 SET_INTSET = 11
@@ -96,7 +97,6 @@ VALKEY_EXPIRING_HASH = VALKEY_OFFSET + 22
 
 UNSUPPORTED_TYPES = {
     6: "a module's value",
-    7: "a module's value",
     28: "an array (Redis 8.8)",
     29: "a hash made from a template (Redis 8.10)",
     30: "a hash made from a template (Redis 8.10)",

@@ -7,6 +7,11 @@ from collections.abc import Iterable
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
 from shoal.node.dataset.keyspace import Keyspace
+<<<<<<< HEAD
+=======
+from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.module_values import ModuleData
+>>>>>>> 91d2b0a (Describe each value type by one record and one codec)
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
@@ -16,6 +21,7 @@ from shoal.node.persistence.rdb_reader import (
     RdbEntry,
     RdbReader,
     ShortStrings,
+    SkippedData,
 )
 
 
@@ -37,6 +43,8 @@ class RdbLoader:
         self.auxiliary: dict[bytes, bytes] = {}
         self.empty_keys: list[bytes] = []
         """Keys that were skipped because a corrupt file gave them an empty container."""
+        self.skipped_modules: list[str] = []
+        """The unknown module types whose data outside of keys was skipped."""
         self._keyspace = keyspace
         self._keep_expired = keep_expired
 
@@ -59,6 +67,10 @@ class RdbLoader:
                 self._keyspace.functions += (event.code,)
             elif type(event) is EmptyKey:
                 self.empty_keys.append(event.key)
+            elif type(event) is SkippedData:
+                self.skipped_modules.append(event.type_name)
+            elif isinstance(event, ModuleData):
+                self._keyspace.module_data[type(event)] = event
 
     def _add_short_strings(self, batch: ShortStrings) -> None:
         index, strings = batch

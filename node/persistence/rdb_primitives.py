@@ -1,11 +1,13 @@
-"""Encodes RDB lengths and strings. `rdb_source.py` decodes them."""
+"""Encodes RDB lengths and strings, which `rdb_source.py` decodes, and the footer of a DUMP payload."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TypeAlias
 
+from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.lzf import compress
+from shoal.node.persistence.rdb_format import RDB_VERSION
 
 StringEncoder: TypeAlias = Callable[[bytes | bytearray], bytes]
 """`encode_string` or `encode_compressed`."""
@@ -43,3 +45,9 @@ def encode_length(number: int) -> bytes:
     if number < 1 << 32:
         return b"\x80" + number.to_bytes(4, "big")
     return b"\x81" + number.to_bytes(8, "big")
+
+
+def seal(body: bytes, version: int = RDB_VERSION) -> bytes:
+    """Append the footer of a DUMP payload."""
+    payload = body + version.to_bytes(2, "little")
+    return payload + crc64(payload).to_bytes(8, "little")

@@ -10,23 +10,21 @@ from typing import NamedTuple, TypeAlias
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.storage.records import StringBatch
-from shoal.node.dataset.types.values import Value
+from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
+from shoal.node.dataset.types.values import Value, is_empty, type_name
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
-from shoal.node.persistence.errors import NeedMore, RdbError
+from shoal.node.persistence.errors import NeedMore, RdbError, UnknownModuleError
+from shoal.node.persistence.module_encoding import AFTER_KEYS, SavedReader, decode_id, skip_item
 from shoal.node.persistence.rdb_source import RdbSource
-from shoal.node.persistence.rdb_values import ValueReader, is_empty
+from shoal.node.persistence.rdb_values import ValueReader
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_batches import decode_batch
 else:
     from shoal.node.persistence.rdb_batches import decode_batch
 
-_MODULE_VALUE_END = 0
-_MODULE_INTEGERS = (1, 2)
-_MODULE_SIZES = {3: 4, 4: 8}
-_MODULE_STRING = 5
 _METADATA_CLASS_BYTES = 4
 _MAY_BE_IGNORED = 1
 
@@ -40,6 +38,10 @@ class RdbEntry(NamedTuple):
     expiry_ms: int | None
     idle_seconds: int | None
     frequency: int | None
+
+    @property
+    def type_name(self) -> str:
+        return type_name(self.value).decode()
 
 
 class ShortStrings(NamedTuple):
@@ -88,13 +90,31 @@ class EmptyKey:
     key: bytes
 
 
-Event: TypeAlias = RdbEntry | ShortStrings | Auxiliary | FunctionLibrary | ExpectedSize | EmptyKey
+@dataclass(frozen=True, slots=True)
+class SkippedKey:
+    """A key of an unknown module type. Only a reader that `skips_unknown_types` reports it."""
+
+    type_name: str
+    expiry_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class SkippedData:
+    """Data of an unknown module that belongs to no key."""
+
+    type_name: str
+
+
+Event: TypeAlias = (
+    RdbEntry | ShortStrings | Auxiliary | FunctionLibrary | ModuleData | ExpectedSize | EmptyKey | SkippedKey
+    | SkippedData
+)  # fmt: skip
 
 
 class RdbReader:
     """A push parser. It cannot be used again after it raises RdbError."""
 
-    def __init__(self, *, verify_checksum: bool = True) -> None:
+    def __init__(self, *, verify_checksum: bool = True, skips_unknown_types: bool = False) -> None:
         self.version = 0
         self.finished = False
         self.surplus = b""
@@ -102,6 +122,7 @@ class RdbReader:
         self.offset = 0
         """The end of the last complete item. After RdbError, this locates the problem."""
         self._verify_checksum = verify_checksum
+        self._skips_unknown_types = skips_unknown_types
         self._checksum = 0
         self._pieces: list[bytes] = []
         self._received = 0
@@ -110,7 +131,9 @@ class RdbReader:
         self._database = 0
         self._key = b""
         self._value: ValueReader | None = None
-        self._in_module = False
+        self._data: SavedReader[ModuleData] | None = None
+        self._is_skipping = False
+        """Whether the next bytes are items of an unknown module."""
         self._reset_attributes()
 
     def feed(self, data: bytes) -> list[Event]:
@@ -129,7 +152,7 @@ class RdbReader:
                 self._read_item(source)
                 complete = source.position
         except NeedMore as more:
-            if self._value is not None:
+            if self._value is not None or self._data is not None:
                 complete = source.position
             self._needed = more.size - complete
             self._add_to_checksum(source.data, complete)
@@ -154,8 +177,12 @@ class RdbReader:
         if self._value is not None:
             self._read_value(source, self._value)
             return
-        if self._in_module:
-            self._read_module_item(source)
+        if self._data is not None:
+            self._events.append(self._data.read(source))
+            self._data = None
+            return
+        if self._is_skipping:
+            self._is_skipping = skip_item(source)
             return
         if not self.version:
             self._read_header(source.take(9))
@@ -182,7 +209,12 @@ class RdbReader:
         try:
             value = reader.read(source)
         except RdbError as error:
-            raise RdbError(f"cannot load the key {self._key!r}: {error}") from None
+            if not (self._skips_unknown_types and isinstance(error, UnknownModuleError)):
+                raise RdbError(f"cannot load the key {self._key!r}: {error}") from None
+            self._events.append(SkippedKey(error.name, self._expiry_ms))
+            self._value, self._is_skipping = None, True
+            self._reset_attributes()
+            return
         self._value = None
         if is_empty(value):
             self._events.append(EmptyKey(self._database, self._key))
@@ -232,9 +264,7 @@ class RdbReader:
         elif opcode == rdb.FUNCTION2:
             self._events.append(FunctionLibrary(source.string()))
         elif opcode == rdb.MODULE_AUX:
-            for _ in range(3):
-                source.length()
-            self._in_module = True
+            self._begin_module_data(source)
         elif opcode == rdb.END:
             self._end(source)
         else:
@@ -251,9 +281,16 @@ class RdbReader:
         elif resolved != rdb.KEY_NOT_EVICTED:
             raise RdbError(f"unknown opcode {opcode}")
 
-    def _read_module_item(self, source: RdbSource) -> None:
-        """Skip one item of a module's auxiliary data."""
-        self._in_module = _skip_module_item(source)
+    def _begin_module_data(self, source: RdbSource) -> None:
+        """Data of an unknown module is skipped, because the keys can be used without it."""
+        name, version = decode_id(source.length())
+        _, when = source.length(), source.length()
+        cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
+        if cls is None:
+            self._events.append(SkippedData(name))
+            self._is_skipping = True
+        else:
+            self._data = SavedReader(cls, version)
 
     def _end(self, source: RdbSource) -> None:
         covered = source.position
@@ -269,24 +306,10 @@ class RdbReader:
             self._checksum = crc64(memoryview(data)[:size], self._checksum)
 
 
-def _skip_module_item(source: RdbSource) -> bool:
-    """Skip one self-delimiting item of module data. Returns False after the last."""
-    kind = source.length()
-    if kind in _MODULE_INTEGERS:
-        source.length()
-    elif kind in _MODULE_SIZES:
-        source.take(_MODULE_SIZES[kind])
-    elif kind == _MODULE_STRING:
-        source.string()
-    elif kind != _MODULE_VALUE_END:
-        raise RdbError(f"unknown item {kind} in a module's data")
-    return kind != _MODULE_VALUE_END
-
-
 def _skip_metadata(source: RdbSource) -> None:
     """Skip a module's metadata for the next key: four bytes of name and flags, then its items."""
     flags = source.take(_METADATA_CLASS_BYTES)[0]
     if not flags & _MAY_BE_IGNORED:
         raise RdbError("a module notes something about a key that must not be left out")
-    while _skip_module_item(source):
+    while skip_item(source):
         pass

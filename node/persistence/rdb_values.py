@@ -9,16 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from math import isnan
 from struct import unpack
+from typing import cast
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_integer
 from shoal.node.dataset.types.hashes import HashValue, hash_of
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.module_values import VALUE_CLASSES, ModuleValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
-from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import SetValue, Value
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
-from shoal.node.persistence.errors import DuplicateElementError, NeedMore, RdbError
+from shoal.node.persistence.errors import DuplicateElementError, NeedMore, RdbError, UnknownModuleError
+from shoal.node.persistence.module_encoding import SavedReader, decode_id
 from shoal.node.persistence.rdb_encodings import intset, listpack, ziplist, zipmap
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_streams import StreamReader
@@ -30,7 +32,7 @@ if IS_COMPILED:
 class ValueReader:
     """Reads one value of the given object type. Raises RdbError if the type is unsupported."""
 
-    __slots__ = ("_earliest", "_items", "_kind", "_remaining", "_stream")
+    __slots__ = ("_earliest", "_items", "_kind", "_reader", "_remaining")
 
     def __init__(self, kind: int) -> None:
         if kind in rdb.UNSUPPORTED_TYPES:
@@ -42,7 +44,9 @@ class ValueReader:
         self._earliest: int | None = None
         """The earliest field expiry of a hash, once it has been read."""
         self._items: list[bytes] = []
-        self._stream = StreamReader(kind) if kind in _STREAMS else None
+        self._reader: StreamReader | SavedReader[ModuleValue] | None = (
+            StreamReader(kind) if kind in _STREAMS else None
+        )
 
     def read(self, source: RdbSource) -> Value:
         """Return the value. After NeedMore, call again with the input from the current position.
@@ -50,8 +54,10 @@ class ValueReader:
         Corrupt input may yield an empty container, which the caller must reject.
         """
         kind = self._kind
-        if self._stream is not None:
-            return self._stream.read(source)
+        if kind == rdb.MODULE and self._reader is None:
+            self._reader = _module_reader(source)
+        if self._reader is not None:
+            return cast(Value, self._reader.read(source))
         if kind == rdb.STRING:
             return source.string()
         if kind in _BLOBS:
@@ -81,9 +87,11 @@ class ValueReader:
         return _BUILDERS[kind](items)
 
 
-def is_empty(value: Value) -> bool:
-    """Whether this is a container without elements, which no key may hold; streams may be empty."""
-    return not isinstance(value, (bytes, bytearray, Stream)) and not len(value)
+def _module_reader(source: RdbSource) -> SavedReader[ModuleValue]:
+    name, version = decode_id(source.length())
+    if name not in VALUE_CLASSES:
+        raise UnknownModuleError(name)
+    return SavedReader(VALUE_CLASSES[name], version)
 
 
 def _read_blob(kind: int, blob: bytes) -> Value:
@@ -277,4 +285,4 @@ _STREAMS = (rdb.STREAM, rdb.STREAM_2, rdb.STREAM_3, rdb.STREAM_4, rdb.STREAM_5)
 _BEGINNING_WITH_EARLIEST = (rdb.EXPIRING_HASH, rdb.EXPIRING_HASH_LISTPACK)
 _EXPIRY_FIRST = (rdb.EARLY_EXPIRING_HASH, rdb.EXPIRING_HASH)
 _EXPIRING_LISTPACKS = (rdb.EARLY_EXPIRING_HASH_LISTPACK, rdb.EXPIRING_HASH_LISTPACK)
-_READABLE = {rdb.STRING, *_ELEMENTS, *_BLOBS, *_STREAMS, *_EXPIRING_LISTPACKS}
+_READABLE = {rdb.STRING, rdb.MODULE, *_ELEMENTS, *_BLOBS, *_STREAMS, *_EXPIRING_LISTPACKS}

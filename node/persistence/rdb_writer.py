@@ -1,7 +1,4 @@
-"""Writes RDB data, using the plain object types that every version loads.
-
-There are two exceptions. Redis 8 and Valkey 9 each read only their own encoding of a hash with expiring
-fields. And the listpacks of a stream have two forms (`structures/listpack.py`).
+"""Writes RDB data: the header, the keys and the end. `codecs.py` encodes the values.
 
 Source: RDB version 10 as written by Redis 7.0. An entry is an optional expiry, a type byte, the key and the
 value. A length is 6 bits in one byte, 14 bits in two, or a marker and 32 or 64 bits, all big-endian.
@@ -9,49 +6,45 @@ value. A length is 6 bits in one byte, 14 bits in two, or a marker and 32 or 64 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from itertools import chain, islice
-from struct import pack
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from itertools import islice
 
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo, StringBatch
-from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
-from shoal.node.dataset.types.lists import ListValue
-from shoal.node.dataset.types.sorted_sets import SortedSet
-from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import SetValue, Value
+from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.module_values import ModuleData
+from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
+from shoal.node.persistence.codecs import Dialect, codec_of
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.lzf import CAN_COMPRESS
+from shoal.node.persistence.module_encoding import AFTER_KEYS, BEFORE_KEYS, encode_saved
 from shoal.node.persistence.rdb_primitives import (
     StringEncoder,
     encode_compressed,
     encode_length,
     encode_string,
 )
-from shoal.node.persistence.rdb_streams import encode_stream
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_batches import encode_batch
-    from shoal.node.persistence.native.rdb_strings import encode_each as _encode_each
 else:
     from shoal.node.persistence.rdb_batches import encode_batch
 
-    _encode_each = map
-
-_PIECE_ELEMENTS = 1000
-_PIECE_NODES = 20
+_PAUSE_BYTES = 16 * 1024
+"""What a piece without bytes takes from a snapshot's budget."""
 
 
 class RdbWriter:
     """Encodes keys as RDB data and buffers it until `take`.
 
-    Call `header`, then `function` and `add` as needed, then `end`. Without `checksum`, the data ends in
-    zeros, which readers treat as "not computed". That suits a transport with its own checks. `compress` uses
-    LZF if it is available. `for_valkey` selects Valkey's encoding of expiring fields, and `pads_listpacks`
-    the older form of listpacks.
+    Call `header`, then `function`, `module_data` and `add` as needed, then `end`. Without `checksum`, the
+    data ends in zeros, which readers treat as "not computed". That suits a transport with its own checks.
+    `compress` uses LZF if it is available. `for_valkey` selects Valkey's encoding of expiring fields, and
+    `pads_listpacks` the older form of listpacks.
     """
 
     def __init__(
@@ -62,11 +55,11 @@ class RdbWriter:
         for_valkey: bool = False,
         pads_listpacks: bool = False,
     ) -> None:
-        self._pads_listpacks = pads_listpacks
         self._with_checksum = checksum
-        self._for_valkey = for_valkey
         self._compress = compress and CAN_COMPRESS
-        self._string: StringEncoder = encode_compressed if self._compress else encode_string
+        string = encode_compressed if self._compress else encode_string
+        self._dialect = Dialect(string, for_valkey, pads_listpacks)
+        self._after_keys: list[bytes] = []
         self._checksum = 0
         self._parts: list[bytes] = []
         self._deferred: list[bytes] | None = None
@@ -91,6 +84,11 @@ class RdbWriter:
         """Write the source of one function library."""
         self._parts += (_FUNCTION, encode_string(code))
 
+    def module_data(self, data: ModuleData) -> None:
+        """Write a plug-in's data that belongs to no key."""
+        when, parts = (AFTER_KEYS, self._after_keys) if data.follows_keys else (BEFORE_KEYS, self._parts)
+        parts += (_MODULE_AUX, *encode_saved(data, self._dialect.string, first=(when,)))
+
     def add_batch(self, database: int, strings: StringBatch) -> int:
         """Like `add` for each key, but faster."""
         entries = self._select(database) + encode_batch(strings, compress=self._compress)
@@ -109,9 +107,7 @@ class RdbWriter:
 
         The size measures work, so a compressed string counts in full.
         """
-        kind, body = encode_value(
-            value, self._string, for_valkey=self._for_valkey, pads_listpacks=self._pads_listpacks
-        )
+        kind, body = _encode_whole(value, self._dialect)
         entry = self._head(database, key, kind, expiry_ms, access) + body
         self._keep(entry)
         return max(len(entry), len(value)) if type(value) is bytes else len(entry)
@@ -128,18 +124,19 @@ class RdbWriter:
 
         The value must not change before the last step; keys added meanwhile come after it.
         """
+        codec = codec_of(value)
+        kind, parts = codec.encode(value, self._dialect)
+        head = partial(self._head, database, key, _TYPE_BYTES[kind], expiry_ms, access)
+        return self._write_pieces(head, parts, codec.parts_per_piece)
+
+    def _write_pieces(self, head: Callable[[], bytes], parts: Iterator[bytes], at_once: int) -> Iterator[int]:
         assert self._deferred is None, "one key at a time is written in pieces"
-        kind, elements = _encoded_elements(
-            value, self._string, for_valkey=self._for_valkey, pads_listpacks=self._pads_listpacks
-        )
-        elements_at_once = _PIECE_NODES if isinstance(value, Stream) else _PIECE_ELEMENTS
-        head = self._head(database, key, kind, expiry_ms, access)
-        self._parts.append(head)
+        self._parts.append(head())
         self._deferred = []
-        yield len(head)
-        while piece := b"".join(islice(elements, elements_at_once)):
-            self._parts.append(piece)
-            yield len(piece)
+        yield len(self._parts[-1])
+        while batch := list(islice(parts, at_once)):
+            self._parts.append(b"".join(batch))
+            yield len(self._parts[-1]) or _PAUSE_BYTES
         self._parts += self._deferred
         self._deferred = None
         self._ready_bytes, self._deferred_bytes = self.held_bytes, 0
@@ -173,7 +170,7 @@ class RdbWriter:
 
     def end(self) -> None:
         """Write the EOF opcode and the checksum."""
-        self._parts.append(_END)
+        self._parts += (*self._after_keys, _END)
         covered = self.take()
         self._parts = [covered, self._checksum.to_bytes(8, "little")]
         self._with_checksum = False
@@ -217,65 +214,18 @@ def encode_value(
     pads_listpacks: bool = False,
 ) -> tuple[bytes, bytes]:
     """Return a value's type byte and RDB encoding."""
-    if isinstance(value, bytes | bytearray):
-        return _STRING, string(value)
-    kind, elements = _encoded_elements(value, string, for_valkey=for_valkey, pads_listpacks=pads_listpacks)
-    return kind, b"".join(elements)
+    return _encode_whole(value, Dialect(string, for_valkey, pads_listpacks))
 
 
-def _encoded_elements(
-    value: Value, string: StringEncoder, *, for_valkey: bool, pads_listpacks: bool
-) -> tuple[bytes, Iterator[bytes]]:
-    """Return a container's type byte and its encoding in small pieces.
-
-    Sorted sets are written in descending order, so Redis inserts each member at the head of its skip list.
-    """
-    kind: bytes
-    elements: Iterator[bytes]
-    match value:
-        case Stream():
-            return _STREAM, encode_stream(value, string, pads_listpacks=pads_listpacks)
-        case ListValue():
-            kind, elements = _LIST, _encode_each(string, value)
-        case SetValue():
-            kind, elements = _SET, _encode_each(string, value)
-        case ExpiringHash() if value.expiries.at and for_valkey:
-            return _VALKEY_EXPIRING_HASH, _expiring_hash_for_valkey(value, string)
-        case ExpiringHash() if value.expiries.at:
-            return _EXPIRING_HASH, _expiring_hash(value, string)
-        case HashValue():
-            kind, elements = _HASH, _encode_each(string, value.flattened())
-        case SortedSet():
-            kind = _SORTED_SET
-            elements = (string(member) + pack("<d", score) for score, member in reversed(value))
-        case bytes() | bytearray():
-            raise TypeError("a string has no elements")
-    return kind, chain((encode_length(len(value)),), elements)
+def _encode_whole(value: Value, dialect: Dialect) -> tuple[bytes, bytes]:
+    if type(value) is bytes:
+        return _STRING, dialect.string(value)
+    kind, parts = codec_of(value).encode(value, dialect)
+    return _TYPE_BYTES[kind], b"".join(parts)
 
 
-def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
-    """Encode the earliest expiry, the size, then the fields with 1 + their relative expiry (0: none)."""
-    at = value.expiries.at
-    earliest = value.expiries.next_ms() or 0
-    yield earliest.to_bytes(8, "little") + encode_length(len(value))
-    for field, content in value.items():
-        expiry = encode_length(at[field] - earliest + 1 if field in at else 0)
-        yield expiry + string(field) + string(content)
-
-
-def _expiring_hash_for_valkey(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
-    """Encode the size, then each field, value and eight-byte expiry (-1: none)."""
-    at = value.expiries.at
-    yield encode_length(len(value))
-    for field, content in value.items():
-        yield string(field) + string(content) + at.get(field, -1).to_bytes(8, "little", signed=True)
-
-
-_EXPIRING_HASH = bytes((rdb.EXPIRING_HASH,))
-_VALKEY_EXPIRING_HASH = bytes((rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET,))
-_STRING, _LIST, _SET, _HASH, _SORTED_SET, _STREAM = (
-    bytes((kind,)) for kind in (rdb.STRING, rdb.LIST, rdb.SET, rdb.HASH, rdb.SORTED_SET, rdb.STREAM_2)
-)
+_TYPE_BYTES = [bytes((kind,)) for kind in range(256)]
+_STRING, _MODULE_AUX = _TYPE_BYTES[rdb.STRING], _TYPE_BYTES[rdb.MODULE_AUX]
 _AUX, _FUNCTION, _EXPIRY, _IDLE, _FREQUENCY, _SELECT, _END = (
     bytes((opcode,))
     for opcode in (

@@ -30,6 +30,10 @@ class SnapshotEncoder:
         if with_functions:
             for code in keyspace.functions:
                 writer.function(code)
+        if slots is None:
+            for data in keyspace.module_data.values():
+                if not data.is_empty():
+                    writer.module_data(data)
         self._iterator = SnapshotIterator(keyspace, writer, slots)
 
     @classmethod

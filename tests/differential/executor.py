@@ -28,7 +28,7 @@ from shoal.node.commands.registry import find
 from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import Change
-from shoal.node.dataset.types.encodings import EncodingLimits
+from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.resp.writer import encode, encode_command
 from tests.patience import DEADLINE_SECONDS

@@ -41,7 +41,7 @@ def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[
     chosen = []
     for key in keys:
         value = db.peek(key)
-        if value is not None and options.type in (None, type_name(value)):
+        if value is not None and options.type in (None, type_name(value).lower()):
             chosen.append(key)
     return chosen
 

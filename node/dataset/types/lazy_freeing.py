@@ -6,10 +6,10 @@ every value at once, so none is ever pending, and it counts the same values.
 
 from __future__ import annotations
 
-from shoal.node.dataset.types.encodings import EncodingLimits, encoding_of, estimate_list_nodes
+from shoal.node.dataset.types.compact_encodings import EncodingLimits, estimate_list_nodes
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import Value, parts_of
+from shoal.node.dataset.types.values import Value, encoding_of, parts_of
 
 FEW_ALLOCATIONS = 64
 

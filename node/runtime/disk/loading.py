@@ -74,6 +74,8 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
         for key in loader.empty_keys:
             log.notice(f"RDB: skipping empty key: {key.decode('utf-8', 'replace')}")
         counts += f", empty keys skipped: {len(loader.empty_keys)}"
+    for name in loader.skipped_modules:
+        log.warning(f"RDB: skipping the data of the module type {name}, which no loaded plug-in supports")
     log.notice(f"Done loading RDB, {counts}.")
     log.notice(f"DB loaded from disk: {time.monotonic() - started:.3f} seconds")
 
@@ -128,7 +130,7 @@ async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Ses
     reply: Reply = OK
     aof.flush()
     server.keyspace.flush()
-    server.keyspace.functions = ()
+    server.keyspace.functions, server.keyspace.module_data = (), {}
     try:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server)
     except (LoadingFailed, OSError) as error:
@@ -145,7 +147,7 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
             raise OSError("it could not be written")
         if request.flush:
             server.keyspace.flush()
-            server.keyspace.functions = ()
+            server.keyspace.functions, server.keyspace.module_data = (), {}
             await _load_in_slices(load_rdb(server, saver.path, keep_expired=False), server)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)

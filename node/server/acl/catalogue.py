@@ -34,7 +34,7 @@ ACL_CATEGORIES = (
     "transaction",
     "scripting",
 )
-"""In the order in which they are listed."""
+"""In the order in which they are listed. A command that names another category adds it."""
 
 EVERY_COMMAND = -1
 
@@ -103,8 +103,8 @@ class Catalogue:
 
     def _add(self, entry: CatalogueEntry) -> None:
         self._by_name[entry.name] = entry
-        for name in entry.spec.acl_categories:
-            category = self.categories[name]
+        for name in sorted(entry.spec.acl_categories):
+            category = self.categories.setdefault(name, Category())
             category.members |= entry.bit
             category.mask |= entry.mask
 
@@ -139,3 +139,9 @@ class Catalogue:
         """The names of a category's commands."""
         members = self.categories[name].members
         return [entry.name for entry in self if entry.bit & members]
+
+
+def listed_categories(spec: CommandSpec) -> list[str]:
+    """A command's categories, in the order of COMMAND INFO."""
+    built_in = [name for name in ACL_CATEGORIES if name in spec.acl_categories]
+    return built_in + sorted(spec.acl_categories.difference(built_in))

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse
 from shoal.node.resp.replies import Reply, SetReply, Status
-from shoal.node.server.acl.catalogue import ACL_CATEGORIES
+from shoal.node.server.acl.catalogue import listed_categories
 
 _HIDDEN_FLAGS = Flag.MAY_REPLICATE
 """Internal flags that COMMAND does not report."""
@@ -46,7 +46,7 @@ def command_info(spec: CommandSpec) -> Reply:
         spec.arity,
         _names(flag_names(spec)),
         *spec.key_range,
-        _names([f"@{category}" for category in ACL_CATEGORIES if category in spec.acl_categories]),
+        _names([f"@{category}" for category in listed_categories(spec)]),
         SetReply([tip.encode() for tip in spec.tips]),
         SetReply([_key_spec(key) for key in spec.keys]),
         children if spec.subcommands else SetReply([]),

@@ -13,7 +13,7 @@ from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.digest import keyspace_digest, value_digest
 from shoal.node.dataset.eviction.last_access import idle_seconds
 from shoal.node.dataset.structures.invariants import InvariantError
-from shoal.node.dataset.types.encodings import encoding_of
+from shoal.node.dataset.types.values import encoding_of
 from shoal.node.persistence.dump_payload import dump
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_reader import RdbReader

@@ -14,7 +14,7 @@ from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.state.history import Kind, Note
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.types.encodings import EncodingLimits
+from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.effects import CloseSession, ServerEffect
 from shoal.node.server.state.gates import Gates

@@ -15,7 +15,7 @@ from typing import ClassVar
 from shoal.node.commands.call import Call
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.dataset.types.encodings import EncodingLimits
+from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.parser import Arguments, CommandParser
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.resp.writer import encode

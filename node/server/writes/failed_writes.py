@@ -10,12 +10,12 @@ structures are intact. The keys that it has touched are then propagated as they 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sized
+from collections.abc import Callable, Iterable
 from functools import partial
 from operator import is_
 
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.values import is_empty
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.state.command_entry import CommandEntry
@@ -90,7 +90,7 @@ class PlugInCalls:
 
     def _record_key(self, database: Database, key: bytes) -> None:
         value = database.stored(key)
-        if isinstance(value, Sized) and not value and not isinstance(value, bytes | bytearray | Stream):
+        if value is not None and is_empty(value):
             database.delete_hidden(key)  # no command can create an empty container
             value = None
         database.changed(key, None)

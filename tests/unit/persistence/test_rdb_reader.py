@@ -19,6 +19,7 @@ from shoal.node.persistence.rdb_reader import (
     RdbEntry,
     RdbReader,
     ShortStrings,
+    SkippedData,
 )
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, ROOT, VALKEY8_SERVER, needs
 from tests.unit.real_server import fill, real_server
@@ -189,7 +190,8 @@ def test_module_data_and_slot_hints_are_skipped():
     )
     slot = b"\xf4\x05\x01\x00"
     data = sealed(module + slot + b"\x00\x01k\x01v")
-    assert [event.key for event in events_of(data)] == [b"k"]
+    skipped, entry = events_of(data)
+    assert (type(skipped), entry.key) == (SkippedData, b"k")
     assert plain_keyspace(load(data, chunk=1)) == {(0, b"k"): (b"v", None)}
 
 

@@ -2,6 +2,7 @@
 
 Small values go to a Shoal node in RDB format, which is fastest. A large value becomes a series of commands,
 so that neither the target nor its replicas have to handle it in one turn. Valkey accepts only commands.
+A large value of a plug-in's type that has no such commands goes in RDB format too, in pieces.
 """
 
 from __future__ import annotations
@@ -14,13 +15,12 @@ from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
+from shoal.node.dataset.types.module_values import Command
 from shoal.node.dataset.types.sizes import value_bytes
-from shoal.node.dataset.types.stream_ids import format_id
-from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value, copy_value, parts_of
 from shoal.node.implementation import IS_COMPILED
-from shoal.node.persistence.aof_writer import ELEMENTS_PER_COMMAND, commands_for
-from shoal.node.persistence.dump_payload import dump
+from shoal.node.persistence.aof_writer import commands_for, with_expiry
+from shoal.node.persistence.codecs import ELEMENTS_PER_COMMAND, codec_of
 from shoal.node.persistence.rdb_format import RDB_VERSION_OF_EXPIRING_FIELDS
 from shoal.node.persistence.rdb_writer import RdbWriter
 from shoal.node.resp.writer import encode_command
@@ -104,13 +104,17 @@ class _CommandSink:
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         if not _is_bulky(value):
             return sum(map(self._write, commands_for(key, value, expiry_ms)))
-        self.postponed.append((_pieces(key, copy_value(value), expiry_ms), value_bytes(value, _SAMPLES)))
+        size, value = value_bytes(value, _SAMPLES), copy_value(value)
+        self.postponed.append((_pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms), size))
         return LARGE_BYTES
 
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
-        for size in map(self._write, _pieces(key, value, expiry_ms)):
+        return self.write_in_pieces(_pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms))
+
+    def write_in_pieces(self, commands: Iterator[Command]) -> Iterator[int]:
+        for size in map(self._write, commands):
             self.container_bytes += size
             yield size
         self.container_bytes = 0
@@ -163,7 +167,10 @@ class _RdbSink(RdbWriter):
         expiry_ms: int | None,
         access: AccessInfo = NO_ACCESS_INFO,
     ) -> Iterator[int]:
-        return self._commands.add_in_pieces(database, key, value, expiry_ms, access)
+        commands = _pieces(key, value, expiry_ms)
+        if commands is None:
+            return super().add_in_pieces(database, key, value, expiry_ms, access)
+        return self._commands.write_in_pieces(commands)
 
 
 def _is_bulky(value: Value) -> bool:
@@ -172,26 +179,8 @@ def _is_bulky(value: Value) -> bool:
     return parts_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value, _SAMPLES) > LARGE_BYTES
 
 
-def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[tuple[bytes, ...]]:
-    """Like `commands_for`, but also splits strings and streams."""
-    if isinstance(value, bytes | bytearray):
-        for start in range(0, len(value), STEP_BYTES):
-            yield b"APPEND", key, bytes(value[start : start + STEP_BYTES])
-    elif isinstance(value, Stream):
-        yield from _stream_pieces(key, value)
-    else:
-        yield from commands_for(key, value, None)
-    if expiry_ms is not None:
-        yield b"PEXPIREAT", key, b"%d" % expiry_ms
-
-
-def _stream_pieces(key: bytes, stream: Stream) -> Iterator[tuple[bytes, ...]]:
-    """The groups come first, in an empty stream. Only RESTORE can create a pending entry that was deleted."""
-    empty = Stream()
-    empty.groups.update(stream.groups)
-    empty.entries_added = stream.entries_added
-    yield b"RESTORE", key, b"0", dump(empty)
-    for entry_id, pairs in stream.entries():
-        yield b"XADD", key, format_id(entry_id), *pairs
-    added, deleted = b"%d" % stream.entries_added, format_id(stream.max_deleted_id)
-    yield b"XSETID", key, format_id(stream.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted
+def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[Command] | None:
+    """Return short commands that create the key, or None if its type has only RESTORE."""
+    codec = codec_of(value)
+    commands = (codec.short_commands or codec.commands)(key, value)
+    return None if commands is None else with_expiry(commands, key, expiry_ms)

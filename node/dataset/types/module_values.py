@@ -1,0 +1,205 @@
+"""The base classes for the data of plug-ins, and their registration.
+
+Such data is saved as Redis saves a module's: a name of nine characters, a version and a series of *items*. So
+a plug-in that uses a module's name and items can exchange files with a server that has the module.
+"""
+
+from __future__ import annotations
+
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import ClassVar, Protocol, Self, TypeAlias, TypeVar
+
+from shoal.node.dataset.algorithms.digests import chain_all
+from shoal.node.dataset.types.value_type import VALUE_TYPES, ValueType, register
+
+BYTES_PER_EFFORT = 64
+MAX_VERSION = 1023
+_MODULE_NUMBER = 5
+
+T = TypeVar("T")
+
+
+class Float32(float):
+    """A number that is saved in four bytes. A plain `float` takes eight."""
+
+    __slots__ = ()
+
+
+Item: TypeAlias = int | float | bytes | bytearray | memoryview | list[bytes] | None
+"""An integer of 64 bits, a float, a string, or a string in parts. None is a pause: it saves nothing."""
+
+Command: TypeAlias = tuple[bytes, ...]
+
+Loading: TypeAlias = Generator[int, None, T]
+"""A generator that returns a `T`. It is suspended whenever it needs bytes that have not arrived."""
+
+
+class Items(Protocol):
+    """Reads the items that `save` has yielded, in order: `count = yield from items.unsigned()`."""
+
+    @property
+    def version(self) -> int:
+        """The version with which the data was saved."""
+
+    def unsigned(self) -> Loading[int]: ...
+    def signed(self) -> Loading[int]: ...
+    def double(self) -> Loading[float]: ...
+    def float32(self) -> Loading[float]: ...
+    def string(self) -> Loading[bytes]: ...
+
+
+class Saved(ABC):
+    """Anything that is saved as items."""
+
+    __slots__ = ()
+
+    type_name: ClassVar[str]
+    versions: ClassVar[tuple[int, ...]]
+    """The versions that `load` understands. `save` writes the first."""
+
+    @abstractmethod
+    def save(self) -> Iterator[Item]:
+        """Yield the contents. Yield None now and then during long work, so that clients are served."""
+
+    @classmethod
+    @abstractmethod
+    def load(cls, items: Items) -> Loading[Self]:
+        """Read what `save` has yielded. Clients can send any items, so raise ValueError for nonsense."""
+
+
+class ModuleValue(Saved):
+    """The value of a key. Register a subclass with `@data_type`."""
+
+    __slots__ = ()
+
+    saves_while_changing: ClassVar[bool] = False
+    """Set this if `copied` is slow for a large value. A write during a snapshot then makes no copy.
+
+    In return, `save` and `commands` must take all that they need before their first `yield`, or have
+    another way to yield the contents of that moment.
+    """
+
+    @abstractmethod
+    def copied(self) -> Self:
+        """Return an independent copy."""
+
+    @abstractmethod
+    def memory_bytes(self) -> int:
+        """Return the memory that the value takes. It is called after each write, so keep a running sum."""
+
+    def effort(self) -> int:
+        """Return how long `save` takes, counted in short items. Above 4,096, it runs in steps."""
+        return self.memory_bytes() // BYTES_PER_EFFORT
+
+    def digest(self) -> Iterable[Item]:
+        """Yield the contents for DEBUG DIGEST. Override it if equal values can save different items."""
+        return self.save()
+
+    def check(self) -> None:
+        """Raise an exception if an invariant is broken, for DEBUG CHECK-DATASET."""
+        return
+
+    def commands(self, key: bytes) -> Iterator[Command] | None:
+        """Yield commands that build the value at a new key, or return None to use one RESTORE.
+
+        They go to an AOF without an RDB preamble, and to the target of a migration and its replicas.
+        """
+        return None
+
+    def dismantle(self) -> Iterator[object]:
+        """Take the value apart when it is no longer used, and yield after each hundred objects or so.
+
+        Override it to free a large value in steps, and to break reference cycles among its parts: a node
+        never looks for those. No part may refer to the value itself. It may be called more than once.
+        """
+        return iter(())
+
+
+class ModuleData(Saved):
+    """Data that belongs to no key, such as the definitions of indexes. Register it with `@data_type`.
+
+    Each dataset has one instance, which is created without arguments. It is saved in one step.
+    """
+
+    __slots__ = ()
+
+    follows_keys: ClassVar[bool] = False
+    """Whether a file has it after the keys instead of before them."""
+
+    @abstractmethod
+    def commands(self) -> Iterator[Command]:
+        """Yield the commands that recreate it, for an AOF without an RDB preamble."""
+
+    @abstractmethod
+    def is_empty(self) -> bool:
+        """Empty data is not saved, so that a server without the plug-in can load the file."""
+
+
+VALUE_CLASSES: dict[str, type[ModuleValue]] = {}
+DATA_CLASSES: dict[tuple[str, bool], type[ModuleData]] = {}
+"""By name and `follows_keys`."""
+
+C = TypeVar("C", bound=type[ModuleValue] | type[ModuleData])
+
+
+def data_type(name: str, *, version: int = 0, also_loads: Iterable[int] = ()) -> Callable[[C], C]:
+    """Register a subclass of `ModuleValue` or `ModuleData`. TYPE and stored data use its `name`."""
+    versions = (version, *also_loads)
+    if not re.fullmatch(r"[A-Za-z0-9_-]{9}", name):
+        raise ValueError(f"the name of a type has nine letters, digits, hyphens or underscores: {name!r}")
+    if not all(0 <= each <= MAX_VERSION for each in versions):
+        raise ValueError(f"the version of {name} must be between 0 and {MAX_VERSION}")
+
+    def register_class(cls: C) -> C:
+        if cls.__abstractmethods__:
+            raise TypeError(f"the type {name} lacks {', '.join(sorted(cls.__abstractmethods__))}")
+        if issubclass(cls, ModuleValue):
+            _register_value(name, cls)
+        elif DATA_CLASSES.setdefault((name, cls.follows_keys), cls) is not cls:
+            raise ValueError(f"the type {name} is declared twice")
+        cls.type_name, cls.versions = name, versions
+        return cls
+
+    return register_class
+
+
+def _register_value(name: str, cls: type[ModuleValue]) -> None:
+    if name in VALUE_CLASSES or cls in VALUE_TYPES:
+        raise ValueError(f"the type {name} is declared twice")
+    VALUE_CLASSES[name] = cls
+    if cls.dismantle is not ModuleValue.dismantle:
+        # Only the reference count knows that no key, snapshot or reply holds the value.
+        cls.__del__ = _dismantle_at_once  # type: ignore[attr-defined]
+    value_type = ValueType(
+        name=name.encode(),
+        number=_MODULE_NUMBER,
+        copy=cls.copied,
+        effort=cls.effort,
+        encoding=lambda value, limits: b"raw",
+        digest=_digest,
+        check=cls.check,
+        may_be_empty=True,
+        saves_while_changing=cls.saves_while_changing,
+    )
+    register(value_type, cls)
+
+
+def _dismantle_at_once(value: ModuleValue) -> None:
+    for _ in value.dismantle():
+        pass
+
+
+def _digest(digest: int, value: ModuleValue) -> int:
+    return chain_all(digest, (_as_text(item) for item in value.digest() if item is not None))
+
+
+def _as_text(
+    item: int | float | bytes | bytearray | memoryview | list[bytes],
+) -> bytes | bytearray | memoryview:
+    if isinstance(item, float):
+        return (b"%.6g" if isinstance(item, Float32) else b"%.17g") % item
+    if isinstance(item, int):
+        return b"%d" % item
+    return b"".join(item) if isinstance(item, list) else item

@@ -1,0 +1,183 @@
+"""How each value type is written: in RDB format, and as the commands that create it.
+
+The RDB forms are the plain ones that every version loads, with two exceptions. Redis 8 and Valkey 9 each read
+only their own encoding of a hash with expiring fields. And the listpacks of a stream have two forms
+(`structures/listpack.py`). `rdb_values.py` reads all forms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sized
+from itertools import chain, islice
+from struct import pack
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.dataset.types import values
+from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
+from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.module_values import Command, ModuleValue
+from shoal.node.dataset.types.sorted_sets import SortedSet
+from shoal.node.dataset.types.stream_ids import format_id
+from shoal.node.dataset.types.streams import Stream
+from shoal.node.dataset.types.value_type import VALUE_TYPES
+from shoal.node.dataset.types.values import SetValue, StringValue, Value
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.persistence import rdb_format as rdb
+from shoal.node.persistence.module_encoding import encode_saved, started
+from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string, seal
+from shoal.node.persistence.rdb_streams import encode_stream
+from shoal.node.resp.floats import format_float
+
+if IS_COMPILED:
+    from shoal.node.persistence.native.rdb_strings import encode_each as _encode_each
+else:
+    _encode_each = map
+
+ELEMENTS_PER_COMMAND = 64
+"""Loading a large container from a single command would stall the server."""
+BYTES_PER_APPEND = 60 * 1024
+
+V = TypeVar("V")
+
+
+class Dialect(NamedTuple):
+    """The choices that RDB leaves to a writer."""
+
+    string: StringEncoder = encode_string
+    for_valkey: bool = False
+    pads_listpacks: bool = False
+
+
+Encoded = tuple[int, Iterator[bytes]]
+"""An object type, and the encoding in small parts."""
+
+
+@dataclass(frozen=True, slots=True)
+class Codec(Generic[V]):
+    """The stored forms of one value type."""
+
+    encode: Callable[[V, Dialect], Encoded]
+    commands: Callable[[bytes, V], Iterator[Command] | None]
+    """The commands that create a key that does not exist. None stands for one RESTORE."""
+    short_commands: Callable[[bytes, V], Iterator[Command] | None] | None = None
+    """For the migration of a large value, if one of its `commands` would be large too."""
+    parts_per_piece: int = 1000
+    """How many parts of the encoding make one step of a snapshot."""
+
+
+def codec_of(value: Value) -> Codec[Value]:
+    return _CODECS.get(VALUE_TYPES[type(value)].name, _MODULE)
+
+
+def _counted(kind: int, value: Sized, elements: Iterator[bytes]) -> Encoded:
+    return kind, chain((encode_length(len(value)),), elements)
+
+
+def _in_batches(name: bytes, key: bytes, argv: Iterator[bytes], per_element: int = 1) -> Iterator[Command]:
+    while batch := tuple(islice(argv, ELEMENTS_PER_COMMAND * per_element)):
+        yield name, key, *batch
+
+
+def _appends(key: bytes, value: StringValue) -> Iterator[Command]:
+    for start in range(0, len(value), BYTES_PER_APPEND):
+        yield b"APPEND", key, bytes(value[start : start + BYTES_PER_APPEND])
+
+
+_STRING: Codec[StringValue] = Codec(
+    encode=lambda value, dialect: (rdb.STRING, iter((dialect.string(value),))),
+    commands=lambda key, value: iter([(b"SET", key, bytes(value))]),
+    short_commands=_appends,
+)
+_LIST: Codec[ListValue] = Codec(
+    encode=lambda value, dialect: _counted(rdb.LIST, value, _encode_each(dialect.string, value)),
+    commands=lambda key, value: _in_batches(b"RPUSH", key, iter(value)),
+)
+_SET: Codec[SetValue] = Codec(
+    encode=lambda value, dialect: _counted(rdb.SET, value, _encode_each(dialect.string, value)),
+    commands=lambda key, value: _in_batches(b"SADD", key, iter(value)),
+)
+
+
+def _encode_sorted_set(value: SortedSet, dialect: Dialect) -> Encoded:
+    """The order is descending, so that Redis inserts each member at the head of its skip list."""
+    string = dialect.string
+    elements = (string(member) + pack("<d", score) for score, member in reversed(value))
+    return _counted(rdb.SORTED_SET, value, elements)
+
+
+def _sorted_set_commands(key: bytes, value: SortedSet) -> Iterator[Command]:
+    pairs = ((format_float(score), member) for score, member in value)
+    return _in_batches(b"ZADD", key, chain.from_iterable(pairs), 2)
+
+
+def _encode_hash(value: HashValue, dialect: Dialect) -> Encoded:
+    if not (isinstance(value, ExpiringHash) and value.expiries.at):
+        return _counted(rdb.HASH, value, _encode_each(dialect.string, value.flattened()))
+    if dialect.for_valkey:
+        kind = rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET
+        return _counted(kind, value, _expiring_fields_for_valkey(value, dialect.string))
+    return rdb.EXPIRING_HASH, _expiring_hash(value, dialect.string)
+
+
+def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
+    """Encode the earliest expiry, the size, then the fields with 1 + their relative expiry (0: none)."""
+    at = value.expiries.at
+    earliest = value.expiries.next_ms() or 0
+    yield earliest.to_bytes(8, "little") + encode_length(len(value))
+    for field, content in value.items():
+        expiry = encode_length(at[field] - earliest + 1 if field in at else 0)
+        yield expiry + string(field) + string(content)
+
+
+def _expiring_fields_for_valkey(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
+    """Encode each field, value and eight-byte expiry (-1: none)."""
+    at = value.expiries.at
+    for field, content in value.items():
+        yield string(field) + string(content) + at.get(field, -1).to_bytes(8, "little", signed=True)
+
+
+def _hash_commands(key: bytes, value: HashValue) -> Iterator[Command]:
+    yield from _in_batches(b"HMSET", key, value.flattened(), 2)
+    if isinstance(value, ExpiringHash):
+        for field, at_ms in value.expiries.at.items():
+            yield b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"1", field
+
+
+def _encode_stream(value: Stream, dialect: Dialect) -> Encoded:
+    return rdb.STREAM_2, encode_stream(value, dialect.string, pads_listpacks=dialect.pads_listpacks)
+
+
+def _stream_commands(key: bytes, stream: Stream) -> Iterator[Command]:
+    """The groups come first, in an empty stream. Only RESTORE can create a pending entry that was deleted."""
+    empty = Stream()
+    empty.groups.update(stream.groups)
+    empty.entries_added = stream.entries_added
+    kind, parts = _encode_stream(empty, Dialect())
+    yield b"RESTORE", key, b"0", seal(bytes((kind,)) + b"".join(parts))
+    for entry_id, pairs in stream.entries():
+        yield b"XADD", key, format_id(entry_id), *pairs
+    added, deleted = b"%d" % stream.entries_added, format_id(stream.max_deleted_id)
+    yield b"XSETID", key, format_id(stream.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted
+
+
+def _module_commands(key: bytes, value: ModuleValue) -> Iterator[Command] | None:
+    commands = value.commands(key)
+    return None if commands is None else started(commands)
+
+
+_MODULE: Codec[Any] = Codec(
+    encode=lambda value, dialect: (rdb.MODULE, encode_saved(value, dialect.string)),
+    commands=_module_commands,
+    parts_per_piece=1,
+)
+"""The codec of all types that plug-ins add."""
+
+_CODECS: dict[bytes, Codec[Any]] = {
+    values.STRING.name: _STRING,
+    values.LIST.name: _LIST,
+    values.SET.name: _SET,
+    values.SORTED_SET.name: Codec(_encode_sorted_set, _sorted_set_commands),
+    values.HASH.name: Codec(_encode_hash, _hash_commands),
+    values.STREAM.name: Codec(_encode_stream, lambda key, value: None, _stream_commands, parts_per_piece=20),
+}

@@ -1,0 +1,190 @@
+"""RDB's encoding of a module's data, which plug-ins use for their types.
+
+It begins with a 64-bit id: nine characters of six bits, then ten bits of version. Items follow, each after a
+number that tells its kind, and 0 ends them. So a reader can skip data that it does not understand.
+
+Source: `moduleTypeEncodeId` and the `RM_Save*` functions of Redis 7.0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
+from itertools import chain, islice
+from struct import pack, unpack
+from typing import Generic, TypeVar
+
+from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Saved
+from shoal.node.persistence.errors import NeedMore, RdbError
+from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length
+from shoal.node.persistence.rdb_source import RdbSource
+
+END, SIGNED, UNSIGNED, FLOAT, DOUBLE, STRING = range(6)
+"""The kinds of item. Redis writes signed integers as UNSIGNED too."""
+BEFORE_KEYS, AFTER_KEYS = 1, 2
+
+PIECE_BYTES = 32 * 1024
+PIECE_ITEMS = 1000
+_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+_KIND_NAMES = ("its end", "an integer", "an integer", "a float", "a double", "a string")
+_WORD = 1 << 64
+
+T = TypeVar("T")
+S = TypeVar("S", bound=Saved)
+
+
+@cache
+def encode_id(name: str, version: int) -> bytes:
+    number = 0
+    for character in name:
+        number = number << 6 | _ALPHABET.index(character)
+    return encode_length(number << 10 | version)
+
+
+def decode_id(number: int) -> tuple[str, int]:
+    """Return the name and the version."""
+    return "".join(_ALPHABET[number >> shift & 63] for shift in range(58, 4, -6)), number & MAX_VERSION
+
+
+# --- writing -------------------------------------------------------------------------------------------
+
+
+def started(steps: Iterator[T]) -> Iterator[T]:
+    """Run a generator up to its first `yield` now, for `ModuleValue.saves_while_changing`."""
+    return chain(list(islice(steps, 1)), steps)
+
+
+def encode_saved(saved: Saved, string: StringEncoder, first: Iterable[Item] = ()) -> Iterator[bytes]:
+    """Encode the id and the items in pieces. An empty piece is a pause."""
+    head = encode_id(saved.type_name, saved.versions[0])
+    return _pieces(head, chain(first, started(saved.save())), string)
+
+
+def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterator[bytes]:
+    piece, count = bytearray(head), 0
+    for item in items:
+        if item is None:
+            yield b""
+        elif isinstance(item, int):
+            piece += b"\x02" + _encode_integer(item)
+        elif isinstance(item, float):
+            piece += pack("<Bf", FLOAT, item) if isinstance(item, Float32) else pack("<Bd", DOUBLE, item)
+        elif isinstance(item, bytes | bytearray) and len(item) <= PIECE_BYTES:
+            piece += b"\x05" + string(item)
+        else:
+            views = [memoryview(part).cast("B") for part in _parts_of_string(item)]
+            piece += b"\x05" + encode_length(sum(map(len, views)))
+            for view in views:
+                for start in range(0, len(view), PIECE_BYTES):
+                    piece += view[start : start + PIECE_BYTES]
+                    if len(piece) >= PIECE_BYTES:
+                        yield bytes(piece)
+                        piece.clear()
+        count += 1
+        if count >= PIECE_ITEMS or len(piece) >= PIECE_BYTES:
+            yield bytes(piece)
+            piece, count = bytearray(), 0
+    yield bytes(piece) + b"\x00"
+
+
+def _encode_integer(number: int) -> bytes:
+    if not -_WORD // 2 <= number < _WORD:
+        raise ValueError(f"{number} does not fit in 64 bits")
+    return encode_length(number % _WORD)
+
+
+def _parts_of_string(item: object) -> Iterable[bytes | bytearray | memoryview]:
+    if isinstance(item, bytes | bytearray | memoryview):
+        return (item,)
+    if isinstance(item, list):
+        return item
+    raise TypeError(f"a {type(item).__qualname__} cannot be saved as an item")
+
+
+# --- reading -------------------------------------------------------------------------------------------
+
+
+class ItemReader:
+    """Implements `Items`. A method that lacks input yields the size that `source` must have."""
+
+    def __init__(self, version: int) -> None:
+        self.version = version
+        self.source = RdbSource(b"")
+
+    def unsigned(self) -> Loading[int]:
+        return self._item(UNSIGNED, RdbSource.length)
+
+    def signed(self) -> Loading[int]:
+        number = yield from self.unsigned()
+        return number - _WORD if number >= _WORD // 2 else number
+
+    def double(self) -> Loading[float]:
+        return self._item(DOUBLE, lambda source: unpack("<d", source.take(8))[0])
+
+    def float32(self) -> Loading[float]:
+        return self._item(FLOAT, lambda source: unpack("<f", source.take(4))[0])
+
+    def string(self) -> Loading[bytes]:
+        return self._item(STRING, RdbSource.string)
+
+    def end(self) -> Loading[None]:
+        return self._item(END, lambda source: None)
+
+    def _item(self, expected: int, read: Callable[[RdbSource], T]) -> Loading[T]:
+        while True:
+            before = self.source.position
+            try:
+                kind = self.source.length()
+                if kind != expected and (kind, expected) != (SIGNED, UNSIGNED):
+                    found = _KIND_NAMES[kind] if kind <= STRING else f"the unknown item {kind}"
+                    raise RdbError(f"expected {_KIND_NAMES[expected]}, found {found}")
+                return read(self.source)
+            except NeedMore as more:
+                self.source.position, size = before, more.size
+            yield size
+
+
+class SavedReader(Generic[S]):
+    """Runs the `load` method of a class as its input arrives. The id has been read."""
+
+    def __init__(self, cls: type[S], version: int) -> None:
+        if version not in cls.versions:
+            raise RdbError(f"version {version} of the module type {cls.type_name} is not supported")
+        self._name = cls.type_name
+        self._items = ItemReader(version)
+        self._loading = _load(cls, self._items)
+
+    def read(self, source: RdbSource) -> S:
+        """Return the result. After NeedMore, call again with the input from the current position."""
+        self._items.source = source
+        try:
+            size = next(self._loading)
+        except StopIteration as done:
+            result: S = done.value
+            return result
+        except Exception as error:  # also MemoryError: the data may ask for any size, and nothing has changed
+            reason = str(error) if isinstance(error, RdbError | ValueError) else repr(error)
+            raise RdbError(f"its data of the module type {self._name} is invalid: {reason}") from error
+        raise NeedMore(size)
+
+
+def _load(cls: type[S], items: ItemReader) -> Loading[S]:
+    loaded = yield from cls.load(items)
+    if type(loaded) is not cls:
+        raise TypeError(f"`load` returned a {type(loaded).__qualname__}")
+    yield from items.end()
+    return loaded
+
+
+def skip_item(source: RdbSource) -> bool:
+    """Skip one item. Returns False after the last."""
+    kind = source.length()
+    if kind in (SIGNED, UNSIGNED):
+        source.length()
+    elif kind in (FLOAT, DOUBLE):
+        source.take(4 if kind == FLOAT else 8)
+    elif kind == STRING:
+        source.string()
+    elif kind != END:
+        raise RdbError(f"unknown item {kind} in a module's data")
+    return kind != END
