@@ -6,6 +6,7 @@ import sys
 
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import require_movable
@@ -41,6 +42,7 @@ async def run_del_node(
             return 0
         node = view.find(node_id)
         moves = await _plan_drain(cluster, node, printer) if node.line.ranges else []
+        await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)
         drained: dict[str, Json] = {}

@@ -7,6 +7,7 @@ from fractions import Fraction
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
+from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
@@ -56,6 +57,7 @@ async def run_rebalance(
         for move in moves:
             count = len(move.slots)
             printer.line(f"Moving {count} slots from {addresses[move.source]} to {addresses[move.target]}")
+        await warn_if_too_large(cluster, moves, printer)
         if simulate:
             return report_dry_run(moves, printer)
         return await run_plan(cluster, moves, printer, options)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError
+from shoal.cli.migration.capacity import warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
@@ -52,6 +53,7 @@ async def run_reshard(
             printer.ok("Nothing to move: the target has these slots already.")
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
+        await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)
         if not confirm(printer, "Do you want to proceed with the proposed reshard plan?", assume_yes=yes):

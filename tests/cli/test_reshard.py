@@ -67,6 +67,25 @@ def test_one_slot_with_many_keys_moves_in_batches(cluster: list[str]) -> None:
     assert read(cluster[2], keys)
 
 
+def test_a_plan_warns_if_the_slots_will_not_fit(cluster: list[str]) -> None:
+    fill(cluster[0], keys_in_slots(range(2), 50), size=4000)  # about 2 MB in each slot
+    plans = [
+        ("reshard", cluster[0], "--to", cluster[1], "--ranges", "0-1", "--dry-run"),
+        ("rebalance", cluster[0], "--weight", f"{cluster[0]}=0", "--weight", f"{cluster[2]}=0", "--simulate"),
+        ("del-node", cluster[0], node_id(cluster[0]), "--dry-run"),
+    ]
+    with client(cluster[1]) as target, client(cluster[2]) as other:
+        used = target.info("memory")["used_memory"]
+        target.config_set("maxmemory", used + 20_000_000)
+        assert "fit" not in shoal(*plans[0]).out
+        for node in (target, other):
+            node.config_set("maxmemory", used + 1_000_000)
+    for plan in plans:
+        done = shoal(*plan)
+        assert done.status == 0
+        assert "[WARNING] The slots will not fit on" in done.out and "The move will fail" in done.out
+
+
 def test_repeating_a_reshard_of_named_slots_moves_nothing(cluster: list[str]) -> None:
     argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "3-5,5461", "--yes"]
     assert "[OK] Moved 3 slots" in shoal(*argv).out

@@ -1,0 +1,73 @@
+"""Warn if a plan would put more data on a node than its `maxmemory` allows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import ReplyError
+from shoal.cli.network.client import Client
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.discovery import Cluster, expect_text
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.key_counts import estimate_bytes
+from shoal.cli.topology.slot_plans import Move
+
+
+class Memory(NamedTuple):
+    used: int
+    """The part that counts against the limit."""
+    limit: int
+    policy: str
+
+
+async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
+    """The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan."""
+    node_ids = sorted({node_id for move in moves for node_id in (move.source, move.target)})
+    try:
+        readings = await for_each(node_ids, lambda node_id: _read_memory(cluster.connection(node_id)))
+        memories = dict(zip(node_ids, readings, strict=True))
+        for target, memory in memories.items():
+            arriving = [move for move in moves if move.target == target]
+            at_most = sum(memories[source].used for source in {move.source for move in arriving})
+            if not arriving or not 0 < memory.limit < memory.used + at_most:
+                continue
+            added = await _size_of(cluster, arriving)
+            kept = memory.used - await _size_of(cluster, [move for move in moves if move.source == target])
+            if added and kept + added > memory.limit:
+                address = cluster.view.find(target).address
+                printer.warning(f"The slots will not fit on {address}: {_explain(memory, added)}")
+    except ReplyError as error:
+        printer.warning(f"Cannot tell whether the slots will fit: {error}")
+
+
+async def _read_memory(node: Client) -> Memory:
+    info = parse_info(expect_text(await node.call("INFO", "memory")))
+    used, uncounted, limit = (
+        int(text) if (text := info.get(name, "")).isdecimal() else 0
+        for name in ("used_memory", "mem_not_counted_for_evict", "maxmemory")
+    )
+    return Memory(used - uncounted, limit, info.get("maxmemory_policy", ""))
+
+
+async def _size_of(cluster: Cluster, moves: Sequence[Move]) -> int:
+    sizes = await for_each(moves, lambda move: estimate_bytes(cluster.connection(move.source), move.slots))
+    return sum(map(sum, sizes))
+
+
+def _explain(memory: Memory, added: int) -> str:
+    if memory.policy == "noeviction" or added > memory.limit:
+        outcome = "The move will fail"
+    elif memory.policy.startswith("volatile"):
+        outcome = "It will evict keys with a TTL, and the move will fail if there are too few"
+    else:
+        outcome = "It will evict keys to make room"
+    return (
+        f"they take about {_megabytes(added)}, and it uses {_megabytes(memory.used)} of"
+        f" {_megabytes(memory.limit)}. {outcome}. Raise its maxmemory, or move fewer slots."
+    )
+
+
+def _megabytes(count: int) -> str:
+    return f"{count / 2**20:.1f} MB"
