@@ -157,12 +157,6 @@ class Database(StoredKeys):
 
     def set(self, key: bytes, value: Value, *, keep_expiry: bool = False) -> None:
         """Set or overwrite a key. Removes its expiry unless `keep_expiry`. Call `changed` afterwards."""
-<<<<<<< HEAD
-=======
-        if type(value) not in VALUE_TYPES:
-            raise unregistered(value)
-        keyspace = self.keyspace
->>>>>>> 91d2b0a (Describe each value type by one record and one codec)
         expiry_ms = self.store.expiry(key) if keep_expiry else None
         if expiry_ms is not None and self.peek(key) is None:
             expiry_ms = None
@@ -170,7 +164,6 @@ class Database(StoredKeys):
 
     def set_until(self, key: bytes, value: Value, at_ms: int) -> None:
         """`set` with an expiry in Unix milliseconds."""
-<<<<<<< HEAD
         self._put(key, value, at_ms)
         self._track_local_expiry(key)
 
@@ -188,10 +181,8 @@ class Database(StoredKeys):
         return any(keys.has_value(b"") for keys in filters)
 
     def _put(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
-=======
         if type(value) not in VALUE_TYPES:
             raise unregistered(value)
->>>>>>> 91d2b0a (Describe each value type by one record and one codec)
         keyspace = self.keyspace
         if keyspace.snapshots:
             self.save_for_snapshots(key)

@@ -10,11 +10,8 @@ from itertools import islice
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.structures.lfu import LfuSettings
-<<<<<<< HEAD
 from shoal.node.dataset.subscriptions import IndexFactory
-=======
 from shoal.node.dataset.types.module_values import ModuleData
->>>>>>> 91d2b0a (Describe each value type by one record and one codec)
 
 
 class Keyspace(KeyspaceState):

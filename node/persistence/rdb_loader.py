@@ -7,11 +7,7 @@ from collections.abc import Iterable
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
 from shoal.node.dataset.keyspace import Keyspace
-<<<<<<< HEAD
-=======
-from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleData
->>>>>>> 91d2b0a (Describe each value type by one record and one codec)
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,

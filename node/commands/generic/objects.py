@@ -12,12 +12,8 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key, token
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
-<<<<<<< HEAD
 from shoal.node.dataset.observers import Change
-from shoal.node.dataset.types.encodings import encoding_of
-=======
 from shoal.node.dataset.types.values import encoding_of
->>>>>>> 91d2b0a (Describe each value type by one record and one codec)
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import OK, CommandError, Reply
