@@ -105,7 +105,7 @@ MOVED = {
     "dataset.types.encodings": "dataset.types.values",
     "dataset.usage": "dataset.eviction.last_access",
     "dataset.values": "dataset.types.values",
-    "dataset.victims": "dataset.eviction.pool",
+    "dataset.victims": "dataset.eviction.victims",
     "moved_modules": "compatibility.moved_modules",
     "server.acl.access": "server.clients.access",
     "server.acl.revoking": "server.clients.revoking",

@@ -55,6 +55,9 @@ class OldDatabase(Database):
 
 
 class OldKeyspace(Keyspace):
+    groups_opened = 0
+    """An input of a memory estimate. `data_bytes` includes these tables."""
+
     def set_event_listener(self, listener: Callable[[int, str, bytes], None] | None) -> None:
         """Set or remove the function that is called with each keyspace event's database, name and key."""
         EventListener.replace(self, listener)

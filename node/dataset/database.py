@@ -4,8 +4,8 @@ A write has two steps:
 
 1. Get the value with `for_change` or a typed variant and modify it, or call `set` or `delete`. These let
    snapshots in progress save the old value first.
-2. Call `changed`. It counts the change, and reports it to watchers, indexes and observers (`observers.py`).
-   A command that skips it is not propagated.
+2. Call `changed`. It counts the change and the value's memory, and reports to watchers, indexes and observers
+   (`observers.py`). A command that skips it is not propagated.
 
 Keys expire lazily on access and actively in `expire_due`. A primary deletes an expired key and propagates a
 DEL. A replica only hides the key and waits for that DEL, so that both hold the same data.
@@ -261,16 +261,19 @@ class Database(StoredKeys):
         """
         keyspace = self.keyspace
         keyspace.changes += elements
+        self.store.recount(key)
         if self.watchers or self.indexes.filters or keyspace.observers.writes:  # `is_observed`, inlined
             self.report(key, Change.WRITTEN, event)
 
     def changed_unwatched(self, key: bytes, event: str | None = None, elements: int = 1) -> None:
         """Record a change that does not trigger WATCH, such as one to a stream's consumer groups."""
         self.keyspace.changes += elements
+        self.store.recount(key)
         self.report(key, Change.BOOKKEEPING, event)
 
     def announce(self, key: bytes, event: str | None, *, by_command: bool = True) -> None:
         """Report a change without counting it, as for a command's second event."""
+        self.store.recount(key)
         self.report(key, Change.WRITTEN if by_command else Change.DROPPED, event)
 
     def report(self, key: bytes, change: Change, event: str | None, fields: Sequence[bytes] = ()) -> None:
@@ -370,6 +373,7 @@ class Database(StoredKeys):
         if removed:
             old = StoredKeys(self.keyspace)
             self.exchange_keys(old)
+            self.keyspace.data_bytes -= old.store.data_bytes
             if lazily:
                 self.keyspace.discarded.append(old.store.discard())
         self.keyspace.changes += removed

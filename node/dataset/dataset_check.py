@@ -18,6 +18,8 @@ def check_dataset(keyspace: Keyspace) -> None:
 
     This takes about as long as saving a snapshot.
     """
+    counted = sum(database.store.data_bytes for database in keyspace.databases)
+    ensure(counted == keyspace.data_bytes, "the bytes of all databases are counted")
     for database in keyspace.databases:
         try:
             database.store.check()
@@ -44,3 +46,6 @@ def _check_key(database: Database, key: bytes) -> None:
         indexed = database.expiring_hashes.group_table(key_slot(key)).get(key)
         is_indexed = indexed is not None and indexed <= min(value.expiries.at.values())
         ensure(is_indexed, "it is known when the next field of a hash expires")
+    counted = database.store.memory_bytes(key)
+    database.recount(key)
+    ensure(database.store.memory_bytes(key) == counted, "the value was counted after its last change")

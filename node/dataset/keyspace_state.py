@@ -15,6 +15,8 @@ from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.subscriptions import IndexFactory, Observers
 
+NO_LIMIT = 1 << 62
+
 
 class KeyspaceState:
     """The part of `Keyspace` that a single database uses."""
@@ -36,8 +38,11 @@ class KeyspaceState:
         self.evicted = 0
         self.lazily_freed = 0
         """For INFO, see `types/lazy_freeing.py`."""
-        self.groups_opened = 0
-        """How often a group of slots got its first key, which allocates the group's tables."""
+
+        self.data_bytes = 0
+        """The memory of all keys and values. The stores keep it current."""
+        self.max_data_bytes = NO_LIMIT
+        """What `maxmemory` allows."""
 
         self.expiry_mode = ExpiryMode.DELETE
         self.local_expiries: dict[tuple[int, bytes], None] = {}
@@ -61,6 +66,10 @@ class KeyspaceState:
         self.observers = Observers()
         self.index_factories: list[IndexFactory] = []
         """Each store has one index from each. See `Keyspace.add_index`."""
+
+    @property
+    def is_over_limit(self) -> bool:
+        return self.data_bytes > self.max_data_bytes
 
     def reset_statistics(self) -> None:
         """Zero the counters that INFO reports."""

@@ -38,8 +38,6 @@ LARGE_VALUE_ELEMENTS = 4096
 SKIPPED_KEY_BYTES = 8
 """What a changed key takes from the budget. Otherwise one step could pass millions of them."""
 
-_SAMPLES = 5
-
 
 class Sink(Protocol):
     """Receives the keys of a snapshot."""
@@ -106,7 +104,7 @@ class SnapshotIterator:
         """The memory of the large values that their keys have let go. The sink reports its own."""
         databases = self._keyspace.databases
         return sum(
-            value_bytes(large.value, _SAMPLES)
+            value_bytes(large.value)
             for large in self._large
             if databases[large.database].stored(large.key) is not large.value
         )

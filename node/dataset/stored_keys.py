@@ -38,6 +38,9 @@ class StoredKeys:
 
     def exchange_keys(self, other: StoredKeys) -> None:
         """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
+        moved = other.store.data_bytes - self.store.data_bytes
+        self.keyspace.data_bytes += moved
+        other.keyspace.data_bytes -= moved
         self.store, other.store = other.store, self.store
         self.indexes, other.indexes = other.indexes, self.indexes
         for database in (self, other):
@@ -51,6 +54,10 @@ class StoredKeys:
     def stored(self, key: bytes) -> Value | None:
         """Return the key's value even if it is expired."""
         return self.store.get(key)
+
+    def recount(self, key: bytes) -> None:
+        """Count the memory of a value that has changed in place. `Database.changed` does this too."""
+        self.store.recount(key)
 
     # --- indexes -----------------------------------------------------------------------------------
 
@@ -89,6 +96,10 @@ class StoredKeys:
     def count_in_slot(self, slot: int) -> int:
         return self.store.count_in_slot(slot)
 
+    def slot_bytes(self, slot: int) -> int:
+        """Return the memory of a slot's keys and values."""
+        return self.store.slot_bytes(slot)
+
     def scan_slot(self, slot: int, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Return the next cursor and at least `count` keys, or the rest. A scan starts and ends with 0."""
         return self.store.scan_slot(slot, cursor, count)
@@ -121,6 +132,10 @@ class StoredKeys:
         """
         self._hidden = frozenset(bitmap_to_slots(bits.to_bytes(SLOT_COUNT // 8, "little")))
         self._apply_hidden()
+
+    @property
+    def has_hidden_slots(self) -> bool:
+        return bool(self._hidden)
 
     def _apply_hidden(self) -> None:
         self.store.pause_expiry(self._hidden)

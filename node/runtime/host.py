@@ -28,12 +28,11 @@ class RealHost:
         self._crash_report = crash_report
         self._operating_system = f"{platform.system()} {platform.release()} {platform.machine()}"
         self._system_memory = system_memory_bytes()
-        self._heap_meter = heap_meter() or resident_bytes
         self._disk = Disk()
 
-    def heap_bytes(self) -> int:
-        """Return the memory in use, or the resident size where that cannot be measured."""
-        return self._heap_meter()
+    def heap_bytes(self) -> int | None:
+        measure = heap_meter()
+        return None if measure is None else measure()
 
     def cpu_seconds(self) -> float:
         return time.process_time()

@@ -14,7 +14,6 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.dispatch import Dispatcher
-from shoal.node.server.eviction import Eviction
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.context import ServerContext
@@ -48,7 +47,6 @@ class ClientInput:
         client_limits: ClientLimits,
         client_eviction: ClientEviction,
         command_logs: CommandLogs,
-        eviction: Eviction,
         scripts: Scripts,
     ) -> None:
         self._context = context
@@ -56,7 +54,6 @@ class ClientInput:
         self._client_limits = client_limits
         self._client_eviction = client_eviction
         self._command_logs = command_logs
-        self._eviction = eviction
         self._scripts = scripts
         self.busy: set[Session] = set()
         """The clients that had commands left over when this turn began. The runtime does not read them."""
@@ -92,7 +89,6 @@ class ClientInput:
                 or session.out_bytes > credit
                 or is_limited
             ) and self._defer(session, data):
-                self._eviction.kept_bytes += size
                 continue
             parser = session.parser
             if size <= short_bytes and parser.at_boundary and (command := parse_short(data)) is not None:
@@ -102,8 +98,6 @@ class ClientInput:
             commands = parser.feed(data)
             if length >= self._command_logs.request_bytes:
                 self._command_logs.record_requests(session, commands)
-            if not parser.at_boundary:
-                self._eviction.kept_bytes += size
             if len(commands) > COMMANDS_PER_CLIENT_PER_TURN or parser.has_more or parser.error is not None:
                 session.pending.extend(commands)
                 self.run_pending(session)
@@ -124,7 +118,6 @@ class ClientInput:
     def postpone(self, session: Session, rest: bytes) -> None:
         """Keep the rest of a read, because compiled handlers have used up the client's share of the turn."""
         session.read_ahead += rest
-        self._eviction.kept_bytes += len(rest)
         self._client_limits.check_output(session)
         self._after_share(session)
 

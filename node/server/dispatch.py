@@ -116,7 +116,7 @@ class Dispatcher:
                 if served is not None and is_plain and (at := entry.key_position):
                     slot = entry.slot(argv) if at < 0 or BRACE in argv[at] else crc_hqx(argv[at], 0) & 16383
                     is_plain = served[slot] >= entry.needs_slot
-                if not is_plain:
+                if not is_plain or (entry.may_grow and keyspace.data_bytes > keyspace.max_data_bytes):
                     self._take_slow_path(session, argv)
                 elif not (entry.is_compiled and waiting and self._offer(session, argv, waiting, budget)):
                     if entry is not timer.shared_by:
@@ -208,6 +208,7 @@ class Dispatcher:
         entry = self.entries.get(argv[0], UNKNOWN)
         if (
             not self._gates.open_for[WRITES]
+            or self._keyspace.is_over_limit
             or not entry.may_be_queued
             or not entry.min_args <= len(argv) <= entry.max_args
             or (self._gates.served is not None and self._gates.served[entry.slot(argv)] != SERVED)
@@ -276,7 +277,7 @@ class Dispatcher:
 
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         # Subcommands always come this way, but need no checks where the fast path would make none.
-        is_plain = session.plain and self._gates.open_for[entry.gate]
+        is_plain = session.plain and self._gates.open_for[entry.gate] and not self._keyspace.is_over_limit
         if not is_plain or entry.names_keys or self._context.config.cluster_durable_replicas:
             flags = self._checks.check(session, entry, argv)
             is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI

@@ -76,8 +76,8 @@ class GateChecks:
                 check_durable(self._gates, session, entry)
             if entry.names_keys:
                 self._check_slot(session, entry, argv, is_write)
-        if self._gates.is_near_maxmemory and not self._gates.is_script_suspended:
-            self._eviction.before_command(entry, argv)
+        if self._eviction.limit and not self._gates.is_script_suspended:
+            self._eviction.make_room()
             if session.tracker is not None and session.tracker.pending:
                 self._tracking.send_pending(session.tracker)  # evictions precede this command's reply
         if self._gates.is_out_of_memory and _needs_memory(session, entry, flags):

@@ -158,9 +158,8 @@ class Server:
             NativeScripts(context, native, runner, self.scripts) if native else None
         )
 
-        self.memory = MemoryUsage(context, self.replication.stream, self.aof, self.scripts)
-        self.eviction = Eviction(context, self.memory, self.propagation, self.timer)
-        calls.charge = self.eviction.charge
+        self.memory = MemoryUsage(context, self.replication.stream, self.aof)
+        self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.dispatcher = Dispatcher(
             context, table, checks, runner, self.client_limits, self.suspension, native, native_scripts
@@ -171,7 +170,6 @@ class Server:
             self.client_limits,
             self.client_eviction,
             self.command_logs,
-            self.eviction,
             self.scripts,
         )
         self.native_input = (
@@ -215,7 +213,7 @@ class Server:
             if steady_ms >= self.active_expiry.next_ms:
                 self.active_expiry.run(steady_ms)
             if self.eviction.limit:
-                self.eviction.begin_turn(steady_ms)
+                self.eviction.make_room()
         if self.pause.until_ms and self.pause.expire(steady_ms):
             self.blocked.resume_paused()
         self.replication.begin_turn(steady_ms)
@@ -245,6 +243,7 @@ class Server:
         self.tracking.limit_table()
         self.imported_keys.tick()
         self.traffic.tick()
+        self.memory.tick()
 
     def _replace_snapshot(self) -> None:
         """Abandon the snapshots in progress after the dataset was flushed."""

@@ -50,7 +50,9 @@ cdef class NativeCall:
     cdef tuple observed, indexed  # the `KeyFilter` of each observer of writes, and of each index
     cdef bint reports_misses
     cdef dict to_index  # an ordered set of keys
+    cdef Py_ssize_t max_table_bytes  # the size of the store at which the node reaches `maxmemory`
 
+    cdef bint has_uncounted_change  # whether the container at `place` may have changed in place
     cdef Place place  # of the key that was looked up last
 
     # Results
@@ -59,6 +61,7 @@ cdef class NativeCall:
 
     cdef int begin(self, session) except -1
     cdef int end(self) except -1
+    cdef bint is_over_limit(self) noexcept
     cdef void prefetch(self, const Slice* keys, const int* slots, int count) noexcept
 
     # The container at the first key
@@ -68,6 +71,8 @@ cdef class NativeCall:
     cdef int touch(self) except -1
     cdef int add(self, value) except -1
     cdef int remove(self) except -1
+    cdef int recount(self) except -1
+    cdef void count_growth(self, Py_ssize_t added) noexcept
 
     # Any key. `count_read`, `touch` and `remove` then apply to it.
     cdef bint look_up(self, int position) noexcept

@@ -5,7 +5,7 @@ from cpython.type cimport PyType_IsSubtype
 
 from shoal.node.dataset.native cimport key_table
 from shoal.node.dataset.native.key_cursor cimport can_preserve_in_batch
-from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, is_due, object_of, record_access
+from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, is_due, object_of, record_access, reference_of
 from shoal.node.dataset.native.key_table cimport MAX_PREFETCHED, locate
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport release, to_bytes
@@ -35,6 +35,7 @@ cdef class NativeCall:
         self.now_ms, self.steady_ms = keyspace.now_ms, keyspace.steady_ms
         self.lfu_settings, self.held_values = keyspace.lfu_settings, keyspace.held_values
         self.is_propagating = keyspace.is_propagating
+        self.max_table_bytes = keyspace.max_data_bytes - (keyspace.data_bytes - self.store.reported_bytes)
         mode = keyspace.expiry_mode
         self.hides_expired, self.ignores_expiry = mode is HIDE, mode is IGNORE
         self.session, self.keyspace, self.db = session, keyspace, db
@@ -43,7 +44,7 @@ cdef class NativeCall:
         """Add the counters to those of the keyspace, and drop the references to the client and the keys."""
         if self.changes:
             self.keyspace.changes += self.changes
-            self.store.report_opened_groups()
+        self.store.report_bytes()
         if self.hits:
             self.keyspace.hits += self.hits
         if self.misses:
@@ -53,6 +54,9 @@ cdef class NativeCall:
             keys, self.to_index = self.to_index, {}
             self.db.update_indexes(keys)
         self.session = self.db = self.store = self.observed = None
+
+    cdef bint is_over_limit(self) noexcept:
+        return self.store.table.data_bytes > self.max_table_bytes
 
     cdef void prefetch(self, const Slice* keys, const int* slots, int count) noexcept:
         """Ask the CPU to load the keys of the next commands, so that their cache misses overlap."""
@@ -69,6 +73,7 @@ cdef class NativeCall:
         if not self._may_change(1, None):
             return NotImplemented
         value = _container(self.place.entry)
+        self.has_uncounted_change = True
         return NotImplemented if self.held_values and id(value) in self.held_values else value
 
     cdef int count_read(self) except -1:
@@ -93,6 +98,16 @@ cdef class NativeCall:
             locate(&self.store.table, self.place.key, self.place.slot_number, &self.place)
         key_table.remove(&self.store.table, &self.place)
         self.place.entry = NULL
+
+    cdef int recount(self) except -1:
+        """Count the container's memory. The caller does this after each handler that is done."""
+        if self.has_uncounted_change and self.place.entry is not NULL:
+            key_table.recount(&self.store.table, &self.place, _container(self.place.entry).memory_bytes())
+
+    cdef void count_growth(self, Py_ssize_t added) noexcept:
+        """A faster `recount`, for a handler that knows what it has added."""
+        key_table.recount(&self.store.table, &self.place, reference_of(self.place.entry).value_bytes + added)
+        self.has_uncounted_change = False
 
     # --- any key -------------------------------------------------------------------------------------
 

@@ -10,9 +10,10 @@ from shoal.node.dataset.native.stream_append cimport MAX_ID_BYTES, EntryId, Node
 from shoal.node.resp.native.buffer cimport Slice, equals, is_keyword, literal, parse_integer, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer
 
-from shoal.node.dataset.types import streams
+from shoal.node.dataset.types import stream_nodes, streams
 
 cdef object Stream = streams.Stream
+cdef Py_ssize_t OFFSET_BYTES = stream_nodes.OFFSET_BYTES
 
 cdef enum:
     # The positions in `XADD key MAXLEN ~ count id`
@@ -44,16 +45,18 @@ cdef Outcome xadd(NativeCall call) except FAILED:
     if call.is_propagating:
         _propagate(call, id_at, id_text, stream.length + 1)
     call.touch()
-    _append(stream, filler, entry_id, pairs, count)
+    _append(call, stream, filler, entry_id, pairs, count)
     call.changes += 1
     return DONE
 
 
-cdef int _append(stream, NodeFiller filler, EntryId entry_id, const Slice* pairs, int count) except -1:
+cdef int _append(
+    NativeCall call, stream, NodeFiller filler, EntryId entry_id, const Slice* pairs, int count
+) except -1:
     """A faster `Stream.append`, which calls it only to start a new node."""
     if filler.has_room(pairs, count):
         length, entries_added = stream.length + 1, stream.entries_added + 1
-        filler.write(entry_id, pairs, count)
+        call.count_growth(filler.write(entry_id, pairs, count) + OFFSET_BYTES)
         stream.length, stream.entries_added, stream.last_id = length, entries_added, filler.last_id
     else:
         texts = [to_bytes(pairs[index]) for index in range(count)]

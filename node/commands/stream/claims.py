@@ -83,8 +83,8 @@ class _Claim:
     def forget(self, entry_id: int) -> None:
         """Remove a pending entry that was deleted from the stream."""
         pending = self.group.pending[entry_id]
-        propagate_claim(self.call, self.key, self.group_name, self.group, entry_id, pending)
         self.group.forget(entry_id)
+        propagate_claim(self.call, self.key, self.group_name, self.group, entry_id, pending)
 
 
 @command(

@@ -33,8 +33,9 @@ def seen_consumer(call: Call, key: bytes, group: ConsumerGroup, name: bytes) -> 
 
 def add_consumer(call: Call, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
     """Create a consumer and emit the keyspace event."""
+    consumer = group.add_consumer(name, call.now_ms)
     call.db.changed_unwatched(key, "xgroup-createconsumer")
-    return group.add_consumer(name, call.now_ms)
+    return consumer
 
 
 def propagate_nothing_else(call: Call) -> None:

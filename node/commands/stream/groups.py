@@ -53,13 +53,14 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: by
         start = parse_strict_id(last_id)
     if stream is None:
         stream = Stream()
+        stream.groups[name] = ConsumerGroup(start, options.entries_read)
         call.db.set(key, stream)
         call.db.changed(key, "xgroup-create")
     elif name in stream.groups:
         raise CommandError("BUSYGROUP Consumer Group name already exists")
     else:
+        stream.groups[name] = ConsumerGroup(start, options.entries_read)
         call.db.changed_unwatched(key, "xgroup-create")
-    stream.groups[name] = ConsumerGroup(start, options.entries_read)
     return OK
 
 

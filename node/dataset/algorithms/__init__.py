@@ -4,7 +4,6 @@
 - `glob.py`: the patterns of KEYS, SCAN and ACL rules.
 - `bits.py`, `common_subsequence.py`, `geohash.py`: for the bitmap commands, LCS and the GEO commands.
 - `murmur.py`, `grisu.py`: the hash of HyperLogLog, and the float format of DEBUG DIGEST.
-- `sampling.py`: the estimates of MEMORY USAGE.
 
 May import only `node.resp`.
 """

@@ -1,6 +1,6 @@
 """Chooses the keys to evict. `node/server/eviction.py` decides when to evict.
 
-- `pool.py`: picks a key according to `maxmemory-policy`. Start here.
+- `victims.py`: picks keys according to `maxmemory-policy`. Start here.
 - `last_access.py`: reads and sets a key's idle time or LFU counter.
 
 The key store records accesses itself. `structures/lfu.py` explains the counters.

@@ -45,7 +45,7 @@ cdef int insert(Tree* tree, Py_ssize_t rank, const Item* item) except -1
 cdef int replace(Tree* tree, Py_ssize_t rank, const Item* item) except -1
 cdef int remove(Tree* tree, Py_ssize_t first, Py_ssize_t stop) except -1
 
-cdef Py_ssize_t memory_bytes(const Tree* tree, Py_ssize_t samples, bint with_shared) noexcept
+cdef Py_ssize_t memory_bytes(const Tree* tree, bint with_long_texts) noexcept
 cdef int check(const Tree* tree) except -1
 
 

@@ -11,20 +11,20 @@ valid after each split. A removal needs memory only to `unshare` its first and l
 """
 
 cimport cython
-from cpython.object cimport PyObject
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcmp
 
+from shoal.node.dataset.native.allocation cimport allocated
 from shoal.node.dataset.native.btree_items cimport (
-    MAX_PACKED_BYTES, Packed, has_text, key_in, pack, shared_in, text_of, unpack
+    MAX_PACKED_BYTES, Packed, has_text, key_in, pack, text_of, unpack
 )
 from shoal.node.dataset.native.btree_nodes cimport (
-    FULL_LEAF_BYTES, Child, allocate, as_child, capacity_of, children, copy_both, copy_part, first_key,
-    insert_child, insert_item, is_full, items_before, make_room, max_count, offset_of, packed_at,
-    release_node, remove_contents, should_join
+    FULL_LEAF_BYTES, Child, Weight, add_weight, allocate, as_child, capacity_of, children, copy_both,
+    copy_part, first_key, insert_child, insert_item, is_full, items_before, make_room, max_count, offset_of,
+    packed_at, release_node, remove_contents, should_join, weight_between, weight_of
 )
 from shoal.node.dataset.native.hash_index cimport prefetch_memory
-from shoal.node.resp.native.buffer cimport parse_integer, slice_of
+from shoal.node.resp.native.buffer cimport parse_integer
 
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.long_calls import let_threads_run
@@ -33,8 +33,7 @@ cdef enum:
     BATCH_SIZE = 8192
     CACHE_LINE_BYTES = 64
     MAX_CACHED_SIZE = 4096  # a larger tree is unlikely to be in the CPU's cache
-
-cdef Py_ssize_t BYTES_OVERHEAD = b"".__sizeof__()
+    SPARE_SHARE = 12  # branches, headers and spare capacity add about 1/12 to the items in the leaves
 
 
 cdef Tree copy(const Tree* tree) noexcept:
@@ -77,7 +76,7 @@ cdef inline Child* _child_with(const Node* branch, Py_ssize_t size, Py_ssize_t* 
 
 
 cdef int _locate(Cursor* cursor) except -1:
-    cdef Child child = Child(<Node*>cursor.tree.root, cursor.tree.size, 0)
+    cdef Child child = Child(<Node*>cursor.tree.root, cursor.tree.size, Weight(0, 0), 0)
     cdef Py_ssize_t rank = cursor.rank
     _require(0 <= rank < child.size)
     while child.node.height:
@@ -283,6 +282,7 @@ cdef int _insert(Node** link, Py_ssize_t size, Py_ssize_t rank, Packed packed) e
         child = _child_with(link[0], size, &inner_rank)
     _insert(&child.node, child.size, inner_rank, packed)
     child.size += 1
+    add_weight(&child.weight, weight_of(packed), 1)
     if inner_rank == 0:
         child.first_key = key_in(packed)
     return 0
@@ -323,7 +323,7 @@ cdef int unshare(Tree* tree, Py_ssize_t rank) except -1:
     """Copy the shared nodes above an item. Then removing it cannot fail, even after insertions."""
     _require(0 <= rank < tree.size)
     _unshare_node(&tree.root)
-    cdef Child top = Child(tree.root, tree.size, 0)
+    cdef Child top = Child(tree.root, tree.size, Weight(0, 0), 0)
     cdef Child* child = &top
     while child.node.height:
         child = _child_with(child.node, child.size, &rank)
@@ -357,11 +357,13 @@ cdef int remove(Tree* tree, Py_ssize_t first, Py_ssize_t stop) except -1:
     return 0
 
 
-cdef void _remove(Node** link, Py_ssize_t size, Py_ssize_t first, Py_ssize_t count) noexcept:
-    """Remove some of the items below a node, but not all."""
+cdef Weight _remove(Node** link, Py_ssize_t size, Py_ssize_t first, Py_ssize_t count) noexcept:
+    """Remove some of the items below a node, but not all. Returns their weight."""
+    cdef Weight weight, total = Weight(0, 0)
     if not link[0].height:
+        weight = weight_between(link[0], first, first + count)
         remove_contents(link, first, first + count)
-        return
+        return weight
     cdef int start = _child_with(link[0], size, &first) - children(link[0]), index = start
     cdef Py_ssize_t removed
     cdef Child* child
@@ -369,17 +371,21 @@ cdef void _remove(Node** link, Py_ssize_t size, Py_ssize_t first, Py_ssize_t cou
         child = children(link[0]) + index
         removed = min(count, child.size - first)
         if removed == child.size:
+            weight = child.weight
             remove_contents(link, index, index + 1)
         else:
-            _remove(&child.node, child.size, first, removed)
+            weight = _remove(&child.node, child.size, first, removed)
+            add_weight(&child.weight, weight, -1)
             child.size -= removed
             if first == 0:
                 child.first_key = first_key(child.node)
             index += 1
+        add_weight(&total, weight, 1)
         count -= removed
         first = 0
     for index in range(min(index, link[0].count - 1), max(start - 1, 0), -1):
         _join_with_previous(link, index)
+    return total
 
 
 cdef inline void _join_with_previous(Node** link, int index) noexcept:
@@ -397,26 +403,15 @@ cdef inline void _join_with_previous(Node** link, int index) noexcept:
 # --- inspecting --------------------------------------------------------------------------------------
 
 
-cdef Py_ssize_t memory_bytes(const Tree* tree, Py_ssize_t samples, bint with_shared) noexcept:
-    """Extrapolate from the first `samples` leaves, or measure all for 0. `with_shared` adds long texts."""
-    samples = samples if samples > 0 else tree.size
-    return 0 if tree.root is NULL else _memory_bytes(tree.root, &samples, with_shared)
-
-
-cdef Py_ssize_t _memory_bytes(const Node* node, Py_ssize_t* samples, bint with_shared) noexcept:
-    cdef Py_ssize_t below = 0
-    cdef PyObject* shared
-    cdef int position = 0
-    while position < node.count and samples[0]:
-        if node.height:
-            below += _memory_bytes(children(node)[position].node, samples, with_shared)
-        elif with_shared:
-            shared = shared_in(packed_at(node, position))
-            below += 0 if shared is NULL else BYTES_OVERHEAD + slice_of(<bytes>shared).size
-        position += 1
-    samples[0] -= not node.height
-    cdef double scale = <double>items_before(node, node.count) / items_before(node, position)
-    return capacity_of(node) + <Py_ssize_t>(below * scale)
+cdef Py_ssize_t memory_bytes(const Tree* tree, bint with_long_texts) noexcept:
+    """Reads only the root."""
+    if tree.root is NULL:
+        return 0
+    cdef Weight weight = weight_between(tree.root, 0, tree.root.count)
+    cdef Py_ssize_t outside = weight.long_texts if with_long_texts else 0
+    if tree.root.height:
+        return weight.in_leaves + weight.in_leaves // SPARE_SHARE + outside
+    return allocated(capacity_of(tree.root)) + outside
 
 
 cdef int check(const Tree* tree) except -1:
@@ -439,6 +434,8 @@ cdef Py_ssize_t _check_node(const Node* node) except -1:
         for child in children(node)[:node.count]:
             ensure(child.node.height == node.height - 1, "all leaves have the same depth")
             ensure(_check_node(child.node) == child.size, "the items of each child are counted")
+            add_weight(&child.weight, as_child(child.node).weight, -1)
+            ensure(child.weight.in_leaves == child.weight.long_texts == 0, "and so are their bytes")
             ensure(first_key(child.node) == child.first_key, "the first key of each child is known")
     else:
         ensure(node.item_bytes < FULL_LEAF_BYTES + <int>MAX_PACKED_BYTES, "nothing is added to a full leaf")

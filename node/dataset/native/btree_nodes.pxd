@@ -10,7 +10,8 @@ from cpython.ref cimport Py_XDECREF, Py_XINCREF
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove
 
-from shoal.node.dataset.native.btree_items cimport FLAG_BITS, Packed, key_in, shared_in
+from shoal.node.dataset.native.allocation cimport string_bytes
+from shoal.node.dataset.native.btree_items cimport FLAG_BITS, IS_SHARED, Packed, key_in, shared_in
 
 cdef enum:
     MAX_CHILDREN = 32
@@ -25,9 +26,15 @@ cdef struct Node:
     uint8_t height  # 0 for a leaf
 
 
+cdef struct Weight:
+    # The memory of some items.
+    Py_ssize_t in_leaves, long_texts
+
+
 cdef struct Child:
     Node* node
     Py_ssize_t size  # the number of items below
+    Weight weight  # of these items
     double first_key
 
 
@@ -69,8 +76,39 @@ cdef inline Py_ssize_t items_before(const Node* node, int position) noexcept:
     return total
 
 
+cdef inline Weight weight_of(Packed packed) noexcept:
+    return Weight(packed.size + sizeof(uint16_t), string_bytes(shared_in(packed)))
+
+
+cdef inline void add_weight(Weight* total, Weight weight, int sign) noexcept:
+    total.in_leaves += sign * weight.in_leaves
+    total.long_texts += sign * weight.long_texts
+
+
+cdef inline Weight weight_between(const Node* node, int first, int stop) noexcept:
+    """The weight of the items, or of those below the children, in `[first, stop)`."""
+    cdef Weight total = Weight(0, 0)
+    cdef int position
+    if node.height:
+        for position in range(first, stop):
+            add_weight(&total, children(node)[position].weight, 1)
+        return total
+    total.in_leaves = offset_of(node, stop) - offset_of(node, first) + (stop - first) * sizeof(uint16_t)
+    if _has_long_texts(node, first, stop):
+        for position in range(first, stop):
+            total.long_texts += string_bytes(shared_in(packed_at(node, position)))
+    return total
+
+
+cdef inline bint _has_long_texts(const Node* leaf, int first, int stop) noexcept:
+    cdef uint16_t slot, flags = 0
+    for slot in _slots(leaf)[first:stop]:
+        flags |= slot
+    return flags & IS_SHARED != 0
+
+
 cdef inline Child as_child(Node* node) noexcept:
-    return Child(node, items_before(node, node.count), first_key(node))
+    return Child(node, items_before(node, node.count), weight_between(node, 0, node.count), first_key(node))
 
 
 cdef inline int max_count(const Node* node) noexcept:

@@ -62,7 +62,6 @@ cdef int64_t scan(
     HashIndex* index, KeyOf key_of, uint64_t cursor, Py_ssize_t count, Visitor visit, void* context
 ) except -1
 cdef void* random_entry(HashIndex* index, uint64_t* random_state) noexcept
-cdef Py_ssize_t memory_bytes(HashIndex* index) noexcept
 cdef int check(HashIndex* index, KeyOf key_of) except -1
 
 

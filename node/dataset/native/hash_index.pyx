@@ -462,17 +462,6 @@ cdef void* random_entry(HashIndex* index, uint64_t* random_state) noexcept:
     return NULL
 
 
-cdef Py_ssize_t memory_bytes(HashIndex* index) noexcept:
-    """The memory that the index has allocated, without the entries."""
-    if index.directory is NULL:
-        return index.only.capacity * sizeof(Cell)
-    cdef Py_ssize_t position = 0, total = sizeof(Directory) + _positions(index) * sizeof(Segment*)
-    while position < _positions(index):
-        total += sizeof(Segment) + _segment_at(index, position).capacity * sizeof(Cell)
-        position += _span(index, _segment_at(index, position))
-    return total
-
-
 cdef int check(HashIndex* index, KeyOf key_of) except -1:
     """Raise InvariantError if an invariant is broken."""
     cdef Py_ssize_t position, span, size = 0, deepest = 0

@@ -8,6 +8,7 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
 from libc.stdint cimport uint8_t, uint32_t
 
 from shoal.node.dataset.native cimport hash_index, table_layout as layout
+from shoal.node.dataset.native.allocation cimport INDEX_BYTES_PER_ENTRY, allocated
 from shoal.node.dataset.native.hash_index cimport Cell, Walk, entry_in, find_cell, hash_of
 from shoal.node.dataset.native.table_layout cimport Encoded, payload_size
 
@@ -87,7 +88,7 @@ cdef int _visit_entry(void* entry, void* context) except -1:
 
 
 cdef Py_ssize_t memory_bytes(IndexedTable* table) noexcept:
-    return sizeof(IndexedTable) + hash_index.memory_bytes(&table.index) + table.entry_bytes
+    return sizeof(IndexedTable) + table.index.size * INDEX_BYTES_PER_ENTRY + table.entry_bytes
 
 
 cdef int check(IndexedTable* table) except -1:
@@ -190,5 +191,8 @@ cdef inline char* _value_payload(Entry* entry) noexcept:
 
 
 cdef inline Py_ssize_t _entry_bytes(Entry* entry) noexcept:
-    cdef Py_ssize_t key_bytes = layout.stored_bytes(entry.key_header, _key_payload(entry))
-    return sizeof(Entry) + key_bytes + layout.stored_bytes(entry.value_header, _value_payload(entry))
+    return (
+        allocated(sizeof(Entry) + payload_size(entry.key_header) + payload_size(entry.value_header))
+        + layout.referred_bytes(entry.key_header, _key_payload(entry))
+        + layout.referred_bytes(entry.value_header, _value_payload(entry))
+    )

@@ -2,13 +2,14 @@
 #
 #     header (16 bytes) | timer (12 bytes, if it has an expiry) | key | payload
 #
-# The payload is a short string itself, or a reference to any other value.
+# The payload is a short string itself, or a `Reference` to any other value.
 
 from cpython.mem cimport PyMem_Free
 from cpython.ref cimport Py_XDECREF, PyObject
 from libc.stdint cimport int64_t, uint32_t
 from libc.string cimport memcpy
 
+from shoal.node.dataset.native.allocation cimport INDEX_BYTES_PER_ENTRY, allocated
 from shoal.node.dataset.native.timer_heap cimport Timer
 from shoal.node.resp.native.buffer cimport Slice, to_bytes
 
@@ -39,6 +40,15 @@ cdef enum:
     NEW_FREQUENCY = 5
     MAX_FREQUENCY = 255
     MINUTE_MS = 60000
+    IDLE_BITS = 44
+
+    HEAP_BYTES_PER_TIMER = 20  # an item of 16 bytes, and spare capacity
+
+
+cdef struct Reference:
+    # It is not aligned, so copy it with `memcpy`.
+    PyObject* value
+    Py_ssize_t value_bytes  # when the value was last counted
 
 
 cdef inline size_t entry_bytes(size_t key_size, size_t payload_size, bint has_expiry) noexcept:
@@ -75,12 +85,25 @@ cdef inline Slice payload_of(const Entry* entry) noexcept:
     return Slice(key_of(entry).data + entry.key_size, entry.payload_size)
 
 
+cdef inline Reference reference_of(const Entry* entry) noexcept:
+    """All zeros for a short string."""
+    cdef Reference reference = Reference(NULL, 0)
+    if entry.has_object:
+        memcpy(&reference, payload_of(entry).data, sizeof(reference))
+    return reference
+
+
 cdef inline PyObject* object_of(const Entry* entry) noexcept:
     """A borrowed reference, or NULL for a short string."""
-    cdef PyObject* value = NULL
-    if entry.has_object:
-        memcpy(&value, payload_of(entry).data, sizeof(value))
-    return value
+    return reference_of(entry).value
+
+
+cdef inline Py_ssize_t counted_bytes(const Entry* entry) noexcept:
+    """What a key adds to the memory count, or 0 for NULL."""
+    if entry is NULL:
+        return 0
+    cdef Py_ssize_t indexes = INDEX_BYTES_PER_ENTRY + entry.has_expiry * HEAP_BYTES_PER_TIMER
+    return allocated(allocated_bytes(entry)) + indexes + reference_of(entry).value_bytes
 
 
 cdef inline object value_of(const Entry* entry):
@@ -100,6 +123,15 @@ cdef inline int decayed_frequency(const Entry* entry, int64_t steady_ms, lfu_set
     cdef int64_t idle_minutes = (steady_ms - entry.last_access_ms) // MINUTE_MS
     cdef int64_t period = lfu_settings.decay_minutes if idle_minutes > 0 else 0
     return max(entry.frequency - idle_minutes // period, 0) if period > 0 else entry.frequency
+
+
+cdef inline int64_t coldness(const Entry* entry, int64_t steady_ms, lfu_settings) except -1:
+    """See `KeyStore.coldness`."""
+    cdef int64_t idle_ms = max(steady_ms - entry.last_access_ms, 0)
+    if lfu_settings is None:
+        return idle_ms
+    cdef int64_t rarity = MAX_FREQUENCY - decayed_frequency(entry, steady_ms, lfu_settings)
+    return (rarity << IDLE_BITS) + idle_ms
 
 
 cdef inline int record_access(Entry* entry, int64_t steady_ms, lfu_settings) except -1:

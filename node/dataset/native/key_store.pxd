@@ -7,5 +7,6 @@ from shoal.node.dataset.native.key_table cimport KeyTable
 cdef class KeyStore:
     cdef public object keyspace
     cdef KeyTable table
+    cdef Py_ssize_t reported_bytes  # the table's `data_bytes` that the keyspace knows of
 
-    cdef int report_opened_groups(self) except -1
+    cdef int report_bytes(self) except -1

@@ -4,12 +4,13 @@ cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from shoal.node.dataset.native cimport hash_index, key_table
+from shoal.node.dataset.native cimport hash_index, key_samples, key_table
 from shoal.node.dataset.native.key_cursor cimport KeyCursor, preserve
 from shoal.node.dataset.native.key_entry cimport (
     NO_EXPIRY,
     Entry,
-    allocated_bytes,
+    coldness,
+    counted_bytes,
     entry_of,
     expiry_of,
     is_due,
@@ -30,13 +31,12 @@ from shoal.node.dataset.native.key_table cimport (
 from shoal.node.dataset.native.slot_keys cimport DiscardedKeys, Slot, disown, scheduled_slot
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
-from shoal.node.dataset.native.timer_heap cimport HeapItem, Timer, timer_at
+from shoal.node.dataset.native.timer_heap cimport Timer, timer_at
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 
 from shoal.node.dataset.types.sizes import value_bytes
 
 cdef enum:
-    INDEX_BYTES_PER_KEY = 12
     CACHED_KEYS = 4096  # the index of a slot with this many keys fits in the CPU cache
 
 
@@ -55,10 +55,11 @@ cdef class KeyStore:
     def __len__(self):
         return self.table.size
 
-    cdef int report_opened_groups(self) except -1:
-        if self.table.groups_opened:
-            self.keyspace.groups_opened += self.table.groups_opened
-            self.table.groups_opened = 0
+    cdef int report_bytes(self) except -1:
+        """Bring `keyspace.data_bytes` up to date. Call this after changes to the table."""
+        if self.table.data_bytes != self.reported_bytes:
+            self.keyspace.data_bytes += self.table.data_bytes - self.reported_bytes
+            self.reported_bytes = self.table.data_bytes
 
     # --- single keys ---------------------------------------------------------------------------------
 
@@ -83,7 +84,7 @@ cdef class KeyStore:
         cdef bint is_new = place.entry is NULL
         cdef Entry* entry = key_table.write_value(&self.table, &place, value, at_ms)
         record_access(entry, steady_ms, None if is_new else self.keyspace.lfu_settings)
-        self.report_opened_groups()
+        self.report_bytes()
         return is_new
 
     def put_all(self, pairs, /):
@@ -93,15 +94,18 @@ cdef class KeyStore:
     def replace(self, key, value not None, /):
         cdef Place place = _existing(self, key)
         key_table.write_value(&self.table, &place, value, expiry_of(place.entry))
+        self.report_bytes()
 
     def remove(self, key, /):
         cdef Place place = _existing(self, key)
         key_table.remove(&self.table, &place)
+        self.report_bytes()
 
     def remove_slot(self, int number, /):
         cdef Slot* slot = _slot(self, number)
         if slot is not NULL:
             key_table.remove_slot(&self.table, slot)
+            self.report_bytes()
 
     def last_access(self, key, /):
         cdef Entry* entry = _place(self, key).entry
@@ -112,10 +116,27 @@ cdef class KeyStore:
         if entry is not NULL:
             entry.last_access_ms, entry.frequency = steady_ms, frequency
 
-    def memory_bytes(self, key, samples, /):
-        cdef Entry* entry = _existing(self, key).entry
-        cdef size_t size = allocated_bytes(entry) + INDEX_BYTES_PER_KEY + entry.has_expiry * sizeof(HeapItem)
-        return size + (value_bytes(value_of(entry), samples) if entry.has_object else 0)
+    # --- memory --------------------------------------------------------------------------------------
+
+    @property
+    def data_bytes(self):
+        return self.table.data_bytes
+
+    def slot_bytes(self, int number, /):
+        cdef Slot* slot = _slot(self, number)
+        return 0 if slot is NULL else slot.data_bytes
+
+    def memory_bytes(self, key, /):
+        return counted_bytes(_existing(self, key).entry)
+
+    def recount(self, key, /):
+        cdef Place place = _place(self, key)
+        if place.entry is NULL or not place.entry.has_object or type(value := value_of(place.entry)) is bytes:
+            return
+        size = value_bytes(value)
+        place = _existing(self, key)  # a plug-in's code has run
+        key_table.recount(&self.table, &place, size)
+        self.report_bytes()
 
     # --- expiry --------------------------------------------------------------------------------------
 
@@ -132,6 +153,7 @@ cdef class KeyStore:
         cdef Place place = _place(self, key)
         if place.entry is not NULL:
             key_table.write_expiry(&self.table, &place, at_ms)
+            self.report_bytes()
 
     def next_expiry(self, until_ms=float("inf"), /):
         if not self.table.schedule.size:
@@ -155,18 +177,16 @@ cdef class KeyStore:
         return keys[0] if keys else None
 
     def sample(self, rng, Py_ssize_t count, /):
-        cdef uint64_t state = rng.getrandbits(64) if self.table.size else 0
-        keys = []
-        while self.table.size and len(keys) < count:
-            _add_key(key_table.random_entry(&self.table, &state), <void*>keys)
-        return keys
+        return key_samples.random_keys(&self.table, rng, count, False)
 
     def sample_expiring(self, rng, Py_ssize_t count, /):
-        cdef uint64_t state = rng.getrandbits(64) if self.table.expiry_count else 0
-        keys = []
-        while self.table.expiry_count and len(keys) < count:
-            _add_key(key_table.random_expiring_entry(&self.table, &state), <void*>keys)
-        return keys
+        return key_samples.random_keys(&self.table, rng, count, True)
+
+    def coldness(self, key, /):
+        return coldness(_existing(self, key).entry, self.keyspace.steady_ms, self.keyspace.lfu_settings)
+
+    def coldest(self, rng, Py_ssize_t draws, Py_ssize_t count, /, *, bint only_expiring):
+        return key_samples.coldest_keys(&self.table, self.keyspace, rng, draws, count, only_expiring)
 
     def some_expiries(self, Py_ssize_t count, /):
         cdef Slot* slot = next_slot(&self.table, 0) if self.table.expiry_count else NULL
@@ -206,6 +226,7 @@ cdef class KeyStore:
             if slot_at(&self.table, number) is not NULL:
                 discarded.add(slot_at(&self.table, number))
         key_table.release(&self.table)
+        self.reported_bytes = 0
         return discarded
 
     def open_cursor(self, slots, /):
@@ -239,7 +260,7 @@ cdef class KeyStore:
                     expired.append(to_bytes(records[index].key))
                 else:
                     _load_record(self, &records[index], slots[index], steady_ms, is_lfu)
-        self.report_opened_groups()
+        self.report_bytes()
         return expired
 
     def check(self):

@@ -18,7 +18,7 @@ cdef enum:
 cdef struct KeyTable:
     # All zeros is an empty table. Its owner calls `release`.
     Py_ssize_t size, expiry_count
-    Py_ssize_t groups_opened  # see `KeyspaceState.groups_opened`
+    Py_ssize_t data_bytes  # of all slots and groups
     TimerHeap schedule  # the slots that have expiries, by their earliest
     Slot** groups[GROUP_COUNT]  # an empty group or slot is NULL
     Py_ssize_t group_sizes[GROUP_COUNT]
@@ -39,13 +39,12 @@ cdef struct Place:
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL
 cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expiry_ms) except NULL
 cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) except -1
+cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) noexcept
 cdef int remove(KeyTable* table, const Place* place) except -1
 cdef void remove_slot(KeyTable* table, Slot* slot) noexcept
 cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1
 cdef Slot* next_slot(const KeyTable* table, int number) noexcept
 cdef void release(KeyTable* table) noexcept
-cdef Entry* random_entry(KeyTable* table, uint64_t* random_state) noexcept
-cdef Entry* random_expiring_entry(KeyTable* table, uint64_t* random_state) noexcept
 cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, int count) noexcept
 cdef int check(KeyTable* table) except -1
 

@@ -13,12 +13,15 @@ from libc.stdint cimport UINT32_MAX
 from libc.string cimport memcmp, memcpy, memmove, memset
 
 from shoal.node.dataset.native cimport hash_index, timer_heap
+from shoal.node.dataset.native.allocation cimport allocated, string_bytes
 from shoal.node.dataset.native.key_cursor cimport preserve
 from shoal.node.dataset.native.key_entry cimport (
     NEW_FREQUENCY,
     NO_EXPIRY,
     SHORT_BYTES,
+    Reference,
     allocated_bytes,
+    counted_bytes,
     entry_bytes,
     entry_of,
     free_entry,
@@ -31,6 +34,10 @@ from shoal.node.dataset.native.timer_heap cimport Timer
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 
 from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.dataset.types.sizes import value_bytes as count_value
+
+cdef Py_ssize_t SLOT_BYTES = allocated(sizeof(Slot)) + 16  # even one key has an index of several cells
+cdef Py_ssize_t GROUP_BYTES = GROUP_SLOTS * sizeof(Slot*)
 
 
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
@@ -42,15 +49,24 @@ cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_
 
 cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expiry_ms) except NULL:
     """Like `write_string`, for a value of any type."""
-    cdef PyObject* reference = <PyObject*>value
+    cdef Reference reference = Reference(<PyObject*>value, 0)
     if type(value) is bytes and len(<bytes>value) < SHORT_BYTES:
         return _write(table, place, slice_of(<bytes>value), False, expiry_ms)
+    reference.value_bytes = string_bytes(reference.value) if type(value) is bytes else count_value(value)
     return _write(table, place, Slice(<char*>&reference, sizeof(reference)), True, expiry_ms)
 
 
 cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) except -1:
     """Change the expiry of an existing key."""
     _write(table, place, payload_of(place.entry), place.entry.has_object, expiry_ms)
+
+
+cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) noexcept:
+    """Record the size of an existing key's object, which has changed in place."""
+    cdef Reference reference = Reference(object_of(place.entry), value_bytes)
+    cdef Py_ssize_t before = counted_bytes(place.entry)
+    memcpy(<char*>payload_of(place.entry).data, &reference, sizeof(reference))
+    _count_bytes(table, place.slot, counted_bytes(place.entry) - before)
 
 
 cdef int remove(KeyTable* table, const Place* place) except -1:
@@ -60,6 +76,7 @@ cdef int remove(KeyTable* table, const Place* place) except -1:
     _stop_timer(table, place.slot, place.entry)
     hash_index.remove(&place.slot.entries, place.key_hash, place.cell)
     _count_keys(table, place.slot, -1)
+    _count_bytes(table, place.slot, -counted_bytes(place.entry))
     _close_if_empty(table, place.slot)
     free_entry(place.entry)
 
@@ -78,6 +95,7 @@ cdef Entry* _write(
 ) except NULL:
     cdef Entry* entry = place.entry
     cdef PyObject* old_object = NULL if entry is NULL else object_of(entry)
+    cdef Py_ssize_t old_bytes = counted_bytes(entry)
     cdef bint has_expiry = expiry_ms != NO_EXPIRY
     cdef size_t size = entry_bytes(place.key.size, payload.size, has_expiry)
     if entry is not NULL and place.slot.visits is not NULL:
@@ -90,6 +108,7 @@ cdef Entry* _write(
         _reschedule(table, place.slot)
     entry.payload_size, entry.has_object = payload.size, has_object
     memmove(<char*>payload_of(entry).data, payload.data, payload.size)
+    _count_bytes(table, slot_at(table, place.slot_number), counted_bytes(entry) - old_bytes)
     if entry != place.entry:
         PyMem_Free(place.entry)  # only now, because it may hold the payload
     Py_XINCREF(object_of(entry))
@@ -220,12 +239,13 @@ cdef Slot* _open_slot(KeyTable* table, int number) except NULL:
     cdef Slot* slot = <Slot*>PyMem_Calloc(1, sizeof(Slot))
     if slot is not NULL and table.groups[group] is NULL:
         table.groups[group] = <Slot**>PyMem_Calloc(GROUP_SLOTS, sizeof(Slot*))
-        table.groups_opened += 1
+        table.data_bytes += 0 if table.groups[group] is NULL else GROUP_BYTES
     if slot is NULL or table.groups[group] is NULL:
         PyMem_Free(slot)
         raise MemoryError
     slot.number, slot.has_owner = number, True
     table.groups[group][number % GROUP_SLOTS] = slot
+    _count_bytes(table, slot, SLOT_BYTES)
     return slot
 
 
@@ -237,7 +257,9 @@ cdef void _close_if_empty(KeyTable* table, Slot* slot) noexcept:
 cdef void _close(KeyTable* table, Slot* slot) noexcept:
     cdef int group = slot.number // GROUP_SLOTS
     table.groups[group][slot.number % GROUP_SLOTS] = NULL
+    table.data_bytes -= slot.data_bytes
     if not table.group_sizes[group]:
+        table.data_bytes -= GROUP_BYTES
         PyMem_Free(table.groups[group])
         table.groups[group] = NULL
     disown(slot)
@@ -248,43 +270,17 @@ cdef inline void _count_keys(KeyTable* table, const Slot* slot, Py_ssize_t added
     table.group_sizes[slot.number // GROUP_SLOTS] += added
 
 
+cdef inline void _count_bytes(KeyTable* table, Slot* slot, Py_ssize_t added) noexcept:
+    table.data_bytes += added
+    slot.data_bytes += added
+
+
 cdef inline void _count_expiries(KeyTable* table, const Slot* slot, Py_ssize_t added) noexcept:
     table.expiry_count += added
     table.group_expiry_counts[slot.number // GROUP_SLOTS] += added
 
 
 # --- reading -----------------------------------------------------------------------------------------
-
-
-cdef Entry* random_entry(KeyTable* table, uint64_t* random_state) noexcept:
-    """Return a uniformly random entry. The table must not be empty."""
-    cdef Py_ssize_t rank = hash_index.next_random(random_state) % <uint64_t>table.size
-    cdef Slot* slot = next_slot(table, _skip_groups(table.group_sizes, &rank))
-    while rank >= slot.entries.size:
-        rank -= slot.entries.size
-        slot = next_slot(table, slot.number + 1)
-    return <Entry*>hash_index.random_entry(&slot.entries, random_state)
-
-
-cdef Entry* random_expiring_entry(KeyTable* table, uint64_t* random_state) noexcept:
-    """Return a uniformly random entry among those with an expiry, paused or not. There must be one."""
-    cdef Py_ssize_t rank = hash_index.next_random(random_state) % <uint64_t>table.expiry_count
-    cdef Slot* slot = next_slot(table, _skip_groups(table.group_expiry_counts, &rank))
-    while rank >= slot.expiries.size:
-        rank -= slot.expiries.size
-        slot = next_slot(table, slot.number + 1)
-    return entry_of(timer_heap.timer_at(&slot.expiries, rank))
-
-
-cdef inline int _skip_groups(const Py_ssize_t* counts, Py_ssize_t* rank) noexcept:
-    """Return the first slot of the group that holds a rank, and make the rank relative to that group."""
-    cdef Py_ssize_t left = rank[0]
-    cdef int group = 0
-    while left >= counts[group]:
-        left -= counts[group]
-        group += 1
-    rank[0] = left
-    return group * GROUP_SLOTS
 
 
 cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, int count) noexcept:
@@ -308,12 +304,13 @@ cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, i
 cdef int check(KeyTable* table) except -1:
     """Raise InvariantError if an invariant is broken."""
     cdef Py_ssize_t[GROUP_COUNT] sizes, expiry_counts
-    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0
+    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0, data_bytes = 0
     cdef Slot* slot = next_slot(table, 0)
     memset(sizes, 0, sizeof(sizes))
     memset(expiry_counts, 0, sizeof(expiry_counts))
     while slot is not NULL:
         _check_slot(table, slot)
+        data_bytes += slot.data_bytes + (0 if sizes[slot.number // GROUP_SLOTS] else GROUP_BYTES)
         sizes[slot.number // GROUP_SLOTS] += slot.entries.size
         expiry_counts[slot.number // GROUP_SLOTS] += slot.expiries.size
         size += slot.entries.size
@@ -323,18 +320,23 @@ cdef int check(KeyTable* table) except -1:
     ensure(size == table.size and not memcmp(sizes, table.group_sizes, sizeof(sizes)), "the keys are counted")
     ensure(expiry_count == table.expiry_count, "the keys with an expiry are counted")
     ensure(not memcmp(expiry_counts, table.group_expiry_counts, sizeof(sizes)), "and so are each group's")
+    ensure(data_bytes == table.data_bytes, "the bytes of all slots are counted")
     ensure(scheduled == table.schedule.size, "the schedule holds the scheduled slots")
     timer_heap.check(&table.schedule, _slot_precedes)
 
 
 cdef int _check_slot(KeyTable* table, Slot* slot) except -1:
     cdef hash_index.Walk walk = hash_index.Walk(0, 0)
-    cdef Py_ssize_t expiry_count = 0
+    cdef Py_ssize_t expiry_count = 0, data_bytes = SLOT_BYTES
+    cdef Entry* entry
     ensure(slot.entries.size > 0, "an empty slot is freed")
     hash_index.check(&slot.entries, key_of)
     timer_heap.check(&slot.expiries, _key_precedes)
     for _ in range(slot.entries.size):
-        expiry_count += (<Entry*>hash_index.next_entry(&slot.entries, &walk)).has_expiry
+        entry = <Entry*>hash_index.next_entry(&slot.entries, &walk)
+        expiry_count += entry.has_expiry
+        data_bytes += counted_bytes(entry)
+    ensure(data_bytes == slot.data_bytes, "the bytes of a slot's keys are counted")
     ensure(expiry_count == slot.expiries.size, "each expiry is in the heap of its slot")
     ensure(slot.is_scheduled == _belongs_in_schedule(table, slot), "the slots with expiries are scheduled")
     if slot.is_scheduled:

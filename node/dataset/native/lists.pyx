@@ -167,11 +167,11 @@ cdef class ListValue:
             found += 1
             btree.pace(found)
 
-    def memory_bytes(self, Py_ssize_t samples):
-        return sizeof(ListValue) + btree.memory_bytes(&self.elements, samples, True)
+    def memory_bytes(self):
+        return sizeof(ListValue) + btree.memory_bytes(&self.elements, True)
 
     def __sizeof__(self):
-        return self.memory_bytes(0)
+        return self.memory_bytes()
 
     def check(self):
         btree.check(&self.elements)

@@ -13,6 +13,7 @@ from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.string cimport memchr, memcpy, memmove
 
 from shoal.node.dataset.native cimport table_layout as layout
+from shoal.node.dataset.native.allocation cimport allocated
 from shoal.node.dataset.native.hash_index cimport hash_of
 from shoal.node.dataset.native.table_layout cimport Encoded, borrow, is_number, payload_size
 from shoal.node.resp.native.buffer cimport equals, format_integer, parse_integer
@@ -260,14 +261,13 @@ cdef void release(TableData* table) noexcept:
 
 
 cdef Py_ssize_t memory_bytes(TableData* table) noexcept:
-    cdef Py_ssize_t total = _block_bytes(table) - table.payload_bytes
+    cdef Py_ssize_t total = allocated(_block_bytes(table)), strings = table.packed_size * _strings_per_key(table)
     cdef char* payload = table.storage.block
-    cdef Py_ssize_t index
     cdef uint8_t header
-    for index in range(table.packed_size * _strings_per_key(table)):
-        header = _headers(table, 0)[index]
-        total += layout.stored_bytes(header, payload)
-        payload += payload_size(header)
+    if strings and memchr(_headers(table, 0), layout.REFERENCE, strings) is not NULL:
+        for header in _headers(table, 0)[:strings]:
+            total += layout.referred_bytes(header, payload)
+            payload += payload_size(header)
     return total
 
 

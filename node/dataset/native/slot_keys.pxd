@@ -13,6 +13,7 @@ cdef struct Slot:
     HashIndex entries
     Visit* visits  # a list, with the oldest first
     TimerHeap expiries
+    Py_ssize_t data_bytes  # this struct and the `counted_bytes` of its entries
     int number
     bint has_owner  # a `KeyStore` or `DiscardedKeys`
     bint is_scheduled  # whether `earliest` is in its store's heap

@@ -257,12 +257,12 @@ cdef class SortedSet:
 
     # --- inspecting --------------------------------------------------------------------------------
 
-    def memory_bytes(self, Py_ssize_t samples):
-        index_bytes = btree.memory_bytes(&self.index, samples, False)
-        return sizeof(SortedSet) + btree.memory_bytes(&self.ordered, samples, True) + index_bytes
+    def memory_bytes(self):
+        cdef Py_ssize_t index_bytes = btree.memory_bytes(&self.index, False)  # it has the same long members
+        return sizeof(SortedSet) + btree.memory_bytes(&self.ordered, True) + index_bytes
 
     def __sizeof__(self):
-        return self.memory_bytes(0)
+        return self.memory_bytes()
 
     def check(self):
         btree.check(&self.ordered)

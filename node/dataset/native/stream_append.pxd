@@ -21,7 +21,7 @@ cdef class NodeFiller:
     cdef object last_id  # `last` as a Python integer, or None before the first append
 
     cdef bint has_room(self, const Slice* pairs, Py_ssize_t count) except -1
-    cdef int write(self, EntryId entry_id, const Slice* pairs, Py_ssize_t count) except -1
+    cdef Py_ssize_t write(self, EntryId entry_id, const Slice* pairs, Py_ssize_t count) except -1
 
     cdef bint _has_fields(self, const Slice* pairs, Py_ssize_t count) except -1
     cdef int _store(self, Slice entry) except -1

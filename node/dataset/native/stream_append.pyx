@@ -67,10 +67,10 @@ cdef class NodeFiller:
             size += pairs[index].size
         return live + deleted < self.allowed_entries and size + len(self.node.packed) < self.allowed_bytes
 
-    cdef int write(self, EntryId entry_id, const Slice* pairs, Py_ssize_t count) except -1:
-        """Append an entry of `count` alternating fields and values, regardless of the limits."""
+    cdef Py_ssize_t write(self, EntryId entry_id, const Slice* pairs, Py_ssize_t count) except -1:
+        """Append an entry of `count` alternating fields and values, whatever the limits. Returns its size."""
         cdef bint has_own_fields = not self._has_fields(pairs, count)
-        cdef Py_ssize_t index, elements = count + 1 if has_own_fields else count // 2
+        cdef Py_ssize_t index, size, elements = count + 1 if has_own_fields else count // 2
         cdef Buffer entry = Buffer(NULL, 0, 0)
         if self.last_id is not None and _is_successor(entry_id, self.last):
             last_id = self.last_id + 1
@@ -88,13 +88,14 @@ cdef class NodeFiller:
                     append_text(&entry, pairs[index])
             append_integer(&entry, ENTRY_OVERHEAD - 1 + elements)
             self._store(contents(&entry))
+            size = entry.size
         finally:
             release(&entry)
         if has_own_fields:
             self.node.more_elements = more_elements
         self.node.last_id = self.last_id = last_id
         self.last = entry_id
-        return 0
+        return size
 
     cdef bint _has_fields(self, const Slice* pairs, Py_ssize_t count) except -1:
         """Whether an entry has the node's fields."""

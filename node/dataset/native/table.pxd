@@ -5,6 +5,7 @@ from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memset
 
 from shoal.node.dataset.native cimport indexed_table, integer_table, packed_table
+from shoal.node.dataset.native.allocation cimport allocated
 from shoal.node.dataset.native.table_layout cimport (
     INDEXED, INTEGERS, MAX_INLINE_BYTES, PACKED, Digits, IndexedTable, PairVisitor, TableData, Text, no_text,
     text_of
@@ -151,7 +152,7 @@ cdef inline void clear(TableData* table) noexcept:
 cdef inline Py_ssize_t memory_bytes(TableData* table) noexcept:
     if table.form == INDEXED:
         return indexed_table.memory_bytes(table.storage.indexed)
-    return table.payload_bytes if table.form == INTEGERS else packed_table.memory_bytes(table)
+    return allocated(table.payload_bytes) if table.form == INTEGERS else packed_table.memory_bytes(table)
 
 
 cdef inline int check(TableData* table) except -1:

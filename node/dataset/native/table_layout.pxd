@@ -10,6 +10,7 @@ from cpython.ref cimport Py_XDECREF, Py_XINCREF, PyObject
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t, uintptr_t
 from libc.string cimport memcpy
 
+from shoal.node.dataset.native.allocation cimport string_bytes
 from shoal.node.dataset.native.hash_index cimport HashIndex
 from shoal.node.resp.native.buffer cimport MAX_INTEGER_BYTES, Slice, format_integer, parse_integer, slice_of
 
@@ -147,12 +148,9 @@ cdef inline void forget(uint8_t header, const char* payload) noexcept:
     Py_XDECREF(_owner(header, payload))
 
 
-cdef inline Py_ssize_t stored_bytes(uint8_t header, const char* payload) noexcept:
-    """The size of the payload and of the object that it refers to."""
-    cdef PyObject* owner = _owner(header, payload)
-    if owner is NULL:
-        return payload_size(header)
-    return payload_size(header) + owner.ob_type.tp_basicsize + slice_of(<bytes>owner).size
+cdef inline Py_ssize_t referred_bytes(uint8_t header, const char* payload) noexcept:
+    """The memory of the object that a payload refers to, or 0."""
+    return string_bytes(_owner(header, payload))
 
 
 cdef inline PyObject* _owner(uint8_t header, const char* payload) noexcept:

@@ -5,10 +5,12 @@ an iteration, with the same guarantees as during a scan.
 """
 
 cimport cython
+from cpython.object cimport Py_TYPE
 from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint64_t
 
 from shoal.node.dataset.native cimport table
+from shoal.node.dataset.native.allocation cimport allocated
 from shoal.node.dataset.native.table cimport to_object
 from shoal.node.dataset.native.table_layout cimport INDEXED, Digits, Text, no_text, text_of
 from shoal.node.resp.native.buffer cimport slice_of
@@ -98,9 +100,11 @@ cdef class TableMapping:
     def check(self):
         table.check(&self.data)
 
+    def memory_bytes(self):
+        return allocated(Py_TYPE(self).tp_basicsize) + table.memory_bytes(&self.data)
+
     def __sizeof__(self):
-        """Includes the strings."""
-        return type(self).__basicsize__ + table.memory_bytes(&self.data)
+        return self.memory_bytes()
 
     # --- the methods of dict -------------------------------------------------------------------------
 

@@ -96,6 +96,9 @@ cdef class ExpiringHash(HashValue):
     def __reduce__(self):
         return type(self), (self.copy(),), (None, {"expiries": self.expiries.copy()})
 
+    def memory_bytes(self):
+        return TableMapping.memory_bytes(self) + self.expiries.memory_bytes
+
     def take_due(self, now_ms, limit=inf):
         expired = []
         while len(expired) < limit and (field := self.expiries.pop_due(now_ms)) is not None:

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 from binascii import crc_hqx
 from collections.abc import Iterable, Set
+from heapq import nlargest
 from itertools import chain, islice
 from math import inf
+from operator import itemgetter
 from random import Random
 
 from shoal.cluster.slots import BRACE, SLOT_COUNT, key_slot
@@ -19,11 +21,11 @@ from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, Expir
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
 from shoal.node.dataset.storage.key_cursor import KeyCursor
+from shoal.node.dataset.storage.key_sizes import KeySizes
 from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.structures.invariants import ensure
-from shoal.node.dataset.structures.lfu import NEW, LfuSettings
-from shoal.node.dataset.structures.table import MAX_DICT_SIZE, Table
-from shoal.node.dataset.types.sizes import key_bytes
+from shoal.node.dataset.structures.lfu import IDLE_BITS, MAX_COUNT, NEW, LfuSettings
+from shoal.node.dataset.structures.table import Table
 from shoal.node.dataset.types.values import Value
 
 # All empty slots and groups share these. They must stay empty.
@@ -44,6 +46,7 @@ class KeyStore:
         self.expiries = ExpiryIndex()
         self.cursors: list[KeyCursor] = []
         self._size = 0
+        self._sizes = KeySizes()
         self._access_times = [_NO_NUMBERS] * GROUP_COUNT
         self._frequencies = [_NO_NUMBERS] * GROUP_COUNT
         """The LFU counters at the last access. A key without an entry has the initial count."""
@@ -79,6 +82,7 @@ class KeyStore:
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
         table, keyspace = self.tables[slot], self.keyspace
         is_new = key not in table
+        keyspace.data_bytes += self._sizes.change(slot, key, table.get(key), value)
         if is_new:
             (self._open_slot(slot) if table is _NO_KEYS else table).put(key, value)
             self._size += 1
@@ -87,31 +91,20 @@ class KeyStore:
             if keyspace.lfu_settings is not None:
                 self._count_access(slot >> GROUP_SHIFT, key, keyspace.lfu_settings)
         self._access_times[slot >> GROUP_SHIFT][key] = keyspace.steady_ms
-        if expiry_ms is not None:
-            self.expiries.set(slot, key, expiry_ms)
-        elif self.expiries.count:
-            self.expiries.discard(slot, key)
+        if expiry_ms is not None or self.expiries.count:
+            self._set_expiry(slot, key, expiry_ms)
         return is_new
 
     def put_all(self, pairs: Iterable[tuple[bytes, Value]], /) -> None:
-        """`put` keys without an expiry. The common case is inlined for MSET."""
-        tables, access_times, steady_ms = self.tables, self._access_times, self.keyspace.steady_ms
-        is_plain = self.keyspace.lfu_settings is None and not self.expiries.count
+        """`put` keys without an expiry."""
         for key, value in pairs:
-            slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
-            table = tables[slot]
-            if is_plain and 0 < (size := len(table)) < MAX_DICT_SIZE:
-                table[key] = value
-                self._size += len(table) - size
-                access_times[slot >> GROUP_SHIFT][key] = steady_ms
-            else:
-                self.put(key, value, None)
+            self.put(key, value, None)
 
     def replace(self, key: bytes, value: Value, /) -> None:
         """Change only the value. Raises KeyError if the key is missing."""
-        table = self.tables[crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)]
-        if key not in table:
-            raise KeyError(key)
+        slot = key_slot(key)
+        table = self.tables[slot]
+        self.keyspace.data_bytes += self._sizes.change(slot, key, table[key], value)
         table[key] = value
 
     def remove(self, key: bytes, /) -> None:
@@ -120,7 +113,8 @@ class KeyStore:
         table, group = self.tables[slot], slot >> GROUP_SHIFT
         del self._access_times[group][key]
         self._frequencies[group].pop(key, None)
-        self.expiries.discard(slot, key)
+        self._set_expiry(slot, key, None)
+        self.keyspace.data_bytes += self._sizes.change(slot, key, table[key], None)
         table.discard(key)
         self._size -= 1
         if not table:
@@ -147,11 +141,6 @@ class KeyStore:
             if frequency != self._frequencies[group].get(key, NEW):
                 self._frequencies[group][key] = frequency
 
-    def memory_bytes(self, key: bytes, samples: int, /) -> int:
-        """Estimate the size of an existing key and its value, from `samples` elements (0 for all)."""
-        value = self.tables[key_slot(key)][key]
-        return key_bytes(key, value, expires=self.expiry(key) is not None, samples=samples)
-
     def _count_access(self, group: int, key: bytes, settings: LfuSettings) -> None:
         frequencies = self._frequencies[group]
         idle_ms = self.keyspace.steady_ms - self._access_times[group][key]
@@ -161,9 +150,30 @@ class KeyStore:
         group = slot >> GROUP_SHIFT
         if self._access_times[group] is _NO_NUMBERS:
             self._access_times[group], self._frequencies[group] = {}, {}
-            self.keyspace.groups_opened += 1
         self.tables[slot] = Table()
         return self.tables[slot]
+
+    # --- memory ------------------------------------------------------------------------------------
+
+    @property
+    def data_bytes(self) -> int:
+        """The memory of all keys. Each change of it is also added to `keyspace.data_bytes`."""
+        return self._sizes.total
+
+    def slot_bytes(self, slot: int, /) -> int:
+        return self._sizes.by_slot.get(slot, 0)
+
+    def memory_bytes(self, key: bytes, /) -> int:
+        """Return what an existing key and its value add to the count."""
+        slot = key_slot(key)
+        return self._sizes.of_key(slot, key, self.tables[slot][key], expires=self.expiry(key) is not None)
+
+    def recount(self, key: bytes, /) -> None:
+        """Count a value that may have changed in place. Does nothing if the key is missing."""
+        slot = key_slot(key)
+        value = self.tables[slot].get(key)
+        if value is not None and type(value) is not bytes:
+            self.keyspace.data_bytes += self._sizes.change(slot, key, value, value)
 
     # --- expiry ------------------------------------------------------------------------------------
 
@@ -177,10 +187,17 @@ class KeyStore:
     def set_expiry(self, key: bytes, expiry_ms: int | None, /) -> None:
         """Does nothing if the key is missing."""
         slot = key_slot(key)
+        if key in self.tables[slot]:
+            self._set_expiry(slot, key, expiry_ms)
+
+    def _set_expiry(self, slot: int, key: bytes, expiry_ms: int | None) -> None:
+        before = self.expiries.count
         if expiry_ms is None:
             self.expiries.discard(slot, key)
-        elif key in self.tables[slot]:
+        else:
             self.expiries.set(slot, key, expiry_ms)
+        if self.expiries.count != before:
+            self.keyspace.data_bytes += self._sizes.add_expiries(slot, self.expiries.count - before)
 
     def next_expiry(self, until_ms: float = inf, /) -> tuple[int, bytes] | None:
         """Return the earliest expiry and its key, or None if there is none up to `until_ms`."""
@@ -209,6 +226,20 @@ class KeyStore:
     def sample_expiring(self, rng: Random, count: int, /) -> list[bytes]:
         """`sample` the keys that have an expiry."""
         return self.expiries.random_keys(rng, count)
+
+    def coldness(self, key: bytes, /) -> int:
+        """Rank an existing key for eviction: by its LFU counter if there is one, then by its idle time."""
+        group, settings = key_slot(key) >> GROUP_SHIFT, self.keyspace.lfu_settings
+        idle_ms = max(self.keyspace.steady_ms - self._access_times[group][key], 0)
+        if settings is None:
+            return idle_ms
+        rarity = MAX_COUNT - settings.decayed(self._frequencies[group].get(key, NEW), idle_ms)
+        return (rarity << IDLE_BITS) + idle_ms
+
+    def coldest(self, rng: Random, draws: int, count: int, /, *, only_expiring: bool) -> dict[bytes, int]:
+        """Draw a sample, and return up to `count` of its keys with the greatest `coldness`."""
+        keys = self.sample_expiring(rng, draws) if only_expiring else self.sample(rng, draws)
+        return dict(nlargest(count, ((key, self.coldness(key)) for key in keys), key=itemgetter(1)))
 
     def some_expiries(self, count: int, /) -> list[int]:
         """Return up to `count` expiries, to estimate their mean."""
@@ -245,7 +276,7 @@ class KeyStore:
         for group, times in enumerate(self._access_times if self._size else ()):
             if times:
                 owners = times, self._frequencies[group], self.expiries.heaps[group], self._tables_of(group)
-                parts.append((len(times), owners))
+                parts.append((len(times), (owners, self._sizes.by_group[group])))
         return DiscardedKeys(parts)
 
     def open_cursor(self, slots: Iterable[int] | None, /) -> KeyCursor:
@@ -268,6 +299,7 @@ class KeyStore:
                 raise KeyError(key)
             if self.cursors:
                 self.preserve(key)
+            self.keyspace.data_bytes += self._sizes.change(slot, key, None, value)
             (self._open_slot(slot) if table is _NO_KEYS else table).put(key, value)
             self._access_times[slot >> GROUP_SHIFT][key] = self.keyspace.steady_ms
             self._size += 1
@@ -287,3 +319,4 @@ class KeyStore:
                 ensure(times.keys() >= self._frequencies[group].keys(), "only keys that exist have a counter")
                 for table in tables:
                     table.check()
+        self._sizes.check(self.tables, set(self.expiries))

@@ -6,7 +6,7 @@
 - `expiry_heap.py`, `lfu.py`: names by expiry, and access counters.
 - `field_expiries.py`: the expiries of a hash, in one heap or many.
 - `listpack.py`: Redis's compact encoding of elements.
-- `invariants.py`, `long_calls.py`: small utilities.
+- `allocation.py`, `invariants.py`, `long_calls.py`: small utilities.
 
 May import only `algorithms`.
 """

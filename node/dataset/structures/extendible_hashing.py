@@ -68,7 +68,7 @@ class Directory(list[Bucket[V]], Generic[V]):
     list is in the order of the unsigned hashes.
     """
 
-    __slots__ = ("at_depth", "buckets", "depth", "shift", "size")
+    __slots__ = ("at_depth", "buckets", "depth", "shift", "size", "text_bytes")
 
     def __init__(self, depth: int) -> None:
         self.depth = depth
@@ -82,6 +82,8 @@ class Directory(list[Bucket[V]], Generic[V]):
         self.at_depth[depth] = 1 << depth
         self.size = 0
         """How many keys all buckets hold."""
+        self.text_bytes = 0
+        """See `Table._text_bytes`."""
 
     def split_for(self, key: bytes) -> None:
         """Split the key's bucket, which must not be shared, until it is within the limit."""
@@ -154,6 +156,7 @@ class Directory(list[Bucket[V]], Generic[V]):
         """Return a copy that shares all buckets, copy-on-write."""
         copy = Directory[V](0)
         copy.depth, copy.shift, copy.size = self.depth, self.shift, self.size
+        copy.text_bytes = self.text_bytes
         copy.at_depth, copy.buckets = self.at_depth.copy(), self.buckets.copy()
         copy[:] = self
         for bucket in self.buckets:

@@ -11,6 +11,7 @@ from itertools import chain
 from typing import Any
 from zlib import crc32
 
+from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
 from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 
@@ -18,11 +19,15 @@ MAX_FIELDS_IN_ONE_HEAP = 4096
 PARTS = 256
 """With ten million fields, a part has 40,000, and is resized or copied in about a millisecond."""
 
+EMPTY_BYTES = 512
+EXPIRY_BYTES = STRING_BYTES + DICT_ITEM_BYTES + 116
+"""A field's name and time in a table and in a heap, besides the length of the name."""
+
 
 class FieldExpiries:
     """Has the methods of `ExpiryHeap` that a hash needs. Starts as a single heap."""
 
-    __slots__ = ("_earliest", "_is_shared", "_parts", "at")
+    __slots__ = ("_earliest", "_is_shared", "_parts", "at", "memory_bytes")
 
     def __init__(self) -> None:
         self._parts = [ExpiryHeap()]
@@ -32,8 +37,11 @@ class FieldExpiries:
         """With several parts: the number of each, as one byte, with a time no later than its first expiry."""
         self._is_shared = 0
         """One bit for each part that a copy may share."""
+        self.memory_bytes = EMPTY_BYTES
 
     def set(self, field: bytes, at_ms: int) -> None:
+        if field not in self.at:
+            self.memory_bytes += EXPIRY_BYTES + len(field)
         if self._earliest is None:
             self._parts[0].set(field, at_ms)
             if len(self.at) > MAX_FIELDS_IN_ONE_HEAP:
@@ -45,9 +53,10 @@ class FieldExpiries:
 
     def discard(self, field: bytes) -> bool:
         """Remove a field's expiry. Returns False if it had none."""
-        if self._earliest is None:
-            return self._parts[0].discard(field)
-        return field in self.at and self._unshared(_part_of(field)).discard(field)
+        if field not in self.at:
+            return False
+        self.memory_bytes -= EXPIRY_BYTES + len(field)
+        return self._unshared(0 if self._earliest is None else _part_of(field)).discard(field)
 
     def next_ms(self) -> int | None:
         """Return the earliest expiry."""
@@ -85,7 +94,7 @@ class FieldExpiries:
         return None
 
     def _split(self) -> None:
-        expiries = self.at
+        expiries, self.memory_bytes = self.at, EMPTY_BYTES
         self._parts = [ExpiryHeap() for _ in range(PARTS)]
         self._earliest, self.at = ExpiryHeap(), _AllParts(self._parts)
         for field, at_ms in expiries.items():
@@ -99,6 +108,7 @@ class FieldExpiries:
 
     def copy(self) -> FieldExpiries:
         other = FieldExpiries()
+        other.memory_bytes = self.memory_bytes
         if self._earliest is None:
             other._parts = [self._parts[0].copy()]
             other.at = other._parts[0].at
@@ -116,6 +126,8 @@ class FieldExpiries:
                 known_ms = self._earliest.at.get(bytes([number]))
                 is_known = known_ms is not None and known_ms <= min(part.at.values())
                 ensure(is_known, "each part is known no later than its first expiry")
+        counted = EMPTY_BYTES + sum(EXPIRY_BYTES + len(field) for field in self.at)
+        ensure(self.memory_bytes == counted, "the bytes of the expiries are counted")
 
 
 def _part_of(field: bytes) -> int:

@@ -18,6 +18,8 @@ NEW = 5
 
 MAX_COUNT = 255
 MINUTE_MS = 60_000
+IDLE_BITS = 44
+"""Enough for any idle time in milliseconds."""
 
 
 @dataclass(slots=True)

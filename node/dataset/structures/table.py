@@ -13,6 +13,7 @@ from itertools import chain, filterfalse, islice
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Self
 
+from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
 from shoal.node.dataset.structures.extendible_hashing import JOIN_THRESHOLD, MAX_BUCKET_SIZE, Directory, V
 from shoal.node.dataset.structures.invariants import ensure
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 MAX_DICT_SIZE = 512
 """A table with more keys becomes wide."""
+EMPTY_TABLE_BYTES = 128
 LOOKUP_COST = 4
 """A lookup in a wide table costs as much as iterating over this many keys."""
 
@@ -125,6 +127,16 @@ class Table(dict[bytes, V], Generic[V]):
     def keys_not_in(self, other: Container[bytes]) -> Iterator[bytes]:
         return filterfalse(other.__contains__, self)
 
+    def memory_bytes(self) -> int:
+        """The memory of the table, its keys, and those of its values that are strings."""
+        return EMPTY_TABLE_BYTES + len(self) * (DICT_ITEM_BYTES + STRING_BYTES) + self._text_bytes()
+
+    def _text_bytes(self) -> int:
+        """The lengths of the keys, and the `_bytes_of` the values. A small table can add them up."""
+        has_strings = type(next(iter(self.values()), None)) is bytes
+        values: Iterable[Any] = self.values() if has_strings else ()
+        return sum(map(len, self)) + sum(map(len, values)) + has_strings * len(self) * STRING_BYTES
+
     def check(self) -> None:
         """Raise InvariantError if an invariant is broken."""
         ensure(len(self) <= MAX_DICT_SIZE, "a table of many keys is wide")
@@ -191,22 +203,15 @@ class WideTable(Table[V]):
     def check(self) -> None:
         ensure(not dict.__len__(self), "a wide table holds nothing beside its buckets")
         self.directory.check()
+        ensure(self.directory.text_bytes == _text_bytes_of(self.items()), "the bytes of a table are counted")
+
+    def _text_bytes(self) -> int:
+        return self.directory.text_bytes
 
     # --- changing ----------------------------------------------------------------------------------
 
     def put(self, key: bytes, value: V) -> bool:
-        directory = self.directory
-        bucket = directory[hash(key) >> directory.shift]
-        if bucket.is_shared:
-            bucket = directory.owned(bucket)
-        before = len(bucket)
-        bucket[key] = value
-        if len(bucket) == before:
-            return False
-        directory.size += 1
-        if before == MAX_BUCKET_SIZE:
-            directory.split_for(key)
-        return True
+        return self.exchange(key, value) is None
 
     def __setitem__(self, key: bytes, value: V) -> None:
         self.put(key, value)
@@ -218,7 +223,9 @@ class WideTable(Table[V]):
             bucket = directory.owned(bucket)
         before = bucket.get(key)
         bucket[key] = value
+        directory.text_bytes += _bytes_of(value) - _bytes_of(before)
         if before is None:
+            directory.text_bytes += len(key)
             directory.size += 1
             if len(bucket) > MAX_BUCKET_SIZE:
                 directory.split_for(key)
@@ -235,7 +242,7 @@ class WideTable(Table[V]):
             return False
         if bucket.is_shared:
             bucket = directory.owned(bucket)
-        del bucket[key]
+        directory.text_bytes -= len(key) + _bytes_of(bucket.pop(key))
         directory.size -= 1
         if len(bucket) < JOIN_THRESHOLD:
             directory.join_for(key)
@@ -264,10 +271,18 @@ class WideTable(Table[V]):
         shift = directory.shift
         for key, value in pairs.items():
             directory[hash(key) >> shift][key] = value
-        directory.size = len(pairs)
+        directory.size, directory.text_bytes = len(pairs), _text_bytes_of(pairs.items())
         for bucket in [bucket for bucket in directory if len(bucket) > MAX_BUCKET_SIZE]:
             for key in [*bucket]:
                 directory.split_for(key)
+
+
+def _bytes_of(value: object) -> int:
+    return STRING_BYTES + len(value) if type(value) is bytes else 0
+
+
+def _text_bytes_of(pairs: Iterable[tuple[bytes, object]]) -> int:
+    return sum(len(key) + _bytes_of(value) for key, value in pairs)
 
 
 Table.wide = WideTable

@@ -7,6 +7,11 @@ of a list share them.
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterable
+from typing import Any
+
+from shoal.node.dataset.structures.allocation import POINTER_BYTES, STRING_BYTES
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.resp.bulk_strings import frame, frame_short, unframe
 
@@ -15,6 +20,55 @@ NODE_SIZE = 32
 
 Node = bytes | tuple[bytes, ...]
 _LINE_END = b"\r\n"
+
+ELEMENT_BYTES = STRING_BYTES + POINTER_BYTES
+"""What a string takes in a list, tuple or deque, besides its content."""
+
+
+class Nodes(deque[Node]):
+    """A deque that counts the memory of its nodes. Only these methods may change it."""
+
+    memory_bytes = 0
+
+    def append(self, node: Node, /) -> None:
+        super().append(node)
+        self.memory_bytes += _node_bytes(node)
+
+    def appendleft(self, node: Node, /) -> None:
+        super().appendleft(node)
+        self.memory_bytes += _node_bytes(node)
+
+    def extend(self, nodes: Iterable[Node], /) -> None:
+        for node in nodes:
+            self.append(node)
+
+    def pop(self) -> Node:  # type: ignore[override]
+        self.memory_bytes -= _node_bytes(self[-1])
+        return super().pop()
+
+    def popleft(self) -> Node:
+        self.memory_bytes -= _node_bytes(self[0])
+        return super().popleft()
+
+    def __setitem__(self, index: Any, node: Any, /) -> None:
+        self.memory_bytes += _node_bytes(node) - _node_bytes(self[index])
+        super().__setitem__(index, node)
+
+    def copy(self) -> Nodes:
+        other = Nodes(self)
+        other.memory_bytes = self.memory_bytes
+        return other
+
+    def check(self) -> None:
+        for node in self:
+            check_node(node)
+        ensure(self.memory_bytes == sum(map(_node_bytes, self)), "the bytes of the nodes are counted")
+
+
+def _node_bytes(node: Node) -> int:
+    if isinstance(node, bytes):
+        return ELEMENT_BYTES + len(node)
+    return (NODE_SIZE + 1) * ELEMENT_BYTES + sum(map(len, node))
 
 
 def pack_node(elements: list[bytes]) -> Node:

@@ -15,9 +15,10 @@ from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
+from shoal.node.dataset.structures.allocation import STRING_BYTES
 from shoal.node.dataset.structures.field_expiries import FieldExpiries
 from shoal.node.dataset.structures.invariants import ensure
-from shoal.node.dataset.structures.table import Table, WideTable
+from shoal.node.dataset.structures.table import EMPTY_TABLE_BYTES, Table, WideTable
 from shoal.node.dataset.types.hash_shapes import NO_FIELDS, Fields, Shape, shape_of
 
 if TYPE_CHECKING:
@@ -96,6 +97,9 @@ class ExpiringHash(HashValue):
 
     def expiring(self) -> ExpiringHash:
         return self
+
+    def memory_bytes(self) -> int:
+        return super().memory_bytes() + self.expiries.memory_bytes
 
     def take_due(self, now_ms: int, limit: float = inf) -> list[bytes]:
         """Remove and return up to `limit` expired fields, earliest first."""
@@ -199,6 +203,10 @@ class PackedHash(HashValue):
         result = type(self)()
         result.shape, result.packed = self.shape, self.packed
         return result
+
+    def memory_bytes(self) -> int:
+        """The shape does not count, because many hashes share it."""
+        return EMPTY_TABLE_BYTES + STRING_BYTES + len(self.packed)
 
     def check(self) -> None:
         shape, packed = self.shape, self.packed

@@ -15,17 +15,16 @@ or pops separates packing from unpacking, so both are amortized O(1). Short list
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice, pairwise
-from sys import getsizeof, maxsize
+from sys import maxsize
 
-from shoal.node.dataset.algorithms.sampling import estimate_total
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.list_nodes import (
+    ELEMENT_BYTES,
     NODE_SIZE,
     Node,
-    check_node,
+    Nodes,
     cut,
     element_of,
     pack_node,
@@ -39,8 +38,10 @@ from shoal.node.resp.replies import BulkStrings, FramedBulkStrings
 MAX_END_SIZE = 2 * NODE_SIZE
 _MAX_SINGLE_REMOVALS = 8
 """Up to this many elements are removed one by one. For more, the list is rebuilt."""
-_NO_NODES: deque[Node] = deque()
-"""Shared by all short lists. It stays empty, because packing replaces it with a new deque."""
+_EMPTY_BYTES = 192
+"""The object and its two ends."""
+_NO_NODES = Nodes()
+"""Shared by all short lists. It stays empty, because packing replaces it with a new one."""
 
 
 class ListValue:
@@ -137,14 +138,14 @@ class ListValue:
 
     def _pack_head(self) -> None:
         """Pack the inner part of the head, leaving between one and two nodes' worth of elements."""
-        head, self.nodes = self.head, self.nodes or deque()
+        head, self.nodes = self.head, self.nodes or Nodes()
         surplus = (len(head) - 1) // NODE_SIZE * NODE_SIZE - NODE_SIZE
         for start in range(0, surplus, NODE_SIZE):
             self.nodes.appendleft(pack_node(head[start : start + NODE_SIZE][::-1]))
         del head[:surplus]
 
     def _pack_tail(self) -> None:
-        tail, self.nodes = self.tail, self.nodes or deque()
+        tail, self.nodes = self.tail, self.nodes or Nodes()
         surplus = (len(tail) - 1) // NODE_SIZE * NODE_SIZE - NODE_SIZE
         for start in range(0, surplus, NODE_SIZE):
             self.nodes.append(pack_node(tail[start : start + NODE_SIZE]))
@@ -245,15 +246,11 @@ class ListValue:
             return chain((self.tail,), reversed(self.nodes), (self.head[::-1],))
         return chain((self.head[::-1],), self.nodes, (self.tail,))
 
-    def memory_bytes(self, samples: int) -> int:
-        """Measure both ends, which are short, and `samples` nodes (0 for all)."""
-        nodes = (
-            getsizeof(node) + (sum(map(getsizeof, node)) if isinstance(node, tuple) else 0)
-            for node in self.nodes
-        )
-        ends = sum(map(getsizeof, (self.head, self.tail, *self.head, *self.tail)))
-        own = getsizeof(self) + (getsizeof(self.nodes) if self.nodes else 0)
-        return own + ends + estimate_total(nodes, len(self.nodes), samples)
+    def memory_bytes(self) -> int:
+        """The ends are short, so their elements can be added up."""
+        ends = sum(map(len, self.head)) + sum(map(len, self.tail))
+        ends += (len(self.head) + len(self.tail)) * ELEMENT_BYTES
+        return _EMPTY_BYTES + ends + self.nodes.memory_bytes
 
     def check(self) -> None:
         """Check the sizes of the three parts, and every node."""
@@ -262,8 +259,7 @@ class ListValue:
         total = len(self.head) + len(self.nodes) * NODE_SIZE + len(self.tail)
         ensure(total == self.size, "the size is that of head, nodes and tail together")
         ensure(not _NO_NODES, "the nodes that all short lists share are none")
-        for node in self.nodes:
-            check_node(node)
+        self.nodes.check()
 
     # --- changing inside ---------------------------------------------------------------------------
 

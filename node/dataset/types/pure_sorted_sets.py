@@ -13,12 +13,14 @@ from sys import getsizeof
 from typing import NamedTuple
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.dataset.algorithms.sampling import estimate_total
+from shoal.node.dataset.structures.allocation import allocated
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.score_index import ScoreIndex
 from shoal.node.dataset.structures.table import Table
 
-_MEMBER_OVERHEAD = getsizeof(0.5) + 16
+_EMPTY_BYTES = 640
+"""The object, and the lists and arrays of its order."""
+_MEMBER_OVERHEAD = allocated(getsizeof(0.5)) + 16
 """A float in the table, and a double and a pointer in the order."""
 
 
@@ -183,10 +185,8 @@ class SortedSet:
             self.scores.discard(member)
         self.order.remove_between(first, stop)
 
-    def memory_bytes(self, samples: int) -> int:
-        """Estimate the size from `samples` members (0 for all)."""
-        members = (getsizeof(member) + _MEMBER_OVERHEAD for member in self.scores)
-        return getsizeof(self.scores) + estimate_total(members, len(self), samples)
+    def memory_bytes(self) -> int:
+        return _EMPTY_BYTES + self.scores.memory_bytes() + len(self) * _MEMBER_OVERHEAD
 
     def check(self) -> None:
         """Raise InvariantError unless scores and order agree."""

@@ -9,10 +9,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import starmap
+from typing import Any
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.structures.invariants import ensure
+
+GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 510, 410, 150
+"""The memory of each, with its indexes but without its name."""
+
+
+class Tally:
+    """The memory of a stream's groups. They all add to it, so that reading it takes constant time."""
+
+    __slots__ = ("memory_bytes",)
+
+    def __init__(self) -> None:
+        self.memory_bytes = 0
 
 
 class PendingEntry:
@@ -58,7 +71,16 @@ class ConsumerGroup:
     `entries_read` counts all entries ever added up to that id, or is None if that is unknown.
     """
 
-    __slots__ = ("_by_delivery", "_serial", "consumers", "entries_read", "last_id", "pending")
+    __slots__ = (
+        "_by_delivery",
+        "_serial",
+        "consumers",
+        "entries_read",
+        "last_id",
+        "memory_bytes",
+        "pending",
+        "tally",
+    )
 
     def __init__(self, last_id: int, entries_read: int | None) -> None:
         self.last_id = last_id
@@ -69,6 +91,11 @@ class ConsumerGroup:
         """The `_delivery_key` of each pending entry. Only groups that are read with CLAIM have it."""
         self._serial = 0
         """Counts the deliveries since `_by_delivery` was built."""
+        self.memory_bytes, self.tally = GROUP_BYTES, Tally()
+
+    def _grow(self, added_bytes: int) -> None:
+        self.memory_bytes += added_bytes
+        self.tally.memory_bytes += added_bytes
 
     def __del__(self) -> None:
         # Consumers and their pending entries refer to each other, and a node does not collect old cycles.
@@ -102,6 +129,7 @@ class ConsumerGroup:
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
         """Create a consumer. The name must be unused."""
         consumer = self.consumers[name] = Consumer(name, now_ms)
+        self._grow(CONSUMER_BYTES + len(name))
         return consumer
 
     def delete_consumer(self, consumer: Consumer) -> int:
@@ -111,6 +139,7 @@ class ConsumerGroup:
         del self.consumers[consumer.name]
         count = len(consumer.pending)
         consumer.pending.clear()
+        self._grow(-CONSUMER_BYTES - len(consumer.name) - count * PENDING_BYTES)
         return count
 
     def assign(self, entry_id: int, consumer: Consumer, now_ms: int) -> PendingEntry:
@@ -131,7 +160,9 @@ class ConsumerGroup:
         return self._serial
 
     def _put(self, entry_id: int, old: PendingEntry | None, new: PendingEntry) -> PendingEntry:
-        if old is not None:
+        if old is None:
+            self._grow(PENDING_BYTES)
+        else:
             self._unindex(entry_id, old)
             if old.consumer.name != new.consumer.name:
                 del self.consumers[old.consumer.name].pending[entry_id]
@@ -147,6 +178,7 @@ class ConsumerGroup:
             return False
         del self.consumers[pending.consumer.name].pending[entry_id]
         self._unindex(entry_id, pending)
+        self._grow(-PENDING_BYTES)
         return True
 
     def check(self) -> None:
@@ -157,6 +189,8 @@ class ConsumerGroup:
         )
         of_consumers = sum(len(consumer.pending) for _, consumer in consumers)
         ensure(of_consumers == len(self.pending), "each pending entry is one consumer's")
+        counted = sum(CONSUMER_BYTES + len(name) for name in self.consumers) + of_consumers * PENDING_BYTES
+        ensure(self.memory_bytes == GROUP_BYTES + counted, "the bytes of a group are counted")
         for index in (self.pending, *(consumer.pending for _, consumer in consumers)):
             index.check()
         for entry_id, pending in self.pending.items():
@@ -176,7 +210,39 @@ class ConsumerGroup:
         for consumer in self.consumers.values():
             copied = other.add_consumer(consumer.name, consumer.seen_ms)
             copied.active_ms, copied.pending = consumer.active_ms, consumer.pending.copy()
+        other.memory_bytes = self.memory_bytes
         return other
+
+
+class Groups(dict[bytes, ConsumerGroup]):
+    """The groups of a stream by their names. Only an assignment and `pop` keep the memory count right."""
+
+    __slots__ = ("_tally",)
+
+    def __init__(self) -> None:
+        self._tally = Tally()
+
+    @property
+    def memory_bytes(self) -> int:
+        return self._tally.memory_bytes
+
+    def __setitem__(self, name: bytes, group: ConsumerGroup) -> None:
+        self.pop(name, None)
+        super().__setitem__(name, group)
+        group.tally = self._tally
+        self._tally.memory_bytes += len(name) + group.memory_bytes
+
+    def pop(self, name: bytes, /, *default: Any) -> Any:
+        if (group := self.get(name)) is not None:
+            self._tally.memory_bytes -= len(name) + group.memory_bytes
+            group.tally = Tally()
+        return super().pop(name, *default)
+
+    def check(self) -> None:
+        for group in self.values():
+            group.check()
+        counted = sum(len(name) + group.memory_bytes for name, group in self.items())
+        ensure(self.memory_bytes == counted, "the bytes of the groups are counted")
 
 
 def _delivery_key(entry_id: int, pending: PendingEntry) -> tuple[int, int, int]:

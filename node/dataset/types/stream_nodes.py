@@ -15,8 +15,8 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import pairwise
-from sys import getsizeof
 
+from shoal.node.dataset.structures.allocation import STRING_BYTES
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.listpack import (
     END,
@@ -33,6 +33,10 @@ ENTRY_OVERHEAD = 4
 """The elements of an entry besides its values: flags, two deltas and an element count."""
 _HEADER_OVERHEAD = 4
 """The elements of a node's header besides the field names: two entry counts, a field count and a zero."""
+
+OFFSET_BYTES = 4
+_EMPTY_BYTES = 800
+"""A node's objects with their spare capacity, and its place in the stream."""
 
 DELETED = 1
 SAME_FIELDS = 2
@@ -82,8 +86,9 @@ class StreamNode:
 
     @property
     def memory_bytes(self) -> int:
-        fields = getsizeof(self.fields) + sum(map(getsizeof, self.fields)) + getsizeof(self._head)
-        return getsizeof(self) + fields + getsizeof(self.packed) + getsizeof(self.offsets)
+        """Only appending an entry changes it."""
+        names = len(self.fields) * STRING_BYTES + 2 * len(self._head)
+        return _EMPTY_BYTES + names + len(self.packed) + (len(self.offsets) + self.deleted) * OFFSET_BYTES
 
     def delete(self, start: int, stop: int) -> None:
         """Mark the entries at these positions as deleted."""

@@ -15,13 +15,16 @@ from sortedcontainers import SortedDict
 from shoal.node.dataset.algorithms.numbers import as_int64
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits, Pairs
-from shoal.node.dataset.types.stream_groups import ConsumerGroup
+from shoal.node.dataset.types.stream_groups import ConsumerGroup, Groups
 from shoal.node.dataset.types.stream_ids import MAX_ID, next_id
 from shoal.node.dataset.types.stream_nodes import StreamNode
 from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 
 Entry = tuple[int, list[bytes]]
 """An id with alternating fields and values."""
+
+_EMPTY_BYTES = 2150
+"""A stream with its sorted dict and its filler."""
 
 
 class Trim(NamedTuple):
@@ -40,6 +43,7 @@ class Stream:
     """A stream. Unlike other containers, it is not deleted when it becomes empty."""
 
     __slots__ = (
+        "_earlier_bytes",
         "_token",
         "entries_added",
         "filler",
@@ -64,12 +68,20 @@ class Stream:
         """Nodes of the radix tree that Redis would keep them in, for XINFO."""
         self.filler: NodeFiller | None = None
         """Appends to the last node. Created on demand."""
-        self.groups: dict[bytes, ConsumerGroup] = {}
+        self.groups = Groups()
+        self._earlier_bytes = 0
+        """The memory of all nodes but the last, which is the only one that grows."""
         self._token: object = None
         """The `owner` of the nodes that no copy shares."""
 
     def __len__(self) -> int:
         return self.length
+
+    def memory_bytes(self) -> int:
+        return _EMPTY_BYTES + self._earlier_bytes + self._last_node_bytes() + self.groups.memory_bytes
+
+    def _last_node_bytes(self) -> int:
+        return self.nodes.peekitem()[1].memory_bytes if self.nodes else 0
 
     # --- changing ----------------------------------------------------------------------------------
 
@@ -192,6 +204,7 @@ class Stream:
     def add_node(self, node: StreamNode) -> None:
         """Append a node."""
         node.owner = self._token
+        self._earlier_bytes += self._last_node_bytes()
         self.nodes[node.first_id] = node
         self.radix_nodes += nodes_of_key(self.nodes, node.first_id)
 
@@ -204,7 +217,9 @@ class Stream:
 
     def _drop_node(self, node: StreamNode) -> None:
         self.radix_nodes -= nodes_of_key(self.nodes, node.first_id)
+        left_bytes = self._earlier_bytes + self._last_node_bytes() - node.memory_bytes
         del self.nodes[node.first_id]
+        self._earlier_bytes = left_bytes - self._last_node_bytes()
         if self.filler is not None and node is self.filler.node:
             self.filler = None
 
@@ -329,17 +344,19 @@ class Stream:
         ensure(is_last, "entries are added to the last node")
         for node in nodes:
             node.check()
-        for group in self.groups.values():
-            group.check()
+        counted = sum(node.memory_bytes for node in nodes[:-1])
+        ensure(self._earlier_bytes == counted, "the bytes of the nodes are counted")
+        self.groups.check()
 
     def copied(self) -> Stream:
         """Return an independent copy."""
         other = Stream()
         other.length, other.last_id = self.length, self.last_id
         other.max_deleted_id, other.entries_added = self.max_deleted_id, self.entries_added
-        other.radix_nodes = self.radix_nodes
+        other.radix_nodes, other._earlier_bytes = self.radix_nodes, self._earlier_bytes
         other.nodes = self.nodes.copy()
         self._token, other._token = object(), object()
         self.filler = None
-        other.groups = {name: group.copy() for name, group in self.groups.items()}
+        for name, group in self.groups.items():
+            other.groups[name] = group.copy()
         return other

@@ -5,9 +5,8 @@ How it arises: without pipelining, a turn often holds a single GET. `Server.begi
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
 replies. A turn is full after Python has handled anything, after much input, and after each return from trio.
 Why it is safe: quick turns go on for at most `MAX_QUICK_MS`, so timers run as often as on an idle node.
-All other work arises from Python code, except that of `maxmemory`, which follows the input. The only effect
-of a quick turn is the write to the AOF, which precedes the replies. If that fails or needs an fsync, the turn
-ends as a full one.
+All other work arises from Python code. The only effect of a quick turn is the write to the AOF, which
+precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
 """
 
 cimport cython
@@ -281,9 +280,9 @@ cdef class EventLoop:
 
 
 cdef int _max_quick_ms(server) except -1:
-    """How long the server's timers and eviction may wait for the next full turn."""
+    """How long the server's timers may wait for the next full turn."""
     has_timeouts = server.blocked.deadlines or server.blocked_on_keys.retries or server.pause.until_ms
-    if has_timeouts or server.eviction.limit:
+    if has_timeouts:
         return URGENT_QUICK_MS
     return EXPIRE_EVERY_MS if server.active_expiry.saw_expiries else MAX_QUICK_MS
 

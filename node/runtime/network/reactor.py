@@ -269,7 +269,6 @@ class Reactor:
         if exceeds_unauthenticated_limit(session):
             self._close(connection)
         elif not connection.awaits_writable:
-            self.server.eviction.kept_bytes += session.out_bytes
             self._watch(connection)
 
     def _send_more(self, connection: Connection) -> None:

@@ -1,10 +1,7 @@
-"""Measures the heap memory in use.
+"""Measures the heap memory in use, for MEMORY MALLOC-STATS and for tests of the memory count.
 
-The resident size is a poor measure: allocators keep freed memory, so it hardly ever shrinks. CPython
-allocates objects of up to 512 bytes from its own pools and larger ones from the C library, and both report
-their usage. CPython's report is text and scans all pools, which takes about 0.5 ms per 100 MB.
-
-If either report is unavailable, the resident size is used instead, and eviction stops later than it could.
+CPython allocates objects of up to 512 bytes from its own pools and larger ones from the C library, and both
+report their usage. CPython's report is text and scans all pools, which takes about 0.5 ms per 100 MB.
 """
 
 from __future__ import annotations

@@ -8,14 +8,10 @@ from __future__ import annotations
 
 from sys import getsizeof
 
+from shoal.node.dataset.structures.allocation import allocated
 from shoal.node.server.state.session import Session
 
 PIECES_SAMPLED = 100
-ALLOCATION_STEP = 16
-"""Allocation sizes are multiples of this."""
-
-LARGEST_POOLED_BYTES, HEADER_BYTES = 512, 8
-"""CPython pools small objects. Larger ones come from the C library, which adds a header."""
 
 SESSION_BYTES = 2048
 """The approximate size of an idle client."""
@@ -30,14 +26,8 @@ def output_bytes(session: Session) -> int:
     if not out:
         return session.out_bytes
     sample = out[:: -(-len(out) // PIECES_SAMPLED)]
-    kept = sum(_allocated(getsizeof(piece)) - len(piece) for piece in sample)
+    kept = sum(allocated(getsizeof(piece)) - len(piece) for piece in sample)
     return session.out_bytes + kept * len(out) // len(sample) + getsizeof(out)
-
-
-def _allocated(size: int) -> int:
-    """The memory allocated for an object of this size."""
-    header = HEADER_BYTES if size > LARGEST_POOLED_BYTES else 0
-    return -(-(size + header) // ALLOCATION_STEP) * ALLOCATION_STEP
 
 
 def input_bytes(session: Session) -> int:

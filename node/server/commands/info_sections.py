@@ -164,10 +164,10 @@ def _script_memory(server: Server) -> Fields:
 
 def _memory(server: Server) -> Fields:
     facts, config = server.host.facts(), server.config
-    used = server.memory.reported_bytes()
+    used = server.memory.used_bytes()
     peak = server.memory.peak_bytes
-    overhead = min(server.memory.overhead_bytes(), used)
-    dataset = used - overhead
+    dataset = server.keyspace.data_bytes
+    overhead = used - dataset
     backlog_bytes = server.memory.backlog_bytes
     held = used + server.memory.startup_bytes
     return [
@@ -192,10 +192,10 @@ def _memory(server: Server) -> Fields:
         ("mem_fragmentation_ratio", f"{facts.resident_bytes / held if held else 1:.2f}"),
         ("mem_fragmentation_bytes", facts.resident_bytes - held),
         ("mem_not_counted_for_evict", server.memory.uncounted_bytes()),
-        ("mem_clients_normal", _unsent_bytes(server, to_replicas=False)),
-        ("mem_clients_slaves", _unsent_bytes(server, to_replicas=True)),
+        ("mem_clients_normal", server.memory.client_bytes()),
+        ("mem_clients_slaves", _unsent_to_replicas(server)),
         ("mem_replication_backlog", backlog_bytes),
-        ("mem_total_replication_buffers", backlog_bytes + _unsent_bytes(server, to_replicas=True)),
+        ("mem_total_replication_buffers", backlog_bytes + _unsent_to_replicas(server)),
         ("mem_aof_buffer", server.aof.unwritten_bytes),
         *((account.info_field, size) for account, size in held_by_jobs(server).items()),
         ("mem_allocator", "python"),
@@ -205,10 +205,8 @@ def _memory(server: Server) -> Fields:
     ]
 
 
-def _unsent_bytes(server: Server, *, to_replicas: bool) -> int:
-    """The unsent output of all replicas, or of all other clients."""
-    sessions = server.sessions.values()
-    return sum(session.out_bytes for session in sessions if session.is_replica_link == to_replicas)
+def _unsent_to_replicas(server: Server) -> int:
+    return sum(session.out_bytes for session in server.sessions.values() if session.is_replica_link)
 
 
 def _persistence(server: Server) -> Fields:

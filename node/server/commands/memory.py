@@ -15,7 +15,6 @@ from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
-DEFAULT_SAMPLES = 5
 MUCH_OVERHEAD = 2
 _REPORT_TIPS = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
 
@@ -34,23 +33,20 @@ help_command("MEMORY", since="4.0.0")
     flags=Flag.READONLY,
     group="server",
     since="4.0.0",
-    complexity="O(N) for N elements sampled.",
+    complexity="O(1)",
     summary="Returns the estimated size of a key and its value in bytes.",
     keys=(key_at(2, KeyUse.RO),),
     arguments=(key_arg(), Arg("count", "integer", token="SAMPLES", optional=True)),
 )
 def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
-    samples = DEFAULT_SAMPLES
+    """SAMPLES is accepted, but every value knows its size."""
     for name, number in zip_longest(options[::2], options[1::2]):
-        if name.lower() != b"samples" or number is None:
-            raise CommandError("ERR syntax error")
-        samples = require_integer(number)
-        if samples < 0:
+        if name.lower() != b"samples" or number is None or require_integer(number) < 0:
             raise CommandError("ERR syntax error")
     value = session.db.peek(key)
     if value is None:
         return None
-    return session.db.store.memory_bytes(key, samples)
+    return session.db.store.memory_bytes(key)
 
 
 @command(
@@ -66,16 +62,16 @@ def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
 def memory_stats(session: ServerSession) -> Reply:
     server = session.server
     memory = server.memory
-    used, keys = memory.reported_bytes(), len(server.keyspace)
-    overhead, peak = min(memory.overhead_bytes(), used), memory.peak_bytes
-    dataset, resident = used - overhead, server.host.facts().resident_bytes
+    used, keys = memory.used_bytes(), len(server.keyspace)
+    dataset, peak = server.keyspace.data_bytes, memory.peak_bytes
+    overhead, resident = used - dataset, server.host.facts().resident_bytes
     held = used + memory.startup_bytes
     return {
         b"peak.allocated": peak,
         b"total.allocated": used,
         b"startup.allocated": EMPTY_SERVER_BYTES,
-        b"clients.normal": sum(client.out_bytes for client in server.sessions.values()),
         **{account.stats_field: size for account, size in held_by_jobs(server).items()},
+        b"clients.normal": memory.client_bytes(),
         b"overhead.total": overhead,
         b"keys.count": keys,
         b"keys.bytes-per-key": dataset // keys if keys else 0,
@@ -122,11 +118,14 @@ def _findings(server: Server) -> Iterator[str]:
     group="server",
     since="4.0.0",
     complexity="Grows with the size of the heap.",
-    summary="Returns a note that allocator statistics are unavailable.",
+    summary="Returns the memory that the allocators have given out.",
     tips=_REPORT_TIPS,
 )
 def memory_malloc_stats(session: ServerSession) -> Reply:
-    return Verbatim(b"Memory comes from Python's allocator, which offers no statistics to show.\n")
+    allocated = session.server.host.heap_bytes()
+    if allocated is None:
+        return Verbatim(b"The allocators of this system offer no statistics.\n")
+    return Verbatim(b"Allocated: %d\n" % allocated)
 
 
 @command(

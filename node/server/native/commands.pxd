@@ -23,6 +23,7 @@ cdef class Command:
     cdef bint has_keys  # if so, the first is argv[1]
     cdef int key_step  # the distance to each further key, or 0
     cdef bint is_quick  # if so, consecutive calls are timed together
+    cdef bint may_grow
     cdef bint is_counted
     cdef int64_t nanoseconds
     cdef int64_t[HISTOGRAM_BUCKETS] histogram_ns

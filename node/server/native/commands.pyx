@@ -24,7 +24,7 @@ cdef class Command:
             return
         self.run = handler.run
         self.gate = WRITES_OPEN if entry.gate == WRITES else READS_OPEN
-        self.min_args, self.max_args = entry.min_args, entry.max_args
+        self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
         self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
         if entry.key_position not in (0, 1):
             keys = entry.key_slice

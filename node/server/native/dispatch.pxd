@@ -10,8 +10,7 @@ cdef enum:
     MAX_BATCH_COMMANDS = 16
     MAX_BATCH_ARGUMENTS = 1024
     MAX_REQUEST_BYTES = 64 * 1024
-    # A larger buffer is freed after use, because it counts against `maxmemory`.
-    MAX_KEPT_BYTES = 32 * 1024
+    MAX_KEPT_BYTES = 32 * 1024  # a larger buffer is freed after use
 
 ctypedef int64_t (*Clock)() noexcept
 
@@ -51,7 +50,7 @@ cdef class NativeDispatcher:
 
     # Set by `begin`
     cdef int _open
-    cdef bint _is_metered
+    cdef bint _is_metered, _is_replay
     cdef bytearray _served
     cdef int64_t _slow_after_ns
 
@@ -86,6 +85,7 @@ cdef class NativeDispatcher:
     cdef Py_ssize_t _run_parsed(self, waiting) except -1
     cdef bint _add_parsed(self, list argv) except -1
     cdef void _prefetch(self) noexcept
+    cdef bint _has_room(self, const Request* request) noexcept
     cdef bint _run(self, Request* request, Buffer* writes) except -1
     cdef int _record(self, const Request* request, Buffer* writes) except -1
     cdef int64_t _now_ns(self) except? -1

@@ -104,7 +104,7 @@ cdef class NativeDispatcher:
         """Replayed commands have passed the gates before."""
         reads, writes = (True, True) if is_replay else self._gates.open_for
         self._open = (READS_OPEN if reads else 0) | (WRITES_OPEN if writes else 0)
-        self._is_metered = self._meter.is_on and not is_replay
+        self._is_metered, self._is_replay = self._meter.is_on and not is_replay, is_replay
         self._served = None if is_replay else self._gates.served
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
 
@@ -159,7 +159,9 @@ cdef class NativeDispatcher:
         if count > 1:
             self._prefetch()
         self.batch.count = self.batch.arguments_used = 0
-        while done < count and not self.is_share_over and self._run(&requests[done], &self._writes):
+        while done < count and not self.is_share_over and self._has_room(&requests[done]):
+            if not self._run(&requests[done], &self._writes):
+                break
             done += 1
             self.is_share_over = self._call.reply.size > self._room
             command = requests[timed].command
@@ -196,6 +198,10 @@ cdef class NativeDispatcher:
                 prefetch_memory(self._meter.rows + slots[index])
         self._call.prefetch(keys, slots, count)
 
+    cdef bint _has_room(self, const Request* request) noexcept:
+        """If not, Python evicts keys before it runs the command."""
+        return not (self._call.is_over_limit() and (<Command>request.command).may_grow) or self._is_replay
+
     cdef bint _run(self, Request* request, Buffer* writes) except -1:
         """Call the handler. Returns False if it declines."""
         cdef NativeCall call = self._call
@@ -203,11 +209,12 @@ cdef class NativeDispatcher:
         cdef Py_ssize_t replied = call.reply.size
         cdef int64_t changes = call.changes
         call.argv, call.argc, call.slot = request.argv, request.argc, request.slot
-        call.propagated.size = 0
+        call.propagated.size, call.has_uncounted_change = 0, False
         try:
             if command.run(call) == DECLINED:
                 call.reply.size = replied
                 return False
+            call.recount()
         except Exception as error:
             call.reply.size, call.propagated.size = replied, 0
             reply = encode(self._runner.failed(command.entry, error), call.resp)
@@ -255,7 +262,7 @@ cdef class NativeDispatcher:
     # --- scripts -----------------------------------------------------------------------------------
 
     cdef bint is_fully_open(self) noexcept:
-        return self._open == READS_OPEN | WRITES_OPEN
+        return self._open == READS_OPEN | WRITES_OPEN and not self._call.is_over_limit()
 
     cdef int64_t started_ns(self) noexcept:
         """When the client's current command began."""

@@ -62,8 +62,6 @@ class ScriptCalls:
         self._entries, self._clock_ns = table.entries, context.clock_ns
         self.running: ScriptRun | None = None
         self.compiled: CompiledScripts | None = None
-        self.charge: Callable[[CommandEntry, Sequence[bytes]], None] = lambda entry, argv: None
-        """Gets each command while the node is near `maxmemory`."""
         self.debugger: ScriptDebugger | None = None
         """The debugger of the running script, if it has one."""
         self.may_run_any_command = False
@@ -93,8 +91,6 @@ class ScriptCalls:
             return self._call_checked(run, list(argv))
         if entry.changes_data:
             run.wrote = True
-            if self._context.gates.is_near_maxmemory:
-                self.charge(entry, argv)
         handler, clock_ns = entry.handler, self._clock_ns
         changes, began_ns = self._keyspace.changes, clock_ns()
         reply: Reply
@@ -139,8 +135,6 @@ class ScriptCalls:
             if debugger is not None:
                 debugger.command_refused(error.text)
             return error
-        if self._context.gates.is_near_maxmemory:
-            self.charge(entry, argv)
         before, timer = len(self._runner.propagation.operations), self._runner.timer
         began_ns = timer.started_ns
         try:

@@ -58,6 +58,7 @@ class CommandEntry:
         "key_slice",
         "max_args",
         "may_be_queued",
+        "may_grow",
         "min_args",
         "names_keys",
         "nanoseconds",
@@ -104,6 +105,8 @@ class CommandEntry:
         self.runs_in_scripts = Flag.NOSCRIPT not in spec.flags
         self.script_at = 1 if spec.group == "scripting" and spec.keys else 0
         """The position of the script or function that the command runs, or 0."""
+        self.may_grow = Flag.DENYOOM in spec.flags or bool(self.script_at) or spec.name == "EXEC"
+        """Whether it may add data, so that it must wait for eviction."""
         is_queued = spec.name not in RUN_INSIDE_MULTI and Flag.NO_MULTI not in spec.flags
         self.may_be_queued = is_queued and not self.script_at
         """Whether MULTI can queue it on the fast path. A script's flags must be looked up first."""

@@ -55,7 +55,6 @@ class Gates:
     is_primary = FlagInput[bool]()
     last_save_ok = FlagInput[bool]()
     aof_error = FlagInput[str | None]()
-    is_near_maxmemory = FlagInput[bool]()
     is_out_of_memory = FlagInput[bool]()
     lacks_durable_replicas = FlagInput[bool]()
     migrating_keys = FlagInput[frozenset[bytes]]()
@@ -72,7 +71,7 @@ class Gates:
         self._is_primary = self._cluster_ok = self._last_save_ok = True
         self._loading = self._is_primary_link_down = self._is_script_suspended = False
         self._has_monitors = self._measures_every_reply = False
-        self._is_near_maxmemory = self._is_out_of_memory = False
+        self._is_out_of_memory = False
         self._has_backlog = self._is_aof_recording = False
         self._aof_error: str | None = None
         self._durability_problem, self._lacks_durable_replicas = "", False
@@ -117,7 +116,6 @@ class Gates:
             or self.cannot_save
             or self._aof_error is not None
             or self._is_out_of_memory
-            or self._is_near_maxmemory
         )
         self.is_open_for_busy_script = writes
         if self._awaits_command:

@@ -29,8 +29,8 @@ class Host(Protocol):
     is_asleep: bool
     """Whether DEBUG SLEEP has stopped the node."""
 
-    def heap_bytes(self) -> int:
-        """The part of the process's memory that is in use."""
+    def heap_bytes(self) -> int | None:
+        """What the allocators have given out, if they tell. This takes about 0.5 ms per 100 MB."""
 
     def cpu_seconds(self) -> float:
         """The processor time that this process has used."""
@@ -65,8 +65,8 @@ class NoHost:
 
     is_asleep = False
 
-    def heap_bytes(self) -> int:
-        return 0
+    def heap_bytes(self) -> int | None:
+        return None
 
     def cpu_seconds(self) -> float:
         return 0.0

@@ -137,8 +137,12 @@ class Propagation(KeyObserver):
     def propagate_each(self) -> None:
         """Send the recorded changes as separate commands."""
         operations, self.operations = self.operations, []
-        for operation in operations:
-            self._send([operation])
+        if self.on_writes is not None or self.only_for_replicas or self.only_for_aof:
+            for operation in operations:
+                self._send([operation])
+        elif operations:
+            self.flush()
+            self._append(operations, operations, render_each)
 
     def _send(self, operations: Operations) -> None:
         """Send the changes of one command, filtered for each destination."""

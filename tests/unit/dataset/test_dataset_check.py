@@ -58,6 +58,7 @@ def a_dataset() -> Keyspace:
     assert isinstance(expiring, ExpiringHash)
     expiring.expiries.set(b"f", NOW_MS + 500)
     database.expiring_hashes.set(key_slot(b"expiring"), b"expiring", NOW_MS + 500)
+    database.recount(b"expiring")
     return keyspace
 
 

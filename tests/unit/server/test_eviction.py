@@ -1,7 +1,4 @@
-"""`maxmemory`: eviction policies, refused writes and notifications.
-
-A fake host reports the memory in use as the size of all keys plus all incomplete commands.
-"""
+"""`maxmemory`: eviction policies, refused writes and notifications."""
 
 from __future__ import annotations
 
@@ -12,11 +9,10 @@ import pytest
 from shoal.node.dataset.eviction.last_access import frequency
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
+from shoal.node.resp.writer import encode_command
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.server import Server
 from shoal.node.server.state.command_entry import WRITES
-from shoal.node.server.state.host import NoHost
 from tests.unit.server.client import Client, World, fields
 
 REFUSED = "OOM command not allowed when used memory > 'maxmemory'."
@@ -24,28 +20,9 @@ VALUE = "v" * 1000
 MINUTE_MS = 60_000
 
 
-class CountingHost(NoHost):
-    """Counts only keys, values and incomplete commands."""
-
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        self.measured = 0
-
-    def heap_bytes(self) -> int:
-        self.measured += 1
-        unfinished = sum(session.parser.buffered for session in self.server.sessions.values())
-        return unfinished + sum(
-            database.store.memory_bytes(key, 0)
-            for database in self.server.keyspace.databases
-            for key, _ in database.items()
-        )
-
-
 @pytest.fixture
 def world() -> World:
-    world = World()
-    world.server.host = CountingHost(world.server)
-    return world
+    return World()
 
 
 @pytest.fixture
@@ -53,10 +30,15 @@ def client(world: World) -> Client:
     return world.client()
 
 
+def counted(world: World) -> int:
+    """The memory that `maxmemory` limits."""
+    return EMPTY_SERVER_BYTES + world.server.keyspace.data_bytes
+
+
 def limit(world: World, policy: str, extra_bytes: int, **directives: int) -> None:
     """Set `maxmemory` to the current usage plus `extra_bytes`."""
     options = [arg for name, value in directives.items() for arg in (name.replace("_", "-"), value)]
-    allowed = max(world.server.memory.used_bytes() + extra_bytes, 1)
+    allowed = max(counted(world) + extra_bytes, 1)
     assert world.client()("CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", allowed, *options) == "OK"
 
 
@@ -89,7 +71,7 @@ def test_each_policy_keeps_the_limit_and_evicts_only_eligible_keys(
     limit(world, policy, 30_000)
     fill(client, 200, "EX", 1000)
     world.pass_time(1)
-    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+    assert counted(world) <= world.server.config.maxmemory
     assert client("DBSIZE") < 60
     assert remaining(client, kept) == set(kept)
     assert world.server.keyspace.evicted > 150
@@ -105,7 +87,7 @@ def test_lru_evicts_the_least_recently_used_keys(world: World, client: Client) -
     world.pass_time(1)
     left = remaining(client, keys)
     assert set(used) <= left
-    assert len(left) < 30
+    assert len(left) <= 34
 
 
 def test_lfu_evicts_the_least_frequently_used_keys(world: World, client: Client) -> None:
@@ -182,23 +164,22 @@ def test_writes_are_refused_when_nothing_can_be_evicted(world: World, client: Cl
     assert world.server.gates.open_for[WRITES]
 
 
-def test_memory_is_measured_after_a_write_of_unknown_size(world: World, client: Client) -> None:
+def test_a_write_counts_with_what_it_makes(world: World, client: Client) -> None:
     fill(client, 40)
     limit(world, "allkeys-lru", 5_000, maxmemory_samples=40)
     world.pass_time(10)
     client("SETRANGE", "big", 20_000, "x")
-    client("SET", "k", 1)
-    assert client("EXISTS", "big", "k") == 2
-    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+    assert client("SET", "big", 1, "NX") is None
+    assert counted(world) <= world.server.config.maxmemory
 
 
-def test_a_write_of_unknown_size_in_a_script_is_measured_too(world: World, client: Client) -> None:
+def test_a_write_in_a_script_counts_with_what_it_makes(world: World, client: Client) -> None:
     fill(client, 40)
     limit(world, "allkeys-lru", 5_000, maxmemory_samples=40)
     world.pass_time(10)
     client("EVAL", "redis.call('SETRANGE', KEYS[1], 20000, 'x')", 1, "big")
-    client("SET", "k", 1)
-    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+    client("SET", "big", 1, "NX")
+    assert counted(world) <= world.server.config.maxmemory
 
 
 def test_a_script_is_charged_for_the_values_that_it_makes(world: World, client: Client) -> None:
@@ -206,76 +187,83 @@ def test_a_script_is_charged_for_the_values_that_it_makes(world: World, client: 
     limit(world, "allkeys-lru", 5_000, maxmemory_samples=40)
     world.pass_time(10)
     client("EVAL", "redis.call('SET', KEYS[1], string.rep('x', 20000))", 1, "big")
-    client("SET", "k", 1)
-    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+    client("SET", "big", 1, "NX")
+    assert counted(world) <= world.server.config.maxmemory
 
 
+@pytest.mark.parametrize("policy", ALL_POLICIES)
 @pytest.mark.parametrize(
     "write",
     [
-        ("DEL", "list"),
-        ("LTRIM", "list", 0, 1),
-        ("LMOVE", "list", "list", "LEFT", "RIGHT"),
-        ("EVAL", "return redis.call('INCR', KEYS[1])", 1, "counter"),
+        ("SET", "{}", VALUE, "EX", 1000),
+        ("EVAL", "return redis.call('SET', KEYS[1], ARGV[1], 'EX', 1000)", 1, "{}", VALUE),
+        ("HSET", "{}", "field", VALUE),
     ],
 )
-def test_near_the_limit_a_small_write_measures_nothing(world: World, client: Client, write: tuple) -> None:
-    client("RPUSH", "list", "a", "b", "c")
-    limit(world, "allkeys-lru", 500_000)
-    world.pass_time(1)
-    before = world.server.host.measured
-    for _ in range(50):
-        client(*write)
-    assert world.server.gates.is_near_maxmemory
-    assert world.server.host.measured == before
+def test_a_pipeline_never_exceeds_the_limit_by_more_than_one_write(
+    world: World, client: Client, policy: str, write: tuple
+) -> None:
+    fill(client, 50, "EX", 1000)
+    limit(world, policy, 0)
+    commands = [[str(word).format(number).encode() for word in write] for number in range(40)]
+    client.send(b"".join(map(encode_command, commands)))
+    assert REFUSED not in client.received()
+    assert counted(world) < world.server.config.maxmemory + 2 * len(VALUE)
+    assert world.server.keyspace.evicted >= 35
 
 
-def test_far_from_the_limit_writes_take_the_fast_path(world: World, client: Client) -> None:
-    limit(world, "allkeys-lru", 1 << 30)
-    world.pass_time(1)
-    assert world.server.gates.open_for[WRITES]
-    host = world.server.host
-    assert isinstance(host, CountingHost)
-    before = host.measured
-    for _ in range(100):
-        fill(client, 1)
-        world.pass_time(1)
-    assert host.measured - before <= 2
+def test_a_full_node_keeps_its_fast_path_and_evicts_in_batches(world: World, client: Client) -> None:
+    fill(client, 2000)
+    limit(world, "allkeys-lru", 0)
+    keyspace, counts = world.server.keyspace, set()
+    for number in range(100):
+        client("SET", f"key:{number + 2000}", VALUE)
+        counts.add(keyspace.evicted)
+        assert world.server.gates.open_for[WRITES]
+    assert 90 < keyspace.evicted < 110
+    assert len(counts) < 20
 
 
-def test_incomplete_commands_cause_eviction_in_the_next_turn(world: World, client: Client) -> None:
-    """This holds even near the limit and before the next measurement is due."""
+def test_clients_cause_no_eviction(world: World, client: Client) -> None:
     keys = fill(client, 40)
-    limit(world, "allkeys-lru", 100_000)
-    client("DBSIZE")
-    others = [world.client() for _ in range(20)]
-    for other in others:
-        other.send(b"*2\r\n$3\r\nGET\r\n$100000\r\n" + b"x" * 2_000)
+    limit(world, "allkeys-lru", 2_000)
+    for _ in range(20):
+        world.client().send(b"*2\r\n$3\r\nGET\r\n$100000\r\n" + b"x" * 20_000)
     world.pass_time(1)
+    assert client("SET", keys[0], VALUE) == "OK"
     assert remaining(client, keys) == set(keys)
-    for other in others * 2:
-        other.send(b"x" * 2_000)
+    found = {name: int(text) for name, text in fields(client("INFO", "memory")).items() if text.isdigit()}
+    assert found["mem_not_counted_for_evict"] >= found["mem_clients_normal"] > 400_000
+    assert found["used_memory"] - found["mem_not_counted_for_evict"] <= found["maxmemory"]
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random"])
+def test_each_database_loses_its_share(world: World, client: Client, policy: str) -> None:
+    keys = []
+    for index, count in enumerate((900, 100)):
+        client("SELECT", index)
+        keys += [(index, key) for key in fill(client, count)]
+    Random(1).shuffle(keys)
+    for index, key in keys:
+        world.server.keyspace.databases[index].touch(key.encode())
         world.pass_time(1)
-        assert world.server.memory.used_bytes() <= world.server.config.maxmemory
-    assert len(remaining(client, keys)) < 30
+    for _ in range(200):
+        limit(world, policy, -2_000)
+        world.pass_time(1)
+    large, small = (len(database) for database in world.server.keyspace.databases[:2])
+    assert large + small < 700
+    assert 0.03 < small / large < 0.25
 
 
-def test_new_slot_tables_are_charged_near_the_limit(world: World, client: Client) -> None:
-    """The first key in a group of slots allocates the group's tables."""
-    client("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
-    client("SET", "{a}", "v")
-    host = world.server.host
-    assert isinstance(host, CountingHost)
-    measured = []
-    for pattern in ("{a}%d", "%d"):
-        limit(world, "allkeys-lru", 300_000)
-        client("DBSIZE")
-        host.measured = 0
-        for number in range(400):
-            client("SET", pattern % number, "v")
-        measured.append(host.measured)
-        assert world.server.keyspace.evicted == 0
-    assert measured == [1, 2]  # once because the limit was set
+def test_with_equal_counters_lfu_evicts_the_oldest_keys(world: World, client: Client) -> None:
+    client("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu")
+    fill(client, 40, prefix="old")
+    world.pass_time(1000)
+    new = fill(client, 40, prefix="new")
+    limit(world, "allkeys-lfu", -8_000, maxmemory_samples=40)
+    world.pass_time(1)
+    assert remaining(client, new) == set(new)
+    assert client("DBSIZE") < 80
 
 
 def test_a_replica_does_not_evict_by_default(world: World, client: Client) -> None:
@@ -301,15 +289,15 @@ def test_nothing_is_evicted_while_clients_are_paused(world: World, client: Clien
 
 
 def test_a_large_eviction_takes_several_turns(world: World, client: Client) -> None:
-    fill(client, 100)
+    fill(client, 1500)
     world.timer.step_us = 600
-    limit(world, "allkeys-random", -80_000)
+    limit(world, "allkeys-random", -1_200_000)
     world.pass_time(1)
     assert world.server.wants_turn
-    assert 20 < client("DBSIZE") < 100
+    assert 700 < client("DBSIZE") < 1500
     while world.server.wants_turn:
         world.pass_time(1)
-    assert world.server.memory.used_bytes() <= world.server.config.maxmemory
+    assert counted(world) <= world.server.config.maxmemory
 
 
 # --- how often keys are used -----------------------------------------------------------------------------
@@ -378,55 +366,3 @@ def counter_after(rules: LfuSettings, hits: int, idle_minutes: int = 0) -> int |
         keyspace.databases[0].set(b"k", b"v")
     keyspace.steady_ms += idle_minutes * MINUTE_MS
     return frequency(keyspace.databases[0], b"k")
-
-
-class LargeHost(NoHost):
-    """Reports a large heap and counts the measurements."""
-
-    def __init__(self) -> None:
-        self.heap, self.measured = 200 << 20, 0
-
-    def heap_bytes(self) -> int:
-        self.measured += 1
-        return self.heap
-
-
-def is_current(client: Client, host: LargeHost) -> bool:
-    """Whether INFO reports the current usage."""
-    used = int(fields(client("INFO", "memory"))["used_memory"])
-    return used == host.heap + EMPTY_SERVER_BYTES
-
-
-def test_repeated_info_rarely_measures_a_large_heap(world: World, client: Client) -> None:
-    host = world.server.host = LargeHost()
-    for _ in range(100):
-        assert is_current(client, host)
-        world.pass_time(10)
-    assert host.measured == 1
-    host.heap += 1
-    world.pass_time(1000)
-    assert is_current(client, host)
-
-
-@pytest.mark.parametrize("change", ["much comes in", "keys go", "it is small"])
-def test_info_measures_again_after_a_large_change(world: World, client: Client, change: str) -> None:
-    host = world.server.host = LargeHost()
-    fill(client, 100)
-    if change == "it is small":
-        host.heap = 10 << 20
-    assert is_current(client, host)
-    host.heap += 4 << 20
-    assert is_current(client, host) is (change == "it is small")
-    if change == "much comes in":
-        client("SET", "large", "v" * (5 << 20))
-    elif change == "keys go":
-        client("DEL", *(f"key:{number}" for number in range(5)))
-    assert is_current(client, host)
-
-
-def test_eviction_does_not_use_a_cached_measurement(world: World, client: Client) -> None:
-    host = world.server.host = LargeHost()
-    assert is_current(client, host)
-    assert client("CONFIG", "SET", "maxmemory", host.heap + (2 << 20)) == "OK"
-    host.heap += 4 << 20
-    assert client("SET", "k", "v") == REFUSED

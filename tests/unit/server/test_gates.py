@@ -148,7 +148,6 @@ def fresh_flags(server):
         or (config.save and config.stop_writes_on_bgsave_error and not gates.last_save_ok)
         or server.aof.write_error
         or server.aof.sync_error
-        or gates.is_near_maxmemory
         or gates.is_out_of_memory
     )
     mode = ExpiryMode.HIDE if link is not None or is_paused else ExpiryMode.DELETE

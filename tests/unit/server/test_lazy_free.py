@@ -5,7 +5,6 @@ from itertools import count
 import pytest
 
 from shoal.node.server.lazy_free import SLICE_NS
-from shoal.node.server.state.host import NoHost
 from tests.unit.server.client import World, fields
 
 KEYS = 3000
@@ -39,14 +38,10 @@ def test_a_synchronous_flush_frees_everything_at_once(world):
 
 
 def test_memory_that_is_being_freed_causes_no_eviction(world):
-    class Host(NoHost):
-        def heap_bytes(self):
-            return pending(world) << 20
-
-    client, world.server.host = world.client(), Host()
+    client = world.client()
     client("FLUSHALL", "ASYNC")
     client("SET", "new", "v")
-    client("CONFIG", "SET", "maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
+    client("CONFIG", "SET", "maxmemory", "100kb", "maxmemory-policy", "allkeys-lru")
     assert client("SET", "newer", "v") == "OK" and pending(world)
     while pending(world):
         world.pass_time(20)

@@ -327,7 +327,7 @@ class SlotMigrations:
         return CommandTable(())
 
     def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
-        if self.is_suspended or not self._eviction.admit_import(argv):
+        if self.is_suspended or not self._eviction.admit_import():
             self.retry_soon(session, argv)
         else:
             importer.receive(argv)

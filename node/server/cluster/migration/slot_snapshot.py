@@ -33,7 +33,6 @@ STRING_STEPS = 3 if IS_COMPILED else 1
 MAX_MESSAGE_BYTES = 4 * STEP_BYTES
 """After a stall, many keys have been written early. The target makes room only between messages."""
 LARGE_BYTES = 1024 * 1024
-_SAMPLES = 3
 
 
 class SlotSnapshot:
@@ -104,7 +103,7 @@ class _CommandSink:
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         if not _is_bulky(value):
             return sum(map(self._write, commands_for(key, value, expiry_ms)))
-        size, value = value_bytes(value, _SAMPLES), copy_value(value)
+        size, value = value_bytes(value), copy_value(value)
         self.postponed.append((_pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms), size))
         return LARGE_BYTES
 
@@ -176,7 +175,7 @@ class _RdbSink(RdbWriter):
 def _is_bulky(value: Value) -> bool:
     if isinstance(value, (bytes, bytearray)):
         return len(value) > LARGE_BYTES
-    return parts_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value, _SAMPLES) > LARGE_BYTES
+    return parts_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value) > LARGE_BYTES
 
 
 def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[Command] | None:

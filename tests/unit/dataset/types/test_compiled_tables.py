@@ -106,8 +106,8 @@ def test_a_set_of_integers_widens_and_then_takes_other_members(size: int, other:
 @pytest.mark.parametrize("width", range(1, 9))
 def test_integers_take_only_the_bytes_of_the_widest(width: int) -> None:
     limit = 2 ** (8 * width - 1)
-    table = SetValue.of(b"%d" % number for number in (0, limit - 1, -limit))
-    assert getsizeof(table) - getsizeof(SetValue()) == 3 * width
+    table = SetValue.of(b"%d" % number for number in (*range(14), limit - 1, -limit))
+    assert getsizeof(table) - getsizeof(SetValue()) == 16 * width
 
 
 def test_the_largest_packed_hash_keeps_its_order() -> None:
@@ -225,7 +225,8 @@ def test_memory_is_reported_and_returned(size: int) -> None:
     with traced():
         table = HashValue()
         table.put_all((key + b"!", key + b"?") for key in keys)
-        assert 0.98 < getsizeof(table) / tracemalloc.get_traced_memory()[0] < 1.02
+        # The count includes the allocator's rounding, which tracemalloc does not see.
+        assert 1 < getsizeof(table) / tracemalloc.get_traced_memory()[0] < 1.2
         for _ in range(10):
             original, table = table, table.copied()
             for key in rng.choices(keys, k=200):

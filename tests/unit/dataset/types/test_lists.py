@@ -246,12 +246,9 @@ def objects_of(value: ListValue) -> Iterator[object]:
 
 
 @pure_only
-def test_memory_usage_is_exact_and_sampling_comes_close() -> None:
+def test_the_memory_count_is_close_to_the_size_of_the_objects() -> None:
     elements = [b"%05d" % number for number in range(1000)]
     elements[100] = b"\r\n"
     value = ListValue(elements)
-    assert value_bytes(value) == sum(map(getsizeof, objects_of(value)))
-    elements[100] = b"a"
-    value = ListValue(elements)
-    assert abs(value_bytes(value, 5) - value_bytes(value)) < value_bytes(value) / 50
+    assert value_bytes(value) == pytest.approx(sum(map(getsizeof, objects_of(value))), rel=0.1)
     assert value_bytes(value) < sum(map(getsizeof, elements)) / 2

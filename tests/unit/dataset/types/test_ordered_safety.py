@@ -13,7 +13,6 @@ import pytest
 
 from shoal.node.dataset.types import pure_stream_append
 from shoal.node.dataset.types.lists import ListValue
-from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_nodes import StreamNode
@@ -114,7 +113,7 @@ def test_a_change_that_runs_out_of_memory_is_complete_or_absent(build, change, s
 
 
 @pytest.mark.parametrize(("build", "change"), CHANGES.values(), ids=CHANGES)
-def test_the_size_is_what_is_allocated_and_all_of_it_is_freed(build, change) -> None:
+def test_the_size_is_close_to_what_is_allocated_and_all_of_it_is_freed(build, change) -> None:
     with traced():
         value = build(2000)
         copy = value.copied()
@@ -123,7 +122,7 @@ def test_the_size_is_what_is_allocated_and_all_of_it_is_freed(build, change) -> 
         size, used = getsizeof(value), tracemalloc.get_traced_memory()[0]
         del value
         left = tracemalloc.get_traced_memory()[0]
-    assert used - left == pytest.approx(size, abs=200)
+    assert used - left == pytest.approx(size, rel=0.1, abs=200)
     assert left < 1000
 
 
@@ -134,12 +133,6 @@ def test_a_list_shares_a_long_element_with_its_caller() -> None:
     assert value.pop_left() is text
     assert value.remove_matching(text, 0) == 599
     assert getrefcount(text) == references
-
-
-@pytest.mark.parametrize("build", [a_list, a_sorted_set])
-def test_a_sampled_size_is_close(build) -> None:
-    value = build(5000)
-    assert value_bytes(value, 5) == pytest.approx(value_bytes(value), rel=0.15)
 
 
 def test_leaves_are_joined_as_elements_are_removed() -> None:

@@ -122,15 +122,15 @@ async def test_a_large_reply_from_the_turn_of_another_client_arrives_complete(co
 
 
 async def test_unsent_output_counts_as_used_memory(reactor: Reactor, connect: Connect) -> None:
-    client, memory = connect(), reactor.server.eviction
+    client, memory = connect(), reactor.server.memory
     await client.send_all(b"SET k %b\r\n" % (b"x" * 60_000))
     assert await receive_exactly(client, 5) == b"+OK\r\n"
     await client.send_all(b"GET k\r\n")
     await receive_exactly(client, 60_010)
-    assert memory.kept_bytes == 0
+    assert memory.client_bytes() < 60_000
     await client.send_all(b"GET k\r\n" * 50)
     with trio.fail_after(20):
-        while memory.kept_bytes == 0:  # noqa: ASYNC110 (it is not announced)
+        while memory.client_bytes() < 60_000:  # noqa: ASYNC110 (it is not announced)
             await trio.sleep(0.01)
 
 

@@ -85,19 +85,20 @@ class BigHost(NoHost):
     def facts(self) -> ProcessFacts:
         return ProcessFacts(process_id=42, resident_bytes=6 << 20)
 
-    def heap_bytes(self) -> int:
-        return (4 << 20) - EMPTY_SERVER_BYTES
 
-
-def test_memory_fields_come_from_the_host() -> None:
+def test_memory_fields_come_from_the_count_and_the_host() -> None:
     world = World()
     world.server.host = BigHost()
     world.server.memory.startup_bytes = 1 << 20
-    found = info(world.client(), "memory", "server")
-    assert (found["used_memory"], found["used_memory_human"]) == (str(3 << 20), "3.00M")
-    data = (3 << 20) - EMPTY_SERVER_BYTES
+    client = world.client()
+    client("SETRANGE", "key", 3 << 20, "v")
+    found = info(client, "memory", "server")
+    data, clients = world.server.keyspace.data_bytes, int(found["mem_clients_normal"])
+    assert 3 << 20 < data < 4 << 20
+    assert found["used_memory"] == str(EMPTY_SERVER_BYTES + data + clients)
     assert (found["used_memory_dataset"], found["used_memory_peak_perc"]) == (str(data), "100.00%")
-    assert (found["used_memory_rss"], found["mem_fragmentation_ratio"]) == (str(6 << 20), "1.50")
+    assert found["used_memory_rss"] == str(6 << 20)
+    assert 1.2 < float(found["mem_fragmentation_ratio"]) < 1.5
     assert found["process_id"] == "42"
 
 

@@ -1,0 +1,81 @@
+"""The memory count of a pure key store: by key, by slot and in total."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container, Sequence
+
+from shoal.cluster.slots import key_slot
+from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT
+from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
+from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.dataset.structures.table import Table
+from shoal.node.dataset.types.sizes import value_bytes
+from shoal.node.dataset.types.values import Value
+
+KEY_BYTES = STRING_BYTES + 2 * DICT_ITEM_BYTES
+"""A key is in the table of its slot and in that of the last accesses."""
+SIZE_BYTES = DICT_ITEM_BYTES + 32
+"""The last count of a value that can change in place."""
+EXPIRY_BYTES = DICT_ITEM_BYTES + 136
+"""A time in a table and in a heap."""
+SLOT_BYTES = 320
+"""A table with its first key."""
+
+
+class KeySizes:
+    """Its methods that change the count return the difference."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self.by_slot: dict[int, int] = {}
+        """Has the slots with keys."""
+        self.by_group: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
+        """The last count of each value that is not a `bytes`."""
+
+    def of_key(self, slot: int, key: bytes, value: Value, *, expires: bool) -> int:
+        if type(value) is bytes:
+            size = STRING_BYTES + len(value)
+        else:
+            size = SIZE_BYTES + self.by_group[slot >> GROUP_SHIFT][key]
+        return KEY_BYTES + len(key) + size + expires * EXPIRY_BYTES
+
+    def change(self, slot: int, key: bytes, old: Value | None, new: Value | None) -> int:
+        """Count a new value in place of an old one. None is a missing key."""
+        added = 0 if old is None else -self.of_key(slot, key, old, expires=False)
+        if new is not None and type(new) is not bytes:
+            self.by_group[slot >> GROUP_SHIFT][key] = value_bytes(new)
+        elif old is not None and type(old) is not bytes:
+            self._forget(slot >> GROUP_SHIFT, key)
+        if new is not None:
+            added += self.of_key(slot, key, new, expires=False)
+        return self._add(slot, added)
+
+    def add_expiries(self, slot: int, count: int) -> int:
+        return self._add(slot, count * EXPIRY_BYTES)
+
+    def _forget(self, group: int, key: bytes) -> None:
+        del self.by_group[group][key]
+        if not self.by_group[group]:
+            del self.by_group[group]
+
+    def _add(self, slot: int, added: int) -> int:
+        before = self.by_slot.get(slot, 0)
+        after = (before or SLOT_BYTES) + added
+        if after == SLOT_BYTES:  # its last key is gone
+            del self.by_slot[slot]
+            after = 0
+        else:
+            self.by_slot[slot] = after
+        self.total += after - before
+        return after - before
+
+    def check(self, tables: Sequence[Table[Value]], expiries: Container[bytes]) -> None:
+        """Raise InvariantError unless the sums are those of the keys."""
+        sums = {slot: SLOT_BYTES for slot, table in enumerate(tables if self.total else ()) if table}
+        for slot in sums:
+            for key, value in tables[slot].items():
+                ensure(key_slot(key) == slot, "no key is in a slot that is not its own")
+                sums[slot] += self.of_key(slot, key, value, expires=key in expiries)
+        ensure(sums == self.by_slot, "the bytes of a slot's keys are counted")
+        ensure(self.total == sum(sums.values()), "the bytes of all slots are counted")
