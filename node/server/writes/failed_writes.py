@@ -15,6 +15,7 @@ from functools import partial
 from operator import is_
 
 from shoal.node.dataset.database import Database
+from shoal.node.dataset.subscriptions import ObserverError
 from shoal.node.dataset.types.values import is_empty
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import CommandError, Reply
@@ -29,7 +30,7 @@ INTERNAL_ERROR = "ERR internal error in"
 
 def is_fatal(entry: CommandEntry, error: Exception) -> bool:
     """Whether an exception from a command's handler must stop the node."""
-    if type(error) is MemoryError:  # Lua raises a subclass at its own limit
+    if type(error) in (MemoryError, ObserverError):  # Lua raises a subclass of MemoryError at its own limit
         return True
     return entry.changes_data and not isinstance(error, CommandError) and entry.spec.plug_in is None
 

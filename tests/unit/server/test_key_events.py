@@ -8,11 +8,12 @@ import pytest
 
 from shoal.node.compatibility import old_names
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.dataset.observers import ALL_CHANGES
+from shoal.node.dataset.observers import ALL_CHANGES, Change
 from shoal.node.dataset.types.hashes import HashValue
 from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.state.context import NodeStopped
 from tests.unit.dataset.mirrors import Mirror, Mirrors, SomeContainers, Strings
-from tests.unit.dataset.observing import named_events
+from tests.unit.dataset.observing import named_events, observe
 from tests.unit.implementations.grammar import BY_TYPE, CHOICES, command
 from tests.unit.server.client import World
 from tests.unit.server.replication.test_replication import Pair
@@ -99,6 +100,16 @@ def test_an_observer_gets_the_events_of_its_prefix_and_type() -> None:
     for line in ("HSET user:1 f 1", "HSET item:1 f 1", "SET user:2 v", "HDEL user:1 f", "HSET use f 1"):
         client(*line.split())
     assert events == ["hset user:1", "hdel user:1", "del user:1"]
+
+
+def test_a_failing_observer_stops_the_node_even_in_a_read() -> None:
+    world = World()
+    world.server.active_expiry.is_on = False
+    world.client()("SET", "k", "v", "PX", 1)
+    observe(world.server.keyspace, lambda event: 1 / 0, Change.EXPIRED)
+    world.pass_time(2)
+    with pytest.raises(NodeStopped, match="ZeroDivisionError"):
+        world.client()("GET", "k")
 
 
 def test_the_released_listeners_still_hear_of_changes() -> None:
