@@ -132,7 +132,8 @@ def test_a_partial_resync_is_also_sent_in_parts() -> None:
 def test_a_stalled_replicas_gap_counts_against_its_output_limit() -> None:
     primary = Primary()
     config, gap = primary.server.config, primary.history.offset - primary.begin
-    config.client_output_buffer_limit["replica"] = BufferLimit(gap + 10 * PART, 0, 0)
+    limit = BufferLimit(gap + 10 * PART, 0, 0)
+    config.client_output_buffer_limit = config.client_output_buffer_limit | {"replica": limit}
     for _ in range(10):
         primary.turn(reads=False, ms=1000)
     assert primary.replica.out_bytes <= MAX_UNSENT_SNAPSHOT_BYTES + PART
