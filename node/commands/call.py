@@ -7,7 +7,6 @@ from random import Random
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
@@ -69,7 +68,7 @@ class Call:
     @property
     def obeys_stream(self) -> bool:
         """Whether the command is replayed from the primary or the AOF, and so was already checked."""
-        return self.keyspace.expiry_mode is ExpiryMode.IGNORE
+        return self.keyspace.is_replaying
 
     def propagate(self, *args: bytes) -> None:
         """Propagate this command instead of the original. Several are wrapped in a transaction.

@@ -2,7 +2,7 @@
 
 - `moved_modules.py`: the import hook for former paths. Start here.
 - `old_names.py`: adds former names to today's modules and classes.
-- `old_methods.py`, `listeners.py`, `table_views.py`, `score_order.py`: what no name of today's stands for.
+- `old_methods.py` and the other modules: what no name of today's stands for.
 
 No other code imports this package, except to install the hook and to load plug-ins. So a node without
 plug-ins does not have these names, and Shoal's own code cannot depend on them.

@@ -72,6 +72,7 @@ MOVED = {
     "dataset.deadlines": "dataset.structures.expiry_heap",
     "dataset.encodings": "dataset.types.values",
     "dataset.expiries": "dataset.expiry.key_expiry",
+    "dataset.expiry_mode": "compatibility.expiry_mode",
     "dataset.extendible_hashing": "dataset.structures.extendible_hashing",
     "dataset.field_expiry": "dataset.expiry.field_expiry",
     "dataset.frequencies": "dataset.structures.lfu",

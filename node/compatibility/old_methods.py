@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from shoal.cluster.slots import key_slot
+from shoal.node.compatibility.expiry_mode import ExpiryMode
 from shoal.node.compatibility.listeners import ChangeListener, EventListener
 from shoal.node.compatibility.table_views import AccessView, ExpiryView, ValueView
 from shoal.node.dataset.database import Database
@@ -70,6 +71,18 @@ class OldKeyspace(Keyspace):
     def has_listeners(self) -> bool:
         """Whether a command that counts its change itself must call `announce`."""
         return bool(self.observers.writes) or any(database.indexes.filters for database in self.databases)
+
+    @property
+    def expiry_mode(self) -> ExpiryMode:
+        if self.is_replaying:
+            return ExpiryMode.IGNORE
+        return ExpiryMode.DELETE if self.owns_expiry else ExpiryMode.HIDE
+
+    @expiry_mode.setter
+    def expiry_mode(self, mode: ExpiryMode) -> None:
+        self.is_replaying = mode is ExpiryMode.IGNORE
+        if not self.is_replaying:
+            self.owns_expiry = mode is ExpiryMode.DELETE
 
     def new_access_table(self) -> dict[bytes, int]:
         """Return an empty table for `Database.replace_access_table`."""

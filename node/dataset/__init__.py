@@ -8,7 +8,7 @@ Each layer imports only those listed after it:
 - `stored_keys.py`: listing and sampling the keys of a database.
 - `storage`, `native`: the key store in pure Python, and compiled.
 - `expiry`: finding expired keys and hash fields.
-- `keyspace_state.py`, `expiry_mode.py`: shared state.
+- `keyspace_state.py`: shared state.
 - `subscriptions.py`, `observers.py`: who hears of changes to keys.
 - `types`, then `structures`, then `algorithms`: the value types and their building blocks.
 

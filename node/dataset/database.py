@@ -17,7 +17,6 @@ from collections.abc import Sequence, Sized
 from typing import TypeVar, cast
 
 from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading, watch_fields
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Change, Watcher
 from shoal.node.dataset.stored_keys import StoredKeys
@@ -321,7 +320,7 @@ class Database(StoredKeys):
             self._track_local_expiry(key)
 
     def _track_local_expiry(self, key: bytes) -> None:
-        if self.keyspace.expiry_mode is ExpiryMode.HIDE:
+        if self.keyspace.hides_expired:
             self.keyspace.local_expiries[self.index, key] = None
 
     def expire_due(self, limit: int) -> int:
@@ -334,18 +333,18 @@ class Database(StoredKeys):
         return limit
 
     def expire_if_due(self, key: bytes) -> None:
-        """Delete the key if it is expired, whatever the expiry mode."""
+        """Delete the key if it is expired, also on a replica."""
         expire_at_ms = self.expiry(key)
         if expire_at_ms is not None and expire_at_ms <= self.keyspace.now_ms:
             self._expire(key)
 
     def _handle_expired(self, key: bytes) -> Value | None:
-        """Apply the expiry mode to a key that is missing or expired. Returns what a command may see."""
+        """Return what a command may see of a key that is missing or expired. A primary deletes it."""
         if self.store.expiry(key) is None:
             return None
-        if self.keyspace.expiry_mode is ExpiryMode.IGNORE:
+        if self.keyspace.is_replaying:
             return self.store.get(key)
-        if self.keyspace.expiry_mode is ExpiryMode.DELETE:
+        if self.keyspace.deletes_expired:
             self._expire(key)
         return None
 

@@ -2,6 +2,10 @@
 
 There are two clocks, and the server sets both once per turn. `now_ms` is Unix time, used for expiry and
 stream ids. It jumps when the system clock is corrected. `steady_ms` is monotonic and measures durations.
+
+An expired key is treated in one of three ways. A primary deletes it and propagates a DEL. A replica, or a
+primary whose writes are paused, answers as if it were gone. A replayed command still sees it, because it
+existed when that command first ran.
 """
 
 from __future__ import annotations
@@ -9,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.node.dataset.copies import Copies
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.observers import Snapshot
 from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
 from shoal.node.dataset.structures.lfu import LfuSettings
@@ -44,7 +47,10 @@ class KeyspaceState:
         self.max_data_bytes = NO_LIMIT
         """What `maxmemory` allows."""
 
-        self.expiry_mode = ExpiryMode.DELETE
+        self.owns_expiry = True
+        """Whether this node decides when keys expire. Only the server's gates set it."""
+        self.is_replaying = False
+        """Whether the running command has first run elsewhere. Only `Replaying` sets it."""
         self.local_expiries: dict[tuple[int, bytes], None] = {}
         """An ordered set of (database, key): the keys that a client of a writable replica gave a TTL."""
         self.lfu_settings: LfuSettings | None = None
@@ -71,6 +77,29 @@ class KeyspaceState:
     def is_over_limit(self) -> bool:
         return self.data_bytes > self.max_data_bytes
 
+    @property
+    def deletes_expired(self) -> bool:
+        return self.owns_expiry and not self.is_replaying
+
+    @property
+    def hides_expired(self) -> bool:
+        return not self.owns_expiry and not self.is_replaying
+
     def reset_statistics(self) -> None:
         """Zero the counters that INFO reports."""
         self.hits = self.misses = self.expired = self.expired_fields = self.evicted = self.lazily_freed = 0
+
+
+class Replaying:
+    """The scope of commands from the primary, the AOF or the source of a migration."""
+
+    __slots__ = ("_inner", "_keyspace", "_outer")
+
+    def __init__(self, keyspace: KeyspaceState, is_replaying: bool = True) -> None:
+        self._keyspace, self._inner = keyspace, is_replaying
+
+    def __enter__(self) -> None:
+        self._outer, self._keyspace.is_replaying = self._keyspace.is_replaying, self._inner
+
+    def __exit__(self, *exception: object) -> None:
+        self._keyspace.is_replaying = self._outer

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.server.lazy_free import free_discarded
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.state.context import ServerContext
@@ -64,7 +63,7 @@ class ActiveExpiry:
         if keyspace.local_expiries and not self._context.gates.is_primary:
             keyspace.expire_local_keys(_batch_size(changes))
             self._propagation.propagate_each()
-        if keyspace.expiry_mode is not ExpiryMode.DELETE:
+        if not keyspace.deletes_expired:
             return
         began_ns = self._timer.clock_ns()
         self.saw_expiries = False

@@ -1,8 +1,8 @@
 """Takes a client's command from its arguments to its reply, by the fast path or the slow path.
 
 The fast path asks three questions: is the client plain, is the gate open, and is the slot served here? If so,
-it calls the handler directly. It inlines `CommandRunner` and the most common replies, because this is the
-hottest loop. Commands with a compiled handler usually run in `native/` and never get here.
+the command goes straight to `CommandRunner.run_plain`. Commands with a compiled handler usually run in
+`native/` and never get here.
 
 Every other command takes the slow path, `execute_checked`: first `gate_checks.py`, then `runner.py`.
 """
@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import BRACE
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, OK, QUEUED, CommandError, Reply
-from shoal.node.resp.writer import BULK_HEADERS, INTEGERS, SHORT, encode
+from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import CALLS_TIMED_TOGETHER
@@ -99,9 +98,9 @@ class Dispatcher:
         return stopped
 
     def _run_all(self, batch: Iterable[tuple[Session, Sequence[Arguments]]]) -> list[Session]:
-        entries, keyspace, timer, propagation = self.entries, self._keyspace, self._timer, self._propagation
-        is_open, served, outgoing = self._gates.open_for, self._gates.served, self._context.outgoing
-        ready_keys, credit, stopped = self._runner.ready_keys, self._client_limits.credit_bytes, []
+        entries, keyspace, timer = self.entries, self._keyspace, self._timer
+        is_open, served, run_plain = self._gates.open_for, self._gates.served, self._runner.run_plain
+        credit, stopped = self._client_limits.credit_bytes, []
         waiting: deque[Arguments] = deque()
         timer.started_ns = now_ns = timer.clock_ns()
         for session, commands in batch:
@@ -119,47 +118,9 @@ class Dispatcher:
                 if not is_plain or (entry.may_grow and keyspace.data_bytes > keyspace.max_data_bytes):
                     self._take_slow_path(session, argv)
                 elif not (entry.is_compiled and waiting and self._offer(session, argv, waiting, budget)):
-                    if entry is not timer.shared_by:
-                        timer.begin(entry)
-                        if entry.reads_server_state and propagation.batch:
-                            propagation.flush()
-                    session.last_entry, timer.session = entry, session
-                    handler, changes = entry.handler, keyspace.changes
-                    try:  # a call with `*` is much slower
-                        if count == 2:
-                            reply: Reply = handler(session, argv[1])
-                        elif count == 3:
-                            reply = handler(session, argv[1], argv[2])
-                        elif count == 4:
-                            reply = handler(session, argv[1], argv[2], argv[3])
-                        elif count == 5:
-                            reply = handler(session, argv[1], argv[2], argv[3], argv[4])
-                        else:
-                            reply = handler(session, *argv[1:])
-                    except Exception as error:
-                        reply = self._runner.failed(entry, error)
-                    if not keyspace.is_propagating:
-                        session.propagated = None
-                    elif keyspace.changes != changes or session.propagated is not None:
-                        propagation.record_or_batch(session, argv)
-                    if propagation.operations:
-                        propagation.propagate_recorded(session, entry)
-                    if type(reply) is bytes and (length := len(reply)) < SHORT:
-                        data = BULK_HEADERS[length] + reply + b"\r\n"
-                    elif type(reply) is int:
-                        data = INTEGERS[reply] if 0 <= reply < SHORT else b":%d\r\n" % reply
-                    else:
-                        data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
-                    timer.calls.append((session.db, entry, argv, slot, 0, size := len(data), False))
-                    if ready_keys:
-                        self._runner.serve_blocked()
-                    if data:
-                        if not session.out:
-                            outgoing.append(session)
-                        session.out.append(data)
-                        session.out_bytes += size
-                        if entry.is_light and session.out_bytes <= budget:
-                            continue
+                    size = run_plain(session, entry, argv, slot)
+                    if size and entry.is_light and session.out_bytes <= budget:
+                        continue
                 is_over = timer.shared_by is None and timer.is_share_over(now_ns)
                 if is_over or session.out_bytes > budget or session.blocked is not None or session.closing:
                     stopped.append(self._stop(session, argv, size, waiting))

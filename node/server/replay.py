@@ -1,4 +1,7 @@
-"""Runs commands from the replication stream or the AOF. They passed the gates when they first ran."""
+"""Runs commands from the replication stream, the AOF or the source of a migration.
+
+They passed the gates when they first ran, and the keys that have expired since then stay visible to them.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,13 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.keyspace_state import Replaying
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, UNKNOWN
+from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, UNKNOWN, CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.session import Session
 
@@ -31,12 +36,14 @@ class Replay:
 
     def __init__(
         self,
+        keyspace: Keyspace,
         table: CommandTable,
         runner: CommandRunner,
         suspension: Suspension,
         new_session: Callable[[int, str, Callable[[Reply], None]], Session],
         native: NativeDispatcher | None,
     ) -> None:
+        self._keyspace = keyspace
         self._native = native
         self._table = table
         self._runner = runner
@@ -51,7 +58,8 @@ class Replay:
             return 0
         if not self._table.entries.get(waiting[0][0], UNKNOWN).is_compiled:
             return 0
-        return self._native.run_leading(session, waiting, sys.maxsize)
+        with Replaying(self._keyspace):
+            return self._native.run_leading(session, waiting, sys.maxsize)
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run a command, or queue it inside MULTI. Returns NO_REPLY if it is suspended."""
@@ -62,8 +70,14 @@ class Replay:
         if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
             session.transaction.queue(entry, argv, entry.flag_bits)
             return QUEUED
-        reply = self._runner.call(session, entry, argv)
+        with Replaying(self._keyspace):
+            reply = self._runner.call(session, entry, argv)
         if reply is NO_REPLY:
             self.suspension.set_command(session, argv)
         self._runner.finish(session, entry, argv, reply)
         return reply
+
+    def apply_imported(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        """Run and propagate a write to a slot that is being imported. Raises what the handler raises."""
+        with Replaying(self._keyspace):
+            self._runner.run_uncounted(session, entry, argv)

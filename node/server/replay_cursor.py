@@ -6,7 +6,6 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.replay import Replay, errors_in
@@ -29,7 +28,7 @@ class ReplayCursor:
         session_id: int = 0,
         address: str = "",
     ) -> None:
-        self._keyspace, self._gates, self._replay = context.keyspace, context.gates, replay
+        self._gates, self._replay = context.gates, replay
         self._on_script_end = on_script_end
         # A replica makes a cursor per connection attempt. In a cycle with its session, each would leak.
         cursor = weakref.proxy(self)
@@ -50,11 +49,7 @@ class ReplayCursor:
         self.committed += distance
 
     def run(self, argv: Arguments, end: int) -> list[CommandError]:
-        """Run or queue the command that ends at offset `end`, and return its errors.
-
-        Expired keys stay visible, because they existed when the command first ran.
-        """
-        self._keyspace.expiry_mode = ExpiryMode.IGNORE
+        """Run or queue the command that ends at offset `end`, and return its errors."""
         reply = self._replay.apply(self.session, argv)
         self.position = end
         if reply is NO_REPLY and self._gates.is_script_suspended:
@@ -68,7 +63,6 @@ class ReplayCursor:
 
         Returns their size as `encode_command` spells them, which is 0 if none ran.
         """
-        self._keyspace.expiry_mode = ExpiryMode.IGNORE
         return self._replay.apply_compiled(self.session, waiting)
 
     def _script_ended(self, reply: Reply) -> None:

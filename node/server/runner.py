@@ -7,7 +7,8 @@ There are two steps, whether the command comes from a client, a script, the prim
 2. `finish` follows the outermost command. It propagates the recorded changes as one unit, queues the reply
    and serves the clients that are blocked on the changed keys.
 
-The fast path in `dispatch.py` has an inlined copy. `tests/unit/server/test_runner.py` compares the two.
+`run_plain` does both steps in one for the fast path. It times and propagates commands in batches.
+`tests/unit/server/test_runner.py` compares the two ways. The compiled counterpart is `native/dispatch.pyx`.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.spec import Flag
 from shoal.node.persistence.errors import RdbError
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
+from shoal.node.resp.writer import BULK_HEADERS, INTEGERS, SHORT, encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -89,6 +91,63 @@ class CommandRunner:
         session.last_entry = entry
         timer.started_ns = self.after_call(session, entry, argv, changes, timer.started_ns)
         return reply
+
+    def run_plain(self, session: Session, entry: CommandEntry, argv: Arguments, slot: int | None) -> int:
+        """`call` and `finish` for a plain client while the gates are open. Returns the size of the reply."""
+        keyspace, timer, propagation = self._keyspace, self.timer, self.propagation
+        if entry is not timer.shared_by:
+            timer.begin(entry)
+            if entry.reads_server_state and propagation.batch:
+                propagation.flush()
+        session.last_entry, timer.session = entry, session
+        handler, changes, count = entry.handler, keyspace.changes, len(argv)
+        try:  # a call with `*` is much slower
+            if count == 2:
+                reply: Reply = handler(session, argv[1])
+            elif count == 3:
+                reply = handler(session, argv[1], argv[2])
+            elif count == 4:
+                reply = handler(session, argv[1], argv[2], argv[3])
+            elif count == 5:
+                reply = handler(session, argv[1], argv[2], argv[3], argv[4])
+            else:
+                reply = handler(session, *argv[1:])
+        except Exception as error:
+            reply = self.failed(entry, error)
+        if not keyspace.is_propagating:
+            session.propagated = None
+        elif keyspace.changes != changes or session.propagated is not None:
+            propagation.record_or_batch(session, argv)
+        if propagation.operations:
+            propagation.propagate_recorded(session, entry)
+        if type(reply) is bytes and (length := len(reply)) < SHORT:
+            data = BULK_HEADERS[length] + reply + b"\r\n"
+        elif type(reply) is int:
+            data = INTEGERS[reply] if 0 <= reply < SHORT else b":%d\r\n" % reply
+        else:
+            data = b"+OK\r\n" if reply is OK else encode(reply, session.resp)
+        timer.calls.append((session.db, entry, argv, slot, 0, size := len(data), False))
+        if self.ready_keys:
+            self.serve_blocked()
+        if data:
+            if not session.out:
+                self._context.outgoing.append(session)
+            session.out.append(data)
+            session.out_bytes += size
+        return size
+
+    def run_uncounted(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        """Run and propagate a write without a reply or statistics. Raises what the handler raises."""
+        changes = self._keyspace.changes
+        try:
+            entry.handler(session, *argv[entry.skip :])
+        except Exception as error:
+            if is_fatal(entry, error):
+                self.stop(entry, error)
+            self.propagation.propagate_each()  # what a plug-in has left behind
+            raise
+        self._record(session, argv, changes)
+        self.propagation.propagate_each()
 
     def _call_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Call a read command and restore the last access of its keys."""
@@ -159,10 +218,7 @@ class CommandRunner:
         once, but enters the slow log only when it finishes. Its later calls have `is_resumed` set, and an
         empty `argv` if the client stays blocked.
         """
-        if not self._keyspace.is_propagating:
-            session.propagated = None
-        elif self._keyspace.changes != changes or session.propagated is not None:
-            self.propagation.record(session, argv)
+        self._record(session, argv, changes)
         if not session.plain and session.tracker is not None and argv:
             self._tracking.command_ran(session.tracker, entry, argv)
         timer = self.timer
@@ -177,6 +233,12 @@ class CommandRunner:
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):
             timer.record_slow(session, entry, list(argv), elapsed_ns // 1000)
         return now_ns
+
+    def _record(self, session: Session, argv: Arguments | tuple[bytes, ...], changes: int) -> None:
+        if not self._keyspace.is_propagating:
+            session.propagated = None
+        elif self._keyspace.changes != changes or session.propagated is not None:
+            self.propagation.record(session, argv)
 
     def finish(self, session: Session, entry: CommandEntry | None, argv: Arguments, reply: Reply) -> None:
         """Propagate what a command changed, queue its reply and serve blocked clients."""

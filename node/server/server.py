@@ -139,7 +139,9 @@ class Server:
         table, runner = self.table, self.runner
         native = NativeDispatcher(context, table, runner) if IS_COMPILED else None
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
-        self.replay = Replay(table, runner, self.suspension, partial(ReplaySession, self), native)
+        self.replay = Replay(
+            self.keyspace, table, runner, self.suspension, partial(ReplaySession, self), native
+        )
         self.replication = Replication(
             context,
             self.propagation.stream,

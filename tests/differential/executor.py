@@ -25,7 +25,6 @@ import hiredis
 from shoal.node import commands
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import find
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import Change
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
@@ -100,7 +99,7 @@ class LocalServer:
 
     def follow(self) -> LocalServer:
         """Make this server a replica, which leaves expiry to its primary."""
-        self.keyspace.expiry_mode = ExpiryMode.IGNORE
+        self.keyspace.is_replaying = True
         return self
 
     def run(self, *args: Argument) -> Outcome:

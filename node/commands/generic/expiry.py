@@ -9,7 +9,6 @@ from shoal.node.commands.options import EXPIRE_CONDITION, expire_time, parse_exp
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.resp.replies import Reply
 
 UPDATED = one_key(KeyUse.RW | KeyUse.UPDATE)
@@ -111,7 +110,7 @@ def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Re
 
 def has_passed(call: Call, at_ms: int) -> bool:
     """Whether a new expiry is in the past and the key should be deleted. Only a primary decides that."""
-    return at_ms <= call.now_ms and call.keyspace.expiry_mode is ExpiryMode.DELETE
+    return at_ms <= call.now_ms and call.keyspace.deletes_expired
 
 
 def _allowed(current_ms: int | None, at_ms: int, conditions: Set[bytes]) -> bool:

@@ -8,7 +8,6 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.types.values import type_name
 from shoal.node.resp.replies import Reply
 
@@ -81,7 +80,7 @@ def randomkey(call: Call) -> Reply:
     db, attempts = call.db, 0
     key = db.random_key(call.rng)
     while key is not None and db.peek(key) is None and attempts < RANDOM_KEY_ATTEMPTS:
-        attempts += call.keyspace.expiry_mode is ExpiryMode.HIDE
+        attempts += call.keyspace.hides_expired
         key = db.random_key(call.rng)
     return key
 

@@ -10,10 +10,7 @@ from shoal.node.dataset.native.key_table cimport MAX_PREFETCHED, locate
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport release, to_bytes
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
-
 cdef object NO_KEYS = ()
-cdef object HIDE = ExpiryMode.HIDE, IGNORE = ExpiryMode.IGNORE
 
 
 @cython.final
@@ -36,8 +33,8 @@ cdef class NativeCall:
         self.lfu_settings, self.held_values = keyspace.lfu_settings, keyspace.held_values
         self.is_propagating = keyspace.is_propagating
         self.max_table_bytes = keyspace.max_data_bytes - (keyspace.data_bytes - self.store.reported_bytes)
-        mode = keyspace.expiry_mode
-        self.hides_expired, self.ignores_expiry = mode is HIDE, mode is IGNORE
+        self.ignores_expiry = keyspace.is_replaying
+        self.hides_expired = not (self.ignores_expiry or keyspace.owns_expiry)
         self.session, self.keyspace, self.db = session, keyspace, db
 
     cdef int end(self) except -1:

@@ -17,7 +17,6 @@ from typing import Protocol
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
 from shoal.node.dataset.expiry.live_fields import LiveFields
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Change, KeyIndex
 from shoal.node.dataset.subscriptions import Indexes
@@ -74,7 +73,7 @@ def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
 
 def live_fields(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | LiveFields | None:
     """`for_reading`, with a view in place of a copy."""
-    if database.keyspace.expiry_mode is ExpiryMode.HIDE:
+    if database.keyspace.hides_expired:
         return LiveFields(value, database.keyspace.now_ms)
     return for_changing(database, key, value)
 
@@ -85,14 +84,14 @@ def for_reading(database: HashStore, key: bytes, value: ExpiringHash) -> HashVal
     next_ms = value.expiries.next_ms()
     if next_ms is None or next_ms > now_ms:
         return value
-    if database.keyspace.expiry_mode is ExpiryMode.HIDE:
+    if database.keyspace.hides_expired:
         return value.at_time(now_ms) or None
     return for_changing(database, key, value)
 
 
 def for_changing(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | None:
-    """Delete the expired fields if the expiry mode allows it. Returns the hash, or None if empty."""
-    if database.keyspace.expiry_mode is ExpiryMode.DELETE:
+    """Delete the expired fields on a primary. Returns the hash, or None if empty."""
+    if database.keyspace.deletes_expired:
         value, _ = _expire_fields(database, key, value)
     return value or None
 

@@ -8,7 +8,6 @@ from typing import Protocol
 
 from shoal.cluster.effects import Level
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.replication.stream import (
     command_size,
@@ -124,8 +123,7 @@ class ReplicationApplier:
         )
 
     def _end_batch(self) -> None:
-        """Hide expired keys from clients again, and forward what was applied."""
-        self._context.keyspace.expiry_mode = ExpiryMode.HIDE
+        """Forward what was applied."""
         if size := self.cursor.committed:
             applied = bytes(self._raw[:size])
             del self._raw[:size]

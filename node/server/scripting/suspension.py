@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 from greenlet import getcurrent, greenlet
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
+from shoal.node.dataset.keyspace_state import Replaying
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
 from shoal.node.server.clients.tracking import Tracking
@@ -66,7 +66,7 @@ class Suspension:
         """The suspended command. See `set_command`."""
         self._operations: list[tuple[int, tuple[bytes, ...] | Arguments]] = []
         self._now_ms = 0
-        self._expiry_mode = ExpiryMode.DELETE
+        self._is_replaying = False
         self._began_ns = 0
 
     @property
@@ -116,6 +116,7 @@ class Suspension:
 
     def _suspend(self, session: Session, began_ns: int) -> None:
         self._session, self._began_ns = session, began_ns
+        self._is_replaying = self._context.keyspace.is_replaying
         self._save_state()
         session.propagated = []
         session.begin_suspension()
@@ -156,14 +157,14 @@ class Suspension:
         assert worker is not None and session is not None
         keyspace, propagation, tracking = self._context.keyspace, self._runner.propagation, self._tracking
         now_ms, keyspace.now_ms = keyspace.now_ms, self._now_ms
-        expiry_mode, keyspace.expiry_mode = keyspace.expiry_mode, self._expiry_mode
         operations, propagation.operations = propagation.operations, self._operations
         tracking.running = session
-        outcome = worker.switch()
+        with Replaying(keyspace, self._is_replaying):
+            outcome = worker.switch()
         tracking.running = None
         if outcome is PAUSED:
             self._save_state()
-        keyspace.now_ms, keyspace.expiry_mode = now_ms, expiry_mode
+        keyspace.now_ms = now_ms
         propagation.operations = operations + propagation.operations
         if outcome is not PAUSED:
             self._finish(session, outcome)
@@ -181,7 +182,7 @@ class Suspension:
         self._on_end()
 
     def _save_state(self) -> None:
-        """Set aside the command's recorded changes, its time and its expiry mode."""
+        """Set aside the command's recorded changes and its time."""
         propagation = self._runner.propagation
         self._operations, propagation.operations = propagation.operations, []
-        self._now_ms, self._expiry_mode = self._context.keyspace.now_ms, self._context.keyspace.expiry_mode
+        self._now_ms = self._context.keyspace.now_ms

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.config.config import Config
@@ -35,7 +34,7 @@ _MISCONF = (
 
 
 class Gates:
-    """The conditions of one server. They also decide the keyspace's `expiry_mode` and `is_propagating`."""
+    """The conditions of one server. They also decide the keyspace's `owns_expiry` and `is_propagating`."""
 
     # Conditions that affect every command
     loading = FlagInput[bool]()
@@ -121,16 +120,12 @@ class Gates:
         if self._awaits_command:
             reads, writes = reads and not self._config.cluster_durable_linearizable_reads, False
         self.open_for[:] = (False, False) if self._is_script_suspended else (reads, writes)
-        self._keyspace.expiry_mode = self._expiry_mode()
+        if not self._is_script_suspended:  # a script ends under the rule that it began with
+            # During a pause, the primary's offset must not advance.
+            self._keyspace.owns_expiry = self._is_primary and not self.pause.until_ms and not self._loading
         self._keyspace.is_propagating = (
             self._has_backlog or self._is_aof_recording or bool(self._exported_slots)
         )
-
-    def _expiry_mode(self) -> ExpiryMode:
-        """Only a primary deletes expired keys, and not during a pause, when its offset must not advance."""
-        if self._loading:
-            return ExpiryMode.IGNORE
-        return ExpiryMode.DELETE if self._is_primary and not self.pause.until_ms else ExpiryMode.HIDE
 
     @property
     def needs_replicas(self) -> bool:

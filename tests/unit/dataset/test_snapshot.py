@@ -11,7 +11,6 @@ from shoal.cluster.slots import key_slot
 from shoal.node.dataset import snapshot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.last_access import AccessInfo
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SnapshotIterator
 from shoal.node.dataset.storage.records import MAX_BATCH_KEYS
@@ -317,7 +316,7 @@ def test_a_stopped_snapshot_ignores_changes():
 
 def test_an_untouched_expired_key_is_written_with_its_expiry():
     keyspace = Keyspace(1)
-    keyspace.now_ms, keyspace.expiry_mode = NOW_MS, ExpiryMode.HIDE
+    keyspace.now_ms, keyspace.owns_expiry = NOW_MS, False
     keyspace.databases[0].set(b"a", b"1")
     keyspace.databases[0].set_expiry(b"a", NOW_MS - 1)
     sink = RecordingSink()

@@ -7,7 +7,6 @@ from typing import NoReturn
 
 import pytest
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.hashes import ExpiringHash
@@ -159,12 +158,12 @@ def test_a_read_deletes_expired_fields_and_propagates_only_hdel(
 def test_a_replica_hides_expired_fields_and_keeps_them(world: World, client: Client) -> None:
     client("HSET", "h", "a", 1, "b", 2)
     client("HPEXPIRE", "h", 5, "FIELDS", 1, "a")
-    world.server.keyspace.expiry_mode = ExpiryMode.HIDE
+    world.server.keyspace.owns_expiry = False
     world.pass_time(10)
     assert client("HGETALL", "h") == ["b", "2"]
     assert client("HGET", "h", "a") is None
     assert len(world.server.keyspace.databases[0].stored(b"h")) == 2  # type: ignore[arg-type]
-    world.server.keyspace.expiry_mode = ExpiryMode.IGNORE
+    world.server.keyspace.is_replaying = True
     assert client("HGET", "h", "a") == "1"
 
 
@@ -173,7 +172,7 @@ def hide_fields(world: World, client: Client, count: int, expired: int) -> None:
     client("HSETEX", "h", "PXAT", LATER, "FIELDS", count, *(word for n in range(count) for word in (n, "v")))
     for _ in range(2):  # the heap then has each of them twice
         client("HPEXPIRE", "h", 5, "FIELDS", expired, *range(expired))
-    world.server.keyspace.expiry_mode = ExpiryMode.HIDE
+    world.server.keyspace.owns_expiry = False
     world.pass_time(10)
 
 

@@ -8,7 +8,6 @@ import pytest
 
 from shoal.cluster.effects import ClusterStateChanged, TopologyChanged
 from shoal.cluster.events import Tick
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_IF_ASKED, SERVED_TO_MIGRATE
@@ -125,7 +124,7 @@ def assignments(owner, name, *values):
 
 def cached_flags(server):
     gates, keyspace = server.gates, server.keyspace
-    return *gates.open_for, gates.is_stale_replica, keyspace.expiry_mode, keyspace.is_propagating
+    return *gates.open_for, gates.is_stale_replica, keyspace.owns_expiry, keyspace.is_propagating
 
 
 def fresh_flags(server):
@@ -150,9 +149,11 @@ def fresh_flags(server):
         or server.aof.sync_error
         or gates.is_out_of_memory
     )
-    mode = ExpiryMode.HIDE if link is not None or is_paused else ExpiryMode.DELETE
+    owns_expiry = link is None and not is_paused and not is_loading
+    if server.scripts.busy:  # it ends under the rule that it began with
+        owns_expiry = server.keyspace.owns_expiry
     is_propagating = server.aof.is_recording or server.replication.history.backlog is not None
-    return reads, writes, is_stale, ExpiryMode.IGNORE if is_loading else mode, is_propagating
+    return reads, writes, is_stale, owns_expiry, is_propagating
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.persistence.aof_writer import commands_for
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
@@ -14,10 +13,8 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.migration.job import MigrationError
 from shoal.node.server.replay import Replay
-from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.writes.failed_writes import is_fatal
 from shoal.node.server.writes.propagation import Propagation
 
 _IGNORED = frozenset({"MULTI", "EXEC", "PING"})
@@ -36,7 +33,7 @@ class SlotLoader:
         slots: int,
     ) -> None:
         self._keyspace, self._table, self._propagation = context.keyspace, table, propagation
-        self._context, self._slots = context, slots
+        self._context, self._replay, self._slots = context, replay, slots
         self._session = replay.new_session(0, "", lambda reply: None)
         self._session.is_primary_link = False  # these writes are not in the replication stream yet
         self._session.in_exec = True  # they must not block
@@ -53,7 +50,7 @@ class SlotLoader:
             events = [
                 each for each in self._rdb.reader.feed(part) if isinstance(each, RdbEntry | ShortStrings)
             ]
-            self._unobserved(lambda: self._rdb.apply(events))
+            self._rdb.apply(events)
         except RdbError as error:
             raise MigrationError(f"The snapshot cannot be loaded: {error}") from None
         self._keyspace.changes += self._rdb.loaded - before
@@ -67,7 +64,6 @@ class SlotLoader:
 
     def apply(self, argv: Arguments) -> None:
         """Run a write command."""
-        session, changes = self._session, self._keyspace.changes
         try:
             entry, argv = self._table.find_replayed(argv)
             if entry.spec.name in _IGNORED or (entry.spec.name == "SELECT" and argv[1] == b"0"):
@@ -78,33 +74,12 @@ class SlotLoader:
                 or not self._slots >> entry.slot(argv) & 1
             ):
                 raise CommandError("it is not a write to the migrating slots of database 0")
-            self._unobserved(lambda: self._call(entry, argv))
+            self._replay.apply_imported(self._session, entry, argv)
         except MemoryError as error:
             self._context.stop("an import", error)
         except Exception as error:
-            self._propagation.propagate_each()  # what a plug-in has left behind
             name = argv[0][:64].decode("utf-8", "replace")
             raise MigrationError(f"Failed to process {name!r} during slot migration: {error}") from None
-        if self._keyspace.changes != changes or session.propagated is not None:
-            self._propagation.record(session, argv)
-            self._propagation.propagate_each()
-
-    def _call(self, entry: CommandEntry, argv: Arguments) -> None:
-        try:
-            entry.handler(self._session, *argv[entry.skip :])
-        except Exception as error:
-            if is_fatal(entry, error):
-                self._context.stop(entry.spec.name, error)
-            raise
-
-    def _unobserved(self, write: Callable[[], object]) -> None:
-        """Write without expiry: the keys existed when the source wrote them."""
-        keyspace = self._keyspace
-        mode, keyspace.expiry_mode = keyspace.expiry_mode, ExpiryMode.IGNORE
-        try:
-            write()
-        finally:
-            keyspace.expiry_mode = mode
 
 
 def _commands(events: Iterable[RdbEntry | ShortStrings]) -> Iterator[tuple[bytes, ...]]:

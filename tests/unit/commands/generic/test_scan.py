@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from tests.differential.executor import LocalServer
 
 
@@ -54,17 +53,17 @@ def test_a_scan_filters_by_pattern_and_type() -> None:
 
 
 def test_expired_keys_are_never_shown() -> None:
-    for mode in (ExpiryMode.DELETE, ExpiryMode.HIDE):
+    for is_primary in (True, False):
         server = LocalServer()
         server.frozen_ms = 1000
         server.run("SET", "gone", "x", "PX", 1)
         server.run("SET", "here", "x")
         server.frozen_ms = 2000
-        server.keyspace.expiry_mode = mode
+        server.keyspace.owns_expiry = is_primary
         assert scan_all(server) == [b"here"]
         assert server.run("KEYS", "*").value == [b"here"]
         assert server.run("EXISTS", "gone", "here").value == 1
-        assert server.run("DBSIZE").value == (1 if mode is ExpiryMode.DELETE else 2)
+        assert server.run("DBSIZE").value == (1 if is_primary else 2)
 
 
 def test_randomkey_reaches_every_key_and_terminates_if_all_are_expired() -> None:
@@ -76,9 +75,9 @@ def test_randomkey_reaches_every_key_and_terminates_if_all_are_expired() -> None
         server.run("SET", name, "x", "PX", 5)
     assert {server.run("RANDOMKEY").value for _ in range(400)} == names
     server.frozen_ms = 2000
-    server.keyspace.expiry_mode = ExpiryMode.HIDE
+    server.keyspace.owns_expiry = False
     assert server.run("RANDOMKEY").value in names
-    server.keyspace.expiry_mode = ExpiryMode.DELETE
+    server.keyspace.owns_expiry = True
     assert server.run("RANDOMKEY").value is None
 
 

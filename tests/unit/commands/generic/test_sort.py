@@ -5,13 +5,12 @@ import tracemalloc
 import pytest
 
 from shoal.node.commands.call import Call
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from tests.unit.allocations import traced
 from tests.unit.commands.client import Client
 
 
-@pytest.mark.parametrize("mode", [ExpiryMode.DELETE, ExpiryMode.HIDE])
-def test_sort_does_not_see_expired_hash_fields(mode: ExpiryMode) -> None:
+@pytest.mark.parametrize("is_primary", [True, False])
+def test_sort_does_not_see_expired_hash_fields(is_primary: bool) -> None:
     client = Client()
     client.frozen_ms = 1000
     client("RPUSH items a b c")
@@ -23,7 +22,7 @@ def test_sort_does_not_see_expired_hash_fields(mode: ExpiryMode) -> None:
     assert client("SORT_RO items BY item:*->weight") == [b"a", b"b", b"c"]
 
     client.frozen_ms = 2000
-    client.keyspace.expiry_mode = mode
+    client.keyspace.owns_expiry = is_primary
     assert client("SORT_RO items ALPHA GET item:*->weight") == [b"1", None, None]
     assert client("SORT_RO items BY item:*->weight") == [b"b", b"c", b"a"]
 

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 
 from shoal.node.dataset.eviction.last_access import AccessInfo
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.stream_append import NodeLimits
@@ -58,7 +57,7 @@ def test_only_a_replayed_exact_trim_may_have_a_limit(client: Client) -> None:
         client(f"XADD s {number} f 1")
     with pytest.raises(CommandError, match="LIMIT cannot be used without the special ~ option"):
         client("XTRIM s MAXLEN = 2 LIMIT 1")
-    client.keyspace.expiry_mode = ExpiryMode.IGNORE
+    client.keyspace.is_replaying = True
     assert client("XTRIM s MAXLEN = 2 LIMIT 1") == 2
 
 

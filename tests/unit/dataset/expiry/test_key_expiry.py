@@ -14,8 +14,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.expiry import key_expiry as expiries
 from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT, ORDER_LIMIT, ExpiryIndex
-from shoal.node.dataset.expiry_mode import ExpiryMode
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.keyspace_state import Replaying
 from shoal.node.dataset.structures import expiry_heap
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.implementation import IS_COMPILED
@@ -208,10 +208,10 @@ def test_keepttl_on_an_expired_key_creates_a_key_without_expiry() -> None:
 
 def test_a_writable_replica_deletes_only_its_own_expired_keys() -> None:
     keyspace = Keyspace(1)
-    keyspace.now_ms, keyspace.expiry_mode = NOW_MS, ExpiryMode.IGNORE
+    keyspace.now_ms, keyspace.owns_expiry = NOW_MS, False
     database = keyspace.databases[0]
-    database.set_until(b"replicated", b"v", NOW_MS + 1)
-    keyspace.expiry_mode = ExpiryMode.HIDE
+    with Replaying(keyspace):
+        database.set_until(b"replicated", b"v", NOW_MS + 1)
     database.set_until(b"later", b"v", NOW_MS + 2)
     for key in (b"expired", b"persisted", b"deleted"):
         database.set_until(key, b"v", NOW_MS + 1)

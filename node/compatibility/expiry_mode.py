@@ -1,4 +1,4 @@
-"""How a node treats expired keys and fields, which depends on its role."""
+"""The values of `Keyspace.expiry_mode`, which `old_methods.py` derives from today's two flags."""
 
 from __future__ import annotations
 
