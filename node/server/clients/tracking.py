@@ -8,8 +8,8 @@ In BCAST mode, reads are not recorded. At the end of each turn, the client gets 
 prefixes, with all changed keys that match.
 
 The table holds client IDs. Removing a departed client would cost as much as all its reads, so stale IDs stay
-and are skipped. While no client tracks, the table is empty and observes nothing. Otherwise only
-writes to keys in the table, or with a BCAST prefix, leave the compiled path.
+and are skipped. While no client tracks, the table is empty. Only the keys in the table, and those with a
+BCAST prefix, are observed.
 
 Source: Redis's "Client-side caching reference" page.
 """
