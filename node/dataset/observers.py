@@ -12,8 +12,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container, Sequence, Set
 from enum import IntEnum
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
+from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.types.values import Value
 
 
@@ -52,7 +53,8 @@ class ObservedDatabase(Protocol):
     def is_hidden(self, key: bytes) -> bool: ...
 
 
-class KeyEvent(NamedTuple):
+@dataclass(slots=True)
+class KeyEvent:
     database: ObservedDatabase
     key: bytes
     change: Change

@@ -41,6 +41,15 @@ class KeyFilter(NamedTuple):
     def has_value(self, value: Value | None) -> bool:
         return value is not None and (self.types is None or isinstance(value, self.types))
 
+    def has_event(self, database: ObservedDatabase, key: bytes) -> bool:
+        """A key that is gone may have had any class."""
+        if not self.has_key(key):
+            return False
+        return self.types is None or (value := database.stored(key)) is None or self.has_value(value)
+
+
+_EVERYTHING = KeyFilter.of(None, [b""])
+
 
 class Observers:
     """The observers of a keyspace, in the order in which they are called."""
@@ -51,9 +60,12 @@ class Observers:
 
     def add(self, observer: KeyObserver, *, first: bool = False) -> None:
         """Subscribe an observer. Call this again after its attributes have changed."""
+        keys = KeyFilter.of(observer.types, observer.prefixes, observer.exact_keys)
+        if keys.types is None and b"" in keys.prefixes:
+            keys = _EVERYTHING
         if first:
-            self._filters = dict.fromkeys([observer], _NOTHING) | self._filters
-        self._filters[observer] = KeyFilter.of(observer.types, observer.prefixes, observer.exact_keys)
+            self._filters = {observer: keys} | self._filters
+        self._filters[observer] = keys
         self._refresh()
 
     def discard(self, observer: KeyObserver) -> None:
@@ -79,9 +91,7 @@ class Observers:
         fields: Sequence[bytes] = (),
     ) -> None:
         for observer, keys in self.of[change].items():
-            if keys.has_key(key) and (
-                keys.types is None or (value := database.stored(key)) is None or keys.has_value(value)
-            ):
+            if keys is _EVERYTHING or keys.has_event(database, key):
                 try:
                     observer.key_changed(KeyEvent(database, key, change, name, fields))
                 except Exception as error:
@@ -125,9 +135,6 @@ class Indexes:
         for index, keys in self._subscribed:
             if keys.has_key(key):
                 _update(index, key, value if keys.has_value(value) else None)
-
-
-_NOTHING = KeyFilter.of((), ())
 
 
 def _update(index: KeyIndex, key: bytes, value: Value | None) -> None:

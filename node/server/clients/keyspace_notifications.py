@@ -76,7 +76,7 @@ class KeyspaceNotifier(KeyObserver):
         self._context.keyspace.observers.add(self)
 
     def key_changed(self, event: KeyEvent) -> None:
-        database, key, _, name, _ = event
+        database, key, name = event.database, event.key, event.name
         if (
             name is None
             or not self._pubsub.has_listeners

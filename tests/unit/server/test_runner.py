@@ -66,6 +66,22 @@ def test_blocked_clients_are_served_right_after_a_suspended_script():
     assert (blocked.received(), client.received()) == ([["list", "x"]], [1, None])
 
 
+def test_a_script_still_deletes_expired_keys_after_a_pause_has_begun():
+    """If the key were only hidden, a replica would increment its old value."""
+    world = World()
+    server, client = world.server, world.client()
+    server.aof.record(AofMode.ON, recording=True)
+    server.active_expiry.is_on = False
+    client("SET", "k", 5, "PX", 1)
+    world.pass_time(2)
+    spin(world, client, "for i = 1, 3000000 do end return redis.call('incr', 'k')")
+    server.pause.failover_until_ms = server.keyspace.steady_ms + 60_000
+    while server.suspension.is_suspended:
+        world.pass_time(1)
+    assert client.received() == [1]
+    assert encode_line("DEL k") + encode_line("incr k") in server.aof.take()
+
+
 def test_wait_after_migrate_covers_the_deletion():
     world = World()
     client, history = world.client(), world.server.replication.history

@@ -168,3 +168,16 @@ def test_a_full_sync_invalidates_everything(world: World) -> None:
     reader("CLIENT", "TRACKING", "on")
     world.server.keyspace.adopt(Keyspace(16))
     assert reader.received() == [["invalidate", None]]
+
+
+def test_a_turn_visits_only_the_prefixes_that_changed(world: World) -> None:
+    tracking, writer = world.server.tracking, world.client()
+    clients = {prefix: resp3(world) for prefix in ("a", "ab", "abc", "b", "abcde")}
+    for prefix, client in clients.items():
+        client("CLIENT", "TRACKING", "on", "BCAST", "PREFIX", prefix)
+    writer("SET", "abc", 1)
+    assert tracking.to_broadcast.keys() == {b"a", b"ab", b"abc"}
+    clients["ab"]("CLIENT", "TRACKING", "off")
+    tracking.broadcast()
+    assert [prefix for prefix, client in clients.items() if client.received()] == ["a", "abc"]
+    assert not tracking.to_broadcast
