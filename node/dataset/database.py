@@ -13,10 +13,11 @@ DEL. A replica only hides the key and waits for that DEL, so that both hold the 
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Sized
+from collections.abc import Iterable, Sequence, Sized
 from typing import TypeVar, cast
 
-from shoal.node.dataset.expiry.field_expiry import for_changing, for_reading, watch_fields
+from shoal.node.dataset.expiry.field_expiry import for_changing, live_fields, watch_fields
+from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Change, Watcher
 from shoal.node.dataset.stored_keys import StoredKeys
@@ -108,9 +109,18 @@ class Database(StoredKeys):
         raise CommandError(WRONG_TYPE)
 
     def read_hash(self, key: bytes) -> HashValue | None:
+        """Read a whole hash. On a replica, hiding its expired fields takes a copy."""
+        value = self.read_fields(key, deletes_all=True)
+        return value.copied() if isinstance(value, LiveFields) else value
+
+    def read_fields(self, key: bytes, *, deletes_all: bool = False) -> HashValue | LiveFields | None:
+        """Read a hash to use a part of it. A view hides any expired fields, and can be empty.
+
+        With `deletes_all`, a primary needs no view. That is for commands that would visit those fields.
+        """
         value = self.read(key)
         if isinstance(value, ExpiringHash):
-            return for_reading(self, key, value)
+            return live_fields(self, key, value, deletes_all=deletes_all)
         if value is None or isinstance(value, HashValue):
             return value
         raise CommandError(WRONG_TYPE)
@@ -146,10 +156,11 @@ class Database(StoredKeys):
             return value
         raise CommandError(WRONG_TYPE)
 
-    def change_hash(self, key: bytes) -> HashValue | None:
+    def change_hash(self, key: bytes, fields: Iterable[bytes] | None = None) -> HashValue | None:
+        """`for_change` for a hash. A caller that gives `fields` must use no others: they may be expired."""
         value = self.for_change(key)
         if isinstance(value, ExpiringHash):
-            return for_changing(self, key, value)
+            return for_changing(self, key, value, fields)
         if value is None or isinstance(value, HashValue):
             return value
         raise CommandError(WRONG_TYPE)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_random_count, require_signed_count
-from shoal.node.commands.hash_reads import read_fields
 from shoal.node.commands.options import SCAN_ARGS, SYNTAX_ERROR, ScanOptions, parse_cursor, parse_scan_options
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, token
@@ -70,12 +69,12 @@ def srandmember(call: Call, key: bytes, *count: bytes) -> Reply:
 )
 def hrandfield(call: Call, key: bytes, *options: bytes) -> Reply:
     if not options:
-        value = read_fields(call.db, key)
+        value = call.db.read_fields(key, deletes_all=True)
         if isinstance(value, LiveFields):
             return next(iter(value.random_picks(call.rng, 1)), None)
         return None if value is None else value.random_key(call.rng)
     count, with_values = parse_random_count(options, b"WITHVALUES")
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key, deletes_all=True)
     if value is None:
         return []
     fields = _sample(call, value, count)
@@ -169,7 +168,7 @@ def sscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
 )
 def hscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     position = parse_cursor(cursor)
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key)
     if value is None:
         return [b"0", []]
     options = parse_scan_options(args, of_hash=True)

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.hash.options import FIELDS, fields_of, parse_expiry
-from shoal.node.commands.hash_reads import read_fields
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
 from shoal.node.dataset.expiry.field_expiry import watch_fields
@@ -93,7 +92,7 @@ def _expire_fields(
     call: Call, name: str, key: bytes, time: tuple[bytes, int, int], args: Sequence[bytes]
 ) -> list[Reply]:
     """`time` is (amount, milliseconds per unit, base time in milliseconds)."""
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, args)
     at_ms = parse_expiry(*time, name)
     conditions = args[:1] if args[0].upper() in _CONDITIONS else ()
     fields = fields_of(
@@ -169,7 +168,7 @@ def fields_deleted(call: Call, key: bytes, value: HashValue, fields: Sequence[by
     arguments=(key_arg(), FIELDS),
 )
 def hpersist(call: Call, key: bytes, *args: bytes) -> Reply:
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, args)
     fields = fields_of(args)
     if value is None:
         return [NO_FIELD] * len(fields)
@@ -195,7 +194,7 @@ def _rounded_up(milliseconds: int) -> int:
 def _read_expiries(
     call: Call, key: bytes, args: Sequence[bytes], *, since_ms: int, in_seconds: bool
 ) -> list[Reply]:
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key)
     fields = fields_of(args)
     if value is None:
         return [NO_FIELD] * len(fields)

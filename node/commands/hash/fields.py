@@ -5,7 +5,6 @@ from __future__ import annotations
 from fractions import Fraction
 
 from shoal.node.commands.call import Call
-from shoal.node.commands.hash_reads import read_fields
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key
 from shoal.node.dataset.algorithms.numbers import (
@@ -63,15 +62,10 @@ def hmset(call: Call, key: bytes, *pairs: bytes) -> Reply:
 def _set_fields(call: Call, name: str, key: bytes, pairs: tuple[bytes, ...]) -> int:
     if len(pairs) % 2:
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, pairs)
     added = (_create(call, key) if value is None else value).put_pairs(pairs)
     call.db.changed(key, "hset", len(pairs) // 2)
     return added
-
-
-def _change_or_create(call: Call, key: bytes) -> HashValue:
-    value = call.db.change_hash(key)
-    return _create(call, key) if value is None else value
 
 
 def _create(call: Call, key: bytes) -> HashValue:
@@ -92,7 +86,9 @@ def _create(call: Call, key: bytes) -> HashValue:
     arguments=(key_arg(), Arg("field"), Arg("value")),
 )
 def hsetnx(call: Call, key: bytes, field: bytes, content: bytes) -> Reply:
-    value = _change_or_create(call, key)
+    value = call.db.change_hash(key, (field,))
+    if value is None:
+        value = _create(call, key)
     if field in value:
         return 0
     value.put(field, content)
@@ -113,7 +109,7 @@ def hsetnx(call: Call, key: bytes, field: bytes, content: bytes) -> Reply:
     history=(("2.4.0", "Accepts more than one `field`."),),
 )
 def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, fields)
     if value is None:
         return 0
     removed = sum(value.discard(field) for field in fields)
@@ -136,7 +132,7 @@ def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
 )
 def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
     delta = require_integer(increment)
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, (field,))
     old = None if value is None else value.get(field)
     total = delta + (0 if old is None else require_integer(old, "ERR hash value is not an integer"))
     if not INT64_MIN <= total <= INT64_MAX:
@@ -165,7 +161,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
         raise CommandError(NOT_A_FLOAT)
     if not isinstance(amount, Fraction):
         raise CommandError("ERR value is NaN or Infinity")
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, (field,))
     text = None if value is None else value.get(field)
     old = Fraction() if text is None else parse_long_double(text)
     if old is None:
@@ -197,7 +193,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
     arguments=(key_arg(), Arg("field")),
 )
 def hget(call: Call, key: bytes, field: bytes) -> Reply:
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key)
     return None if value is None else value.get(field)
 
 
@@ -213,7 +209,7 @@ def hget(call: Call, key: bytes, field: bytes) -> Reply:
     arguments=(key_arg(), Arg("field", multiple=True)),
 )
 def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key)
     if value is None:
         return [None] * len(fields)
     return [value.get(field) for field in fields]
@@ -282,7 +278,7 @@ def hvals(call: Call, key: bytes) -> Reply:
     arguments=(key_arg(),),
 )
 def hlen(call: Call, key: bytes) -> Reply:
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key, deletes_all=True)
     return 0 if value is None else len(value)
 
 
@@ -298,7 +294,7 @@ def hlen(call: Call, key: bytes) -> Reply:
     arguments=(key_arg(), Arg("field")),
 )
 def hexists(call: Call, key: bytes, field: bytes) -> Reply:
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key)
     return int(value is not None and field in value)
 
 
@@ -314,5 +310,5 @@ def hexists(call: Call, key: bytes, field: bytes) -> Reply:
     arguments=(key_arg(), Arg("field")),
 )
 def hstrlen(call: Call, key: bytes, field: bytes) -> Reply:
-    value = read_fields(call.db, key)
+    value = call.db.read_fields(key)
     return 0 if value is None else len(value.get(field) or b"")

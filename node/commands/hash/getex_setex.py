@@ -38,7 +38,7 @@ _MAX_FIELDS = (1 << 31) - 1
     arguments=(key_arg(), EXPIRATION_OR_PERSIST, FIELDS),
 )
 def hgetex(call: Call, key: bytes, *args: bytes) -> Reply:
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, args)
     option = args[0].upper()
     at_ms, skip = None, 0
     if option in TIME_WORDS:
@@ -93,7 +93,7 @@ def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[b
     arguments=(key_arg(), FIELDS),
 )
 def hgetdel(call: Call, key: bytes, *args: bytes) -> Reply:
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, args)
     fields = fields_of(args)
     if value is None:
         return [None] * len(fields)
@@ -135,7 +135,7 @@ class _HsetexRequest:
 )
 def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
     request = _parse_hsetex(args, call.now_ms)
-    value = call.db.change_hash(key)
+    value = call.db.change_hash(key, args)
     fields, at_ms = request.fields, request.at_ms
     if request.condition == b"FXX" and (value is None or not all(field in value for field in fields)):
         return 0

@@ -4,13 +4,14 @@ Fields expire as keys do. A primary deletes an expired field, on access or in th
 an HDEL. A replica only hides it. Commands from the replication stream ignore expiry. Each database indexes
 its hashes by their earliest field expiry, so finding expired fields needs no scan.
 
-Commands do not deal with this: `read_hash` and `change_hash` return a hash without its expired fields. On a
-replica, `read_hash` needs a copy for that. So commands that read only a part of a hash use `live_fields`.
+Commands do not deal with this: `read_hash` and `change_hash` return a hash without its expired fields. That
+takes long if very many have expired together. So a command that uses only some fields calls `read_fields`, or
+names them to `change_hash`. The other expired fields are then left to the background.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Iterable, Sequence, Set
 from math import inf
 from typing import Protocol
 
@@ -45,6 +46,10 @@ class ExpiringHashes(ExpiryIndex, KeyIndex):
         self.pause(slots)
 
 
+EXPIRED_PER_ACCESS = 200
+"""The most fields that a command deletes besides those that it uses."""
+
+
 class HashStore(Protocol):
     """The part of `Database` that field expiry uses."""
 
@@ -71,29 +76,34 @@ def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
         database.indexes.refresh()
 
 
-def live_fields(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | LiveFields | None:
-    """`for_reading`, with a view in place of a copy."""
-    if database.keyspace.hides_expired:
-        return LiveFields(value, database.keyspace.now_ms)
-    return for_changing(database, key, value)
-
-
-def for_reading(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | None:
-    """Return the hash without its expired fields, or None if no field is left."""
-    now_ms = database.keyspace.now_ms
-    next_ms = value.expiries.next_ms()
-    if next_ms is None or next_ms > now_ms:
-        return value
-    if database.keyspace.hides_expired:
-        return value.at_time(now_ms) or None
-    return for_changing(database, key, value)
-
-
-def for_changing(database: HashStore, key: bytes, value: ExpiringHash) -> HashValue | None:
-    """Delete the expired fields on a primary. Returns the hash, or None if empty."""
-    if database.keyspace.deletes_expired:
-        value, _ = _expire_fields(database, key, value)
+def live_fields(
+    database: HashStore, key: bytes, value: ExpiringHash, *, deletes_all: bool = False
+) -> HashValue | LiveFields | None:
+    """Return the hash, or None if it is empty, or a view if it still has expired fields."""
+    keyspace = database.keyspace
+    if keyspace.deletes_expired:
+        value, _ = _expire_fields(database, key, value, inf if deletes_all else EXPIRED_PER_ACCESS)
+    if (keyspace.deletes_expired or keyspace.hides_expired) and _has_expired_fields(value, keyspace.now_ms):
+        return LiveFields(value, keyspace.now_ms)
     return value or None
+
+
+def for_changing(
+    database: HashStore, key: bytes, value: ExpiringHash, named: Iterable[bytes] | None = None
+) -> HashValue | None:
+    """Delete the expired fields on a primary. Returns the hash, or None if empty.
+
+    With `named`, expired fields other than these may be left.
+    """
+    if database.keyspace.deletes_expired:
+        limit = inf if named is None else EXPIRED_PER_ACCESS
+        value, _ = _expire_fields(database, key, value, limit, named or ())
+    return value or None
+
+
+def _has_expired_fields(value: ExpiringHash, now_ms: int) -> bool:
+    next_ms = value.expiries.next_ms()
+    return next_ms is not None and next_ms <= now_ms
 
 
 def expire_due_fields(database: HashStore, limit: int) -> int:
@@ -112,18 +122,21 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
 
 
 def _expire_fields(
-    database: HashStore, key: bytes, value: ExpiringHash, limit: float = inf
+    database: HashStore, key: bytes, value: ExpiringHash, limit: float, named: Iterable[bytes] = ()
 ) -> tuple[ExpiringHash, int]:
-    """Delete up to `limit` of a hash's expired fields, and the key if none is left.
+    """Delete up to `limit` of a hash's expired fields and any among `named`, and the key if it is empty.
 
     Returns the hash, which may be a copy, and the number of deleted fields.
     """
     keyspace = database.keyspace
-    next_ms = value.expiries.next_ms()
-    if next_ms is None or next_ms > keyspace.now_ms:
+    if not _has_expired_fields(value, keyspace.now_ms):
         return value, 0
     value = database.writable(key, value)
     fields = value.take_due(keyspace.now_ms, limit)
+    for field in named:
+        if value.expiries.at.get(field, inf) <= keyspace.now_ms:
+            value.discard(field)
+            fields.append(field)
     keyspace.expired_fields += len(fields)
     database.recount(key)
     database.report(key, Change.FIELDS_EXPIRED, "hexpired", fields)

@@ -1,10 +1,10 @@
-"""A view of a hash that hides its expired fields, for a node that must not delete them."""
+"""A view of a hash that hides its expired fields, for a node that must not or cannot yet delete them."""
 
 from __future__ import annotations
 
 from random import Random
 
-from shoal.node.dataset.types.hashes import ExpiringHash
+from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 
 _DRAWS_PER_PICK = 16
 
@@ -35,6 +35,10 @@ class LiveFields:
         """Takes O(N) for N expired fields."""
         return len(self._value) - self.expiries.count_due(self._now_ms)
 
+    def copied(self) -> HashValue | None:
+        """The live fields as a hash, or None if there are none."""
+        return self._value.at_time(self._now_ms) or None
+
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         cursor, fields = self._value.scan(cursor, count)
         return cursor, [field for field in fields if field in self]
@@ -54,5 +58,5 @@ class LiveFields:
                         break
             if len(picks) == wanted:
                 return picks
-        live = self._value.at_time(self._now_ms)
+        live = self.copied()
         return live.random_picks(rng, count) if live else []

@@ -46,20 +46,6 @@ class ExpiryHeap:
             heappop(heap)
         return heap[0] if heap else None
 
-    def next_ms(self) -> int | None:
-        """Return the earliest expiry."""
-        found = self.next()
-        return None if found is None else found[0]
-
-    def pop_due(self, now_ms: int) -> bytes | None:
-        """Remove and return an expired name, if there is one."""
-        found = self.next()
-        if found is None or found[0] > now_ms:
-            return None
-        heappop(self._heap)
-        del self.at[found[1]]
-        return found[1]
-
     def count_due(self, now_ms: int) -> int:
         """Count the expired names. Visits only the top of the heap, where they are."""
         heap, at = self._heap, self.at

@@ -25,7 +25,7 @@ EXPIRY_BYTES = STRING_BYTES + DICT_ITEM_BYTES + 116
 
 
 class FieldExpiries:
-    """Has the methods of `ExpiryHeap` that a hash needs. Starts as a single heap."""
+    """Finds a field's expiry, and the earliest one. Starts as a single heap."""
 
     __slots__ = ("_earliest", "_is_shared", "_parts", "at", "memory_bytes")
 

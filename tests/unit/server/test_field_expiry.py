@@ -7,6 +7,7 @@ from typing import NoReturn
 
 import pytest
 
+from shoal.node.dataset.expiry.field_expiry import EXPIRED_PER_ACCESS
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.hashes import ExpiringHash
@@ -213,6 +214,43 @@ def test_a_replica_reads_a_part_of_a_hash_without_a_walk_or_a_copy(
         _, peak = tracemalloc.get_traced_memory()
     assert type(reply) is type(expected)
     assert peak < 20_000
+
+
+@pytest.mark.parametrize(
+    ("line", "reply"),
+    [
+        ("HMGET h # live", [None, "v"]),
+        ("HTTL h FIELDS 1 #", [-2]),
+        ("HSET h # 1", 1),
+        ("HSETNX h # 1", 1),
+        ("HDEL h #", 0),
+        ("HINCRBY h # 1", 1),
+        ("HINCRBYFLOAT h # 1", "1"),
+        ("HEXPIRE h 100 FIELDS 1 #", [-2]),
+        ("HPERSIST h FIELDS 1 #", [-2]),
+        ("HGETEX h PERSIST FIELDS 1 #", [None]),
+        ("HGETDEL h FIELDS 1 #", [None]),
+        ("HSETEX h FXX FIELDS 1 # 1", 0),
+    ],
+)
+def test_a_command_leaves_most_of_the_fields_that_expired_together_to_the_background(
+    world: World, client: Client, propagated: list[tuple[bytes, ...]], line: str, reply: object
+) -> None:
+    count, replica = 3 * EXPIRED_PER_ACCESS, World()
+    client("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    client("HSETEX", "h", "PX", 5, "FIELDS", count, *(word for n in range(count) for word in (n, 7)))
+    client("HSET", "h", "live", "v")
+    world.pass_time(10)
+    assert client(*line.replace("#", "99").split()) == reply  # this name is the last in the heap
+    assert world.server.keyspace.expired_fields <= EXPIRED_PER_ACCESS + 1
+    client("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+    for _ in range(count // 50):
+        world.pass_time(20)
+    assert world.server.keyspace.expired_fields == count
+    follower = replica.client()
+    for argv in propagated:
+        follower(*argv)
+    assert sorted(follower("HGETALL", "h")) == sorted(client("HGETALL", "h"))
 
 
 def test_an_expired_field_fails_a_watch_on_its_hash(world: World, client: Client) -> None:
