@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 
 from shoal.node.dataset.structures.invariants import ensure
 
-K = TypeVar("K", int, tuple[int, int, int])
+K = TypeVar("K", int, bytes, tuple[int, int, int])
 V = TypeVar("V")
 
 MAX_CHUNK_KEYS = 512

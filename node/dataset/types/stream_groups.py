@@ -11,11 +11,13 @@ from collections.abc import Iterator
 from itertools import starmap
 from typing import Any
 
-from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.structures.invariants import ensure
+from shoal.node.dataset.types.stream_consumers import Consumer as Consumer
+from shoal.node.dataset.types.stream_consumers import Consumers
+from shoal.node.dataset.types.stream_consumers import PendingEntry as PendingEntry
 
-GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 510, 410, 150
+GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 910, 470, 230
 """The memory of each, with its indexes but without its name."""
 
 
@@ -26,43 +28,6 @@ class Tally:
 
     def __init__(self) -> None:
         self.memory_bytes = 0
-
-
-class PendingEntry:
-    """An unacknowledged entry: its consumer, last delivery time and delivery count.
-
-    `consumer` may belong to another copy of the group. Its name finds the consumer in this one.
-    """
-
-    __slots__ = ("consumer", "delivered_ms", "deliveries", "serial")
-
-    def __init__(self, consumer: Consumer, delivered_ms: int, deliveries: int = 1, serial: int = 0) -> None:
-        self.consumer = consumer
-        self.delivered_ms = delivered_ms
-        self.deliveries = deliveries
-        self.serial = serial
-        """Orders the deliveries of one millisecond."""
-
-    @property
-    def next_count(self) -> int:
-        """The count after one more delivery. It saturates: Redis marks poison messages with the maximum."""
-        return min(self.deliveries + 1, INT64_MAX)
-
-
-class Consumer:
-    """One reader in a group.
-
-    `seen_ms` is the time of its last request. `active_ms` is when it last received an entry to acknowledge,
-    or None if it never did.
-    """
-
-    __slots__ = ("active_ms", "name", "pending", "seen_ms")
-
-    def __init__(self, name: bytes, seen_ms: int) -> None:
-        self.name = name
-        self.seen_ms = seen_ms
-        self.active_ms: int | None = None
-        self.pending: ChunkedMap[int, PendingEntry] = ChunkedMap()
 
 
 class ConsumerGroup:
@@ -76,6 +41,7 @@ class ConsumerGroup:
         "_serial",
         "consumers",
         "entries_read",
+        "is_read_by_delivery",
         "last_id",
         "memory_bytes",
         "pending",
@@ -86,45 +52,33 @@ class ConsumerGroup:
         self.last_id = last_id
         self.entries_read = entries_read
         self.pending: ChunkedMap[int, PendingEntry] = ChunkedMap()
-        self.consumers: dict[bytes, Consumer] = {}
-        self._by_delivery: ChunkedMap[tuple[int, int, int], None] | None = None
-        """The `_delivery_key` of each pending entry. Only groups that are read with CLAIM have it."""
+        self.consumers = Consumers()
+        self._by_delivery: ChunkedMap[tuple[int, int, int], None] = ChunkedMap()
+        """The `_delivery_key` of each pending entry. Building it on the first CLAIM would stall the node."""
+        self.is_read_by_delivery = False
+        """Whether `by_delivery` has been used."""
         self._serial = 0
-        """Counts the deliveries since `_by_delivery` was built."""
+        """Counts the deliveries since then."""
         self.memory_bytes, self.tally = GROUP_BYTES, Tally()
 
     def _grow(self, added_bytes: int) -> None:
         self.memory_bytes += added_bytes
         self.tally.memory_bytes += added_bytes
 
-    def __del__(self) -> None:
-        # Consumers and their pending entries refer to each other, and a node does not collect old cycles.
-        for consumer in self.consumers.values():
-            consumer.pending.clear()
-
-    @property
-    def is_read_by_delivery(self) -> bool:
-        """Whether `by_delivery` has been used."""
-        return self._by_delivery is not None
-
     def by_delivery(self, until_ms: int | None = None) -> Iterator[int]:
         """The ids of pending entries that were last delivered up to this time, the earliest first."""
-        if self._by_delivery is None:
-            self._by_delivery = ChunkedMap()
-            for key in sorted(starmap(_delivery_key, self.pending.items())):
-                self._by_delivery[key] = None
+        self.is_read_by_delivery = True
         for at_ms, _, entry_id in self._by_delivery:
             if until_ms is not None and at_ms > until_ms:
                 return
             yield entry_id
 
     def _unindex(self, entry_id: int, pending: PendingEntry) -> None:
-        if self._by_delivery is not None:
-            del self._by_delivery[_delivery_key(entry_id, pending)]
+        del self._by_delivery[_delivery_key(entry_id, pending)]
 
     def by_name(self) -> Iterator[Consumer]:
-        """The consumers in the order of their names."""
-        return (self.consumers[name] for name in sorted(self.consumers))
+        """The consumers in the order of their names. They must not be changed."""
+        return self.consumers.by_name()
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
         """Create a consumer. The name must be unused."""
@@ -136,9 +90,8 @@ class ConsumerGroup:
         """Delete a consumer and its pending entries, and return how many it had."""
         for entry_id in consumer.pending:
             self._unindex(entry_id, self.pending.pop(entry_id))
-        del self.consumers[consumer.name]
         count = len(consumer.pending)
-        consumer.pending.clear()
+        del self.consumers[consumer.name]
         self._grow(-CONSUMER_BYTES - len(consumer.name) - count * PENDING_BYTES)
         return count
 
@@ -156,7 +109,7 @@ class ConsumerGroup:
         return self._put(entry_id, old, PendingEntry(consumer, at_ms, deliveries, self._next_serial()))
 
     def _next_serial(self) -> int:
-        self._serial += self._by_delivery is not None
+        self._serial += self.is_read_by_delivery
         return self._serial
 
     def _put(self, entry_id: int, old: PendingEntry | None, new: PendingEntry) -> PendingEntry:
@@ -167,8 +120,7 @@ class ConsumerGroup:
             if old.consumer.name != new.consumer.name:
                 del self.consumers[old.consumer.name].pending[entry_id]
         self.pending[entry_id] = new.consumer.pending[entry_id] = new
-        if self._by_delivery is not None:
-            self._by_delivery[_delivery_key(entry_id, new)] = None
+        self._by_delivery[_delivery_key(entry_id, new)] = None
         return new
 
     def forget(self, entry_id: int) -> bool:
@@ -183,7 +135,7 @@ class ConsumerGroup:
 
     def check(self) -> None:
         """Raise InvariantError unless the group and its consumers know the same pending entries."""
-        consumers = self.consumers.items()
+        consumers = list(self.consumers.items())
         ensure(
             all(name == consumer.name for name, consumer in consumers), "consumers are known by their names"
         )
@@ -198,18 +150,15 @@ class ConsumerGroup:
             ensure(name in self.consumers, "the consumer of a pending entry is one of the group")
             is_known = self.consumers[name].pending.get(entry_id) is pending
             ensure(is_known, "a pending entry is known to its consumer")
-        if self._by_delivery is not None:
-            is_indexed = list(self._by_delivery) == sorted(starmap(_delivery_key, self.pending.items()))
-            ensure(is_indexed, "each pending entry is indexed by the time of its last delivery")
+        is_indexed = list(self._by_delivery) == sorted(starmap(_delivery_key, self.pending.items()))
+        ensure(is_indexed, "each pending entry is indexed by the time of its last delivery")
 
     def copy(self) -> ConsumerGroup:
-        """Return an independent copy. Takes O(1) for each consumer and each chunk of pending entries."""
+        """Return an independent copy. Takes O(1) for each chunk of consumers and of pending entries."""
         other = ConsumerGroup(self.last_id, self.entries_read)
         other.pending, other._serial = self.pending.copy(), self._serial
-        other._by_delivery = None if self._by_delivery is None else self._by_delivery.copy()
-        for consumer in self.consumers.values():
-            copied = other.add_consumer(consumer.name, consumer.seen_ms)
-            copied.active_ms, copied.pending = consumer.active_ms, consumer.pending.copy()
+        other._by_delivery, other.is_read_by_delivery = self._by_delivery.copy(), self.is_read_by_delivery
+        other.consumers = self.consumers.copy()
         other.memory_bytes = self.memory_bytes
         return other
 

@@ -89,7 +89,7 @@ def _stream_digest(digest: int, value: Stream) -> int:
 
 
 def _stream_effort(value: Stream) -> int:
-    return len(value) + sum(len(group.pending) for group in value.groups.values())
+    return len(value) + sum(len(group.pending) + len(group.consumers) for group in value.groups.values())
 
 
 _copied, _check = methodcaller("copied"), methodcaller("check")

@@ -14,9 +14,10 @@ def group_with(pending):
     return group
 
 
-def test_a_copy_and_its_first_changes_allocate_little_for_a_long_pending_list():
+def test_a_copy_its_first_changes_and_the_first_claim_allocate_little_in_a_large_group():
     group = group_with(20_000)
-    next(group.by_delivery())
+    for number in range(5000):
+        group.add_consumer(b"%d" % number, 0)
     with traced():
         copy = group.copy()
         copy.forget(5)
@@ -37,3 +38,20 @@ def test_a_new_delivery_does_not_change_a_copy_which_keeps_the_order_of_deliveri
     copy.check()
     assert (copy.pending[1].delivered_ms, copy.pending[1].deliveries) == (10, 1)
     assert list(copy.by_delivery()) == [1, 2, 0]
+
+
+def test_a_consumer_that_is_being_read_survives_a_lookup_that_copies_it():
+    group = group_with(3).copy()
+    reading = group.by_name()
+    consumer = next(reading)
+    assert group.consumers[b"one"] is not consumer
+    assert list(consumer.pending) == [0, 1, 2]
+
+
+def test_a_change_to_a_consumer_stays_in_its_copy_of_the_group():
+    group = group_with(3)
+    copy = group.copy()
+    group.consumers[b"one"].seen_ms = 99
+    assert group.delete_consumer(group.consumers[b"one"]) == 3
+    assert [(one.seen_ms, list(one.pending)) for one in copy.by_name()] == [(0, [0, 1, 2])]
+    copy.check()
