@@ -31,6 +31,9 @@ from shoal.node.resp.replies import CommandError
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 
+MAX_BYTES_DROPPED_AT_ONCE = 1 << 20
+"""A larger slot may have a value that must be freed in steps."""
+
 K = TypeVar("K", bound=ListValue | SetValue | SortedSet | Stream)
 L = TypeVar("L", bound=Value)
 
@@ -408,6 +411,8 @@ class Database(StoredKeys):
         count = self.count_in_slot(slot)
         needs_names = self.watchers or self.indexes.filters or self.keyspace.observers.of[Change.DROPPED]
         if not 0 < count <= limit or self.keyspace.snapshots or needs_names:
+            return 0
+        if self.slot_bytes(slot) > MAX_BYTES_DROPPED_AT_ONCE:
             return 0
         self.store.remove_slot(slot)
         return count

@@ -30,6 +30,8 @@ class Keyspace(KeyspaceState):
         """Whether files and DUMP use the form of listpacks that Redis up to 8.2 reads."""
         self.restores_as_commands = False
         """Whether RESTORE of such a hash is propagated as plain commands, which both servers accept."""
+        self.flushes_lazily = False
+        """Whether FLUSHALL and FLUSHDB without a mode mean ASYNC."""
         self.trusts_payloads = False
         """Whether RESTORE skips the checksum, so that tests can send it corrupt data."""
 
@@ -69,6 +71,7 @@ class Keyspace(KeyspaceState):
         copy = Keyspace(len(self.databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
         copy.lfu_settings, copy.discarded = self.lfu_settings, self.discarded
+        copy.discarded_values = self.discarded_values
         for factory in self.index_factories:
             copy.add_index(factory)
         return copy

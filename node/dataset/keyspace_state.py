@@ -15,6 +15,7 @@ from collections.abc import Callable
 from shoal.node.dataset.copies import Copies
 from shoal.node.dataset.observers import Snapshot
 from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
+from shoal.node.dataset.storage.discarded_values import DiscardedValues
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.subscriptions import IndexFactory, Observers
 
@@ -68,6 +69,7 @@ class KeyspaceState:
         """The `id` of each value that must not be modified, with the number of snapshots that hold it."""
         self.copies = Copies()
         self.discarded: list[DiscardedKeys] = []
+        self.discarded_values = DiscardedValues()
         """Flushed keys that the server frees in the background."""
         self.observers = Observers()
         self.index_factories: list[IndexFactory] = []

@@ -2,7 +2,7 @@
 
 An access detects an expired key by itself. This cycle is for keys that nobody accesses. It deletes a small
 batch per turn, so that a million keys with the same expiry do not stall clients. The cycle also frees
-discarded keys (`lazy_free.py`).
+discarded keys and values (`lazy_free.py`).
 
 One turn of pipelining clients can set thousands of expiries. So while the cycle is behind, a batch grows by
 what the last turn added. The backlog then cannot grow, and a batch stays in proportion to the clients' work.
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
-from shoal.node.server.lazy_free import free_discarded
+from shoal.node.server.lazy_free import LazyFree
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
@@ -32,6 +32,7 @@ class ActiveExpiry:
         self._context = context
         self._propagation = propagation
         self._timer = timer
+        self._lazy_free = LazyFree(context.keyspace)
         self.next_ms = 0
         self.saw_expiries = False
         """Whether any key or field had an expiry in the last cycle."""
@@ -52,7 +53,7 @@ class ActiveExpiry:
         """Delete one batch of expired keys and fields from each database."""
         self.next_ms = steady_ms + EXPIRE_EVERY_MS
         keyspace = self._context.keyspace
-        if keyspace.discarded and free_discarded(keyspace, self._timer.clock_ns):
+        if self._lazy_free.run(self._timer.clock_ns):
             self.next_ms = steady_ms
         changes = min(max(keyspace.changes - self._changes, 0), MAX_COUNTED_CHANGES)
         self._changes = keyspace.changes

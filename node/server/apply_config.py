@@ -65,6 +65,7 @@ def register_data_hooks(
         (["stream-node-max-bytes", "stream-node-max-entries"], lambda: _apply_stream_nodes(context)),
         (["maxmemory", "maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], eviction.apply_config),
         (["rdb-field-expiry-format", "rdb-listpack-format"], lambda: _apply_rdb_formats(context)),
+        (["lazyfree-lazy-user-flush"], lambda: _apply_lazy_flush(context)),
         (["appendfsync"], lambda: _apply_appendfsync(context, aof)),
     ]
     _register(context, hooks)
@@ -122,6 +123,10 @@ def _apply_stream_nodes(context: ServerContext) -> None:
 def _apply_input_limits(context: ServerContext) -> None:
     for session in context.sessions.values():
         session.limit_input()
+
+
+def _apply_lazy_flush(context: ServerContext) -> None:
+    context.keyspace.flushes_lazily = context.config.lazyfree_lazy_user_flush
 
 
 def _apply_rdb_formats(context: ServerContext) -> None:

@@ -1,4 +1,4 @@
-"""Frees the keys that FLUSHALL ASYNC or a full sync has discarded, a slice at a time."""
+"""Frees flushed keys and large values, a slice at a time."""
 
 from __future__ import annotations
 
@@ -10,13 +10,38 @@ SLICE_NS = 200_000
 KEYS_PER_CLOCK_CHECK = 128
 
 
-def free_discarded(keyspace: Keyspace, clock_ns: Callable[[], int]) -> bool:
-    """Free one slice. Returns whether the time ran out, so that another slice should follow soon."""
-    ends_ns = clock_ns() + SLICE_NS
-    for keys in keyspace.discarded.copy():
-        while keys.free(KEYS_PER_CLOCK_CHECK):
+class LazyFree:
+    """A slice takes a fixed time. It also frees as much as the clients have added since the last."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self._key_count: int | None = None
+        """The size of the dataset at the last slice, while there are discarded keys."""
+
+    def run(self, clock_ns: Callable[[], int]) -> bool:
+        """Free one slice. Returns whether the time ran out, so that another slice should follow soon."""
+        keyspace, values = self._keyspace, self._keyspace.discarded_values
+        if not keyspace.discarded and not values:
+            self._key_count = None
+            return False
+        values.keep_up(keyspace.data_bytes)
+        ends_ns = clock_ns() + SLICE_NS
+        has_keys_left = self._free_keys(clock_ns, ends_ns)
+        values.resume(keyspace.held_values)
+        while values.free_piece():
             if clock_ns() > ends_ns:
                 return True
-        if not keys:
-            keyspace.discarded.remove(keys)
-    return False
+        return has_keys_left
+
+    def _free_keys(self, clock_ns: Callable[[], int], ends_ns: int) -> bool:
+        keyspace = self._keyspace
+        before, self._key_count = self._key_count, len(keyspace)
+        owed = 0 if before is None else self._key_count - before
+        for keys in keyspace.discarded.copy():
+            while keys.free(KEYS_PER_CLOCK_CHECK):
+                owed -= KEYS_PER_CLOCK_CHECK
+                if owed <= 0 and clock_ns() > ends_ns:
+                    return True
+            if not keys:
+                keyspace.discarded.remove(keys)
+        return False

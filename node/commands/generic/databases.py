@@ -29,7 +29,7 @@ FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
 )
 def flushdb(call: Call, *mode: bytes) -> Reply:
     _require_flush_mode(mode)
-    _count_flushed(call, mode, call.db.flush(lazily=_is_async(mode)))
+    _count_flushed(call, mode, call.db.flush(lazily=_is_async(call, mode)))
     call.propagate(b"FLUSHDB", *mode)
     return OK
 
@@ -50,18 +50,18 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
 def flushall(call: Call, *mode: bytes) -> Reply:
     """Propagated even if the dataset is empty, because a replica's may not be."""
     _require_flush_mode(mode)
-    _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(mode), cause="flushall"))
+    _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(call, mode), cause="flushall"))
     call.propagate(b"FLUSHALL", *mode)
     return OK
 
 
-def _is_async(mode: tuple[bytes, ...]) -> bool:
-    return bool(mode) and mode[0].upper() == b"ASYNC"
+def _is_async(call: Call, mode: tuple[bytes, ...]) -> bool:
+    return mode[0].upper() == b"ASYNC" if mode else call.keyspace.flushes_lazily
 
 
 def _count_flushed(call: Call, mode: tuple[bytes, ...], keys: int) -> None:
     """Redis 8.0 and Valkey 8.1 both count the keys as freed lazily, with ASYNC and without a mode."""
-    if not mode or _is_async(mode):
+    if not mode or _is_async(call, mode):
         call.keyspace.lazily_freed += keys
 
 

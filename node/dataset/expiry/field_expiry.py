@@ -83,7 +83,7 @@ def live_fields(
     keyspace = database.keyspace
     if keyspace.deletes_expired:
         value, _ = _expire_fields(database, key, value, inf if deletes_all else EXPIRED_PER_ACCESS)
-    if (keyspace.deletes_expired or keyspace.hides_expired) and _has_expired_fields(value, keyspace.now_ms):
+    if not keyspace.is_replaying and _has_expired_fields(value, keyspace.now_ms):
         return LiveFields(value, keyspace.now_ms)
     return value or None
 

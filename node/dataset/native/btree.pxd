@@ -33,6 +33,7 @@ cdef enum Part:
 
 cdef Tree copy(const Tree* tree) noexcept
 cdef void release(Tree* tree) noexcept
+cdef list pieces(const Tree* tree)
 
 cdef int read(Cursor* cursor, int step, Item* item) except -1
 cdef Cursor bisect(const Tree* tree, const double* key, const Slice* text, bint after) noexcept

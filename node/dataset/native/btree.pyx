@@ -48,6 +48,39 @@ cdef void release(Tree* tree) noexcept:
     tree[0] = Tree(NULL, 0)
 
 
+@cython.final
+@cython.internal
+cdef class Subtree:
+    """Keeps a node alive, as a copy of its tree would."""
+
+    cdef Node* node
+
+    def __dealloc__(self):
+        release_node(self.node)
+
+
+cdef list pieces(const Tree* tree):
+    """See `ValueType.pieces`. Each is a branch with its leaves."""
+    cdef list found = []
+    if tree.root is not NULL:
+        _add_pieces(<Node*>tree.root, found)
+    return found
+
+
+cdef int _add_pieces(Node* node, list found) except -1:
+    cdef Subtree piece
+    cdef int position
+    if node.height > 1:
+        for position in range(node.count):
+            _add_pieces(children(node)[position].node, found)
+    else:
+        piece = Subtree.__new__(Subtree)
+        piece.node = node
+        node.references += 1
+        found.append(piece)
+    return 0
+
+
 cdef inline int _require(bint is_in_range) except -1:
     if not is_in_range:
         raise IndexError("index out of range")

@@ -57,6 +57,7 @@ cdef int reserve(HashIndex* index, Py_ssize_t size) except -1
 cdef int share(HashIndex* index, HashIndex* copy, EntryAction retain) except -1
 cdef int unshare(HashIndex* index, uint64_t key_hash, EntryAction retain) except -1
 cdef void release_with_entries(HashIndex* index, EntryAction drop) noexcept
+cdef list pieces(HashIndex* index, EntryAction drop)
 cdef void* next_entry(HashIndex* index, Walk* walk) noexcept
 cdef int64_t scan(
     HashIndex* index, KeyOf key_of, uint64_t cursor, Py_ssize_t count, Visitor visit, void* context

@@ -12,6 +12,7 @@ A scan visits ranges of hashes in ascending order, and its cursor is the start o
 changes a hash, so a scan returns every entry that stays in the index exactly once.
 """
 
+cimport cython
 from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Realloc
 from libc.stdint cimport UINT16_MAX
 from libc.string cimport memcpy, memset
@@ -83,18 +84,23 @@ cdef void release_with_entries(HashIndex* index, EntryAction drop) noexcept:
     while position < _positions(index):
         segment = _segment_at(index, position)
         position += _span(index, segment)
-        if segment.sharers:
-            segment.sharers -= 1
-            continue
-        if drop is not NULL:
-            _for_each_entry(segment, drop)
-        PyMem_Free(segment.cells)
-        if segment != &index.only:
+        if _release_segment(segment, drop) and segment != &index.only:
             PyMem_Free(segment)
     if index.directory is not NULL:
         PyMem_Free(index.directory.segments)
         PyMem_Free(index.directory)
     memset(index, 0, sizeof(HashIndex))
+
+
+cdef bint _release_segment(Segment* segment, EntryAction drop) noexcept:
+    """Returns whether this was its last user. Then only the struct itself is left."""
+    if segment.sharers:
+        segment.sharers -= 1
+        return False
+    if drop is not NULL:
+        _for_each_entry(segment, drop)
+    PyMem_Free(segment.cells)
+    return True
 
 
 cdef int reserve(HashIndex* index, Py_ssize_t size) except -1:
@@ -163,6 +169,36 @@ cdef int unshare(HashIndex* index, uint64_t key_hash, EntryAction retain) except
     _for_each_entry(segment, retain)
     _register(index, segment, _prefix(key_hash, segment.depth))
     return True
+
+
+@cython.final
+@cython.internal
+cdef class SharedSegment:
+    """Keeps a segment alive, as a copy of its index would."""
+
+    cdef Segment* segment
+    cdef EntryAction drop
+
+    def __dealloc__(self):
+        if self.segment is not NULL and _release_segment(self.segment, self.drop):
+            PyMem_Free(self.segment)
+
+
+cdef list pieces(HashIndex* index, EntryAction drop):
+    """See `ValueType.pieces`. As after `share`, the index needs `unshare` before each change."""
+    cdef list found = []
+    cdef Py_ssize_t position = 0
+    cdef Segment* segment
+    cdef SharedSegment piece
+    while index.directory is not NULL and position < _positions(index):
+        segment = _segment_at(index, position)
+        position += _span(index, segment)
+        if segment.sharers < UINT16_MAX:
+            piece = SharedSegment.__new__(SharedSegment)
+            piece.segment, piece.drop = segment, drop
+            segment.sharers += 1
+            found.append(piece)
+    return found
 
 
 # --- one segment -------------------------------------------------------------------------------------

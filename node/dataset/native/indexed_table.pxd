@@ -7,6 +7,7 @@ from shoal.node.resp.native.buffer cimport Slice
 cdef IndexedTable* create(Py_ssize_t expected_size) except NULL
 cdef IndexedTable* copy(IndexedTable* table) except NULL
 cdef void destroy(IndexedTable* table) noexcept
+cdef list pieces(IndexedTable* table)
 cdef bint find(IndexedTable* table, Slice key, Text* value, Digits* digits) noexcept
 cdef Text random_key(IndexedTable* table, uint64_t seed) noexcept
 cdef int64_t scan(

@@ -59,6 +59,10 @@ cdef void destroy(IndexedTable* table) noexcept:
     PyMem_Free(table)
 
 
+cdef list pieces(IndexedTable* table):
+    return hash_index.pieces(&table.index, _drop)
+
+
 # --- reading -----------------------------------------------------------------------------------------
 
 

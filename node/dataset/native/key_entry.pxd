@@ -35,6 +35,7 @@ cdef extern from *:
     const int64_t NO_EXPIRY "INT64_MIN"
 
 cdef enum:
+    LARGE_VALUE_BYTES = 262144  # a container of this size takes about 0.1 ms to free
     SHORT_BYTES = 1024  # a short string has fewer
     # As in `structures/lfu.py`
     NEW_FREQUENCY = 5
@@ -110,6 +111,13 @@ cdef inline object value_of(const Entry* entry):
     if entry.has_object:
         return <object>object_of(entry)
     return to_bytes(payload_of(entry))
+
+
+cdef inline bint has_large_value(const Entry* entry) noexcept:
+    """Whether the value should be freed in steps. See `storage/discarded_values.py`."""
+    if entry is NULL or reference_of(entry).value_bytes < LARGE_VALUE_BYTES:
+        return False
+    return not isinstance(<object>object_of(entry), (bytes, bytearray))
 
 
 cdef inline void free_entry(Entry* entry) noexcept:

@@ -56,10 +56,15 @@ cdef class KeyStore:
         return self.table.size
 
     cdef int report_bytes(self) except -1:
-        """Bring `keyspace.data_bytes` up to date. Call this after changes to the table."""
+        """Bring `keyspace.data_bytes` up to date, and pass on large values. Call this after changes."""
         if self.table.data_bytes != self.reported_bytes:
             self.keyspace.data_bytes += self.table.data_bytes - self.reported_bytes
             self.reported_bytes = self.table.data_bytes
+        if self.table.large_values is not NULL:
+            keyspace = self.keyspace
+            keyspace.discarded_values.add(
+                key_table.take_large_values(&self.table), keyspace.data_bytes, keyspace.held_values
+            )
 
     # --- single keys ---------------------------------------------------------------------------------
 
@@ -221,6 +226,7 @@ cdef class KeyStore:
     def discard(self):
         cdef DiscardedKeys discarded = DiscardedKeys()
         cdef int number
+        discarded.values = self.keyspace.discarded_values
         discarded.reserve(min(self.table.size, SLOT_COUNT))
         for number in range(SLOT_COUNT if self.table.size else 0):
             if slot_at(&self.table, number) is not NULL:

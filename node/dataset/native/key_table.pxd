@@ -1,5 +1,6 @@
 # The entries of one database, by slot. `KeyStore` wraps it for Python, and compiled handlers use it directly.
 
+from cpython.ref cimport PyObject
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from shoal.node.dataset.native.hash_index cimport Cell, entry_in, find_cell, hash_of
@@ -19,6 +20,7 @@ cdef struct KeyTable:
     # All zeros is an empty table. Its owner calls `release`.
     Py_ssize_t size, expiry_count
     Py_ssize_t data_bytes  # of all slots and groups
+    PyObject* large_values  # a list of those that have left their keys, or NULL; the owner takes it
     TimerHeap schedule  # the slots that have expiries, by their earliest
     Slot** groups[GROUP_COUNT]  # an empty group or slot is NULL
     Py_ssize_t group_sizes[GROUP_COUNT]
@@ -42,6 +44,7 @@ cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) ex
 cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) noexcept
 cdef int remove(KeyTable* table, const Place* place) except -1
 cdef void remove_slot(KeyTable* table, Slot* slot) noexcept
+cdef list take_large_values(KeyTable* table)
 cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1
 cdef Slot* next_slot(const KeyTable* table, int number) noexcept
 cdef void release(KeyTable* table) noexcept

@@ -25,6 +25,7 @@ from shoal.node.dataset.native.key_entry cimport (
     entry_bytes,
     entry_of,
     free_entry,
+    has_large_value,
     object_of,
     payload_of,
     timer_of,
@@ -43,6 +44,7 @@ cdef Py_ssize_t GROUP_BYTES = GROUP_SLOTS * sizeof(Slot*)
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
     """Add or overwrite a key, and return its entry. The caller records the access."""
     if text.size < SHORT_BYTES:
+        _keep_if_large(table, place.entry)
         return _write(table, place, text, False, expiry_ms)
     return write_value(table, place, to_bytes(text), expiry_ms)
 
@@ -50,6 +52,8 @@ cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_
 cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expiry_ms) except NULL:
     """Like `write_string`, for a value of any type."""
     cdef Reference reference = Reference(<PyObject*>value, 0)
+    if place.entry is not NULL and object_of(place.entry) != reference.value:
+        _keep_if_large(table, place.entry)
     if type(value) is bytes and len(<bytes>value) < SHORT_BYTES:
         return _write(table, place, slice_of(<bytes>value), False, expiry_ms)
     reference.value_bytes = string_bytes(reference.value) if type(value) is bytes else count_value(value)
@@ -71,6 +75,7 @@ cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) n
 
 cdef int remove(KeyTable* table, const Place* place) except -1:
     """Delete an existing key."""
+    _keep_if_large(table, place.entry)
     if place.slot.visits is not NULL:
         preserve(place.slot, place.entry, place.key_hash)
     _stop_timer(table, place.slot, place.entry)
@@ -88,6 +93,24 @@ cdef void remove_slot(KeyTable* table, Slot* slot) noexcept:
     _count_expiries(table, slot, -<Py_ssize_t>slot.expiries.size)
     _count_keys(table, slot, -slot.entries.size)
     _close(table, slot)
+
+
+cdef inline int _keep_if_large(KeyTable* table, const Entry* entry) except -1:
+    if not has_large_value(entry):
+        return 0
+    if table.large_values is NULL:
+        values = []
+        table.large_values = <PyObject*>values
+        Py_XINCREF(table.large_values)
+    (<list>table.large_values).append(<object>object_of(entry))
+
+
+cdef list take_large_values(KeyTable* table):
+    """Return the values that were overwritten or deleted and take long to free. There must be some."""
+    cdef list values = <list>table.large_values
+    Py_XDECREF(table.large_values)
+    table.large_values = NULL
+    return values
 
 
 cdef Entry* _write(
@@ -231,6 +254,7 @@ cdef void release(KeyTable* table) noexcept:
     for group in table.groups:
         PyMem_Free(group)
     timer_heap.release(&table.schedule)
+    Py_XDECREF(table.large_values)
     memset(table, 0, sizeof(KeyTable))
 
 

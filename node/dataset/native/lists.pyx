@@ -24,6 +24,9 @@ cdef class ListValue:
     def __dealloc__(self):
         btree.release(&self.elements)
 
+    def pieces(self):
+        return btree.pieces(&self.elements)
+
     def copied(self):
         cdef ListValue result = ListValue.__new__(ListValue)
         result.elements = btree.copy(&self.elements)

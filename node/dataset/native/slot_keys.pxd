@@ -36,6 +36,7 @@ cdef void end_visit(Visit* visit) noexcept
 cdef class DiscardedKeys:
     cdef Slot** slots
     cdef Py_ssize_t slot_count, current, size
+    cdef object values  # the `DiscardedValues` that takes the large ones
     cdef Walk walk  # the entries of the current slot up to here are freed
 
     cdef int reserve(self, Py_ssize_t slot_count) except -1

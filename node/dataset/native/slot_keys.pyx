@@ -9,7 +9,7 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from cpython.pyport cimport PY_SSIZE_T_MAX
 
 from shoal.node.dataset.native cimport hash_index, timer_heap
-from shoal.node.dataset.native.key_entry cimport Entry, free_entry
+from shoal.node.dataset.native.key_entry cimport Entry, free_entry, has_large_value, value_of
 
 
 cdef void disown(Slot* slot) noexcept:
@@ -38,11 +38,14 @@ cdef Visit** _link_to(Slot* slot, Visit* visit) noexcept:
 cdef void _free_if_unused(Slot* slot) noexcept:
     cdef Walk walk = Walk(0, 0)
     if not slot.has_owner and slot.visits is NULL:
-        _free_part(slot, &walk, PY_SSIZE_T_MAX)
+        _free_part(slot, &walk, PY_SSIZE_T_MAX, None)
 
 
-cdef Py_ssize_t _free_part(Slot* slot, Walk* walk, Py_ssize_t limit) noexcept:
-    """Free the next entries and return their number. If it is below the limit, the slot is freed too."""
+cdef Py_ssize_t _free_part(Slot* slot, Walk* walk, Py_ssize_t limit, list large_values) noexcept:
+    """Free the next entries and return their number. If it is below the limit, the slot is freed too.
+
+    Large values are added to the list, unless it is None.
+    """
     cdef Py_ssize_t freed
     cdef Entry* entry
     for freed in range(limit):
@@ -53,8 +56,17 @@ cdef Py_ssize_t _free_part(Slot* slot, Walk* walk, Py_ssize_t limit) noexcept:
             PyMem_Free(slot)
             walk[0] = Walk(0, 0)
             return freed
+        if large_values is not None and has_large_value(entry):
+            _keep(large_values, entry)
         free_entry(entry)
     return limit
+
+
+cdef void _keep(list values, const Entry* entry) noexcept:
+    try:
+        values.append(value_of(entry))
+    except MemoryError:
+        pass  # it is freed at once, then
 
 
 @cython.final
@@ -65,7 +77,7 @@ cdef class DiscardedKeys:
         cdef Slot* slot
         for slot in self.slots[self.current:self.slot_count]:
             if slot.visits is NULL:
-                _free_part(slot, &self.walk, PY_SSIZE_T_MAX)
+                _free_part(slot, &self.walk, PY_SSIZE_T_MAX, None)
             else:
                 disown(slot)
         PyMem_Free(self.slots)
@@ -86,9 +98,11 @@ cdef class DiscardedKeys:
 
     def free(self, Py_ssize_t limit):
         cdef Py_ssize_t freed = 0
+        cdef list large_values = []
         while freed < limit and self.current < self.slot_count and self.slots[self.current].visits is NULL:
-            freed += _free_part(self.slots[self.current], &self.walk, limit - freed)
+            freed += _free_part(self.slots[self.current], &self.walk, limit - freed, large_values)
             if freed < limit:
                 self.current += 1
         self.size -= freed
+        self.values.add_flushed(large_values)
         return freed > 0

@@ -54,6 +54,9 @@ cdef class SortedSet:
             btree.pace(result.ordered.size)
         return result
 
+    def pieces(self):
+        return btree.pieces(&self.ordered) + btree.pieces(&self.index)
+
     def copied(self):
         cdef SortedSet result = SortedSet.__new__(SortedSet)
         result.ordered, result.index = btree.copy(&self.ordered), btree.copy(&self.index)

@@ -139,6 +139,10 @@ cdef inline int copy(TableData* table, TableData* target) except -1:
     return 0
 
 
+cdef inline list pieces(TableData* table):
+    return indexed_table.pieces(table.storage.indexed) if table.form == INDEXED else []
+
+
 cdef inline void clear(TableData* table) noexcept:
     if table.form == INDEXED:
         indexed_table.destroy(table.storage.indexed)

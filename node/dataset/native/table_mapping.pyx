@@ -58,6 +58,9 @@ cdef class TableMapping:
     def discard(self, key):
         return isinstance(key, bytes) and table.discard(&self.data, slice_of(<bytes>key)) != 0
 
+    def pieces(self):
+        return table.pieces(&self.data)
+
     def copied(self):
         result = type(self)()
         if type(result) is not type(self):

@@ -88,6 +88,9 @@ cdef class ExpiringHash(HashValue):
         self.expiries = FieldExpiries()
         TableMapping.clear(self)
 
+    def pieces(self):
+        return TableMapping.pieces(self) + self.expiries.pieces()
+
     def copied(self):
         result = TableMapping.copied(self)
         result.expiries = self.expiries.copy()

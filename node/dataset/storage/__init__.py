@@ -4,7 +4,7 @@
 - `key_sizes.py`: the memory count.
 - `key_cursor.py`: a snapshot's position in a store.
 - `records.py`: keys on their way to or from a snapshot.
-- `discarded_keys.py`: deleted keys that are freed in steps.
+- `discarded_keys.py`, `discarded_values.py`: deleted keys and large values that are freed in steps.
 
 These classes define the interface and implement it in pure Python. `native/key_store.pyx` is the compiled
 implementation. `stored_keys.py` chooses between them.

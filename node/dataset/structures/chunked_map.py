@@ -7,7 +7,7 @@ chunk, and a change copies only the chunk that it touches. The values themselves
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import ItemsView, Iterator, MutableMapping
+from collections.abc import ItemsView, Iterator, MutableMapping, Sequence
 from itertools import chain, pairwise
 from sys import getsizeof
 from typing import Generic, TypeVar
@@ -60,6 +60,11 @@ class ChunkedMap(MutableMapping[K, V], Generic[K, V]):
     def pairs(self) -> Iterator[tuple[K, V]]:
         """The keys in order, with their values."""
         return chain.from_iterable(zip(keys, values, strict=True) for keys, values in self._chunks)
+
+    @property
+    def chunks(self) -> Sequence[tuple[list[K], list[V]]]:
+        """The keys and values of each chunk. They must not be changed."""
+        return self._chunks
 
     @property
     def last_key(self) -> K:

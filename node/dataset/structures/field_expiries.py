@@ -106,6 +106,10 @@ class FieldExpiries:
             self._parts[number] = self._parts[number].copy()
         return self._parts[number]
 
+    def pieces(self) -> list[object]:
+        """See `ValueType.pieces`."""
+        return [*self._parts]
+
     def copy(self) -> FieldExpiries:
         other = FieldExpiries()
         other.memory_bytes = self.memory_bytes

@@ -1,7 +1,7 @@
 """Which values count for `lazyfreed_objects` in INFO when UNLINK deletes them.
 
-Redis leaves a value of many allocations to a background thread and counts it when it is freed. Shoal frees
-every value at once, so none is ever pending, and it counts the same values.
+Redis leaves a value of many allocations to a background thread and counts it when it is freed. Shoal counts
+the same values, although it frees only far larger ones in steps (`storage/discarded_values.py`).
 """
 
 from __future__ import annotations

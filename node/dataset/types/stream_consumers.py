@@ -7,6 +7,7 @@ group share their consumers, and a lookup by name copies the one that it finds.
 from __future__ import annotations
 
 from collections.abc import Iterator, MutableMapping
+from functools import partial
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.structures.chunked_map import ChunkedMap
@@ -103,7 +104,15 @@ class Consumers(MutableMapping[bytes, Consumer]):
         for _, member in self._members.pairs():
             yield member.consumer
 
+    def pieces(self) -> list[object]:
+        """See `ValueType.pieces`."""
+        return [partial(_pending_chunks, members) for _, members in self._members.chunks]
+
     def copy(self) -> Consumers:
         other = Consumers()
         other._members, self._token = self._members.copy(), object()
         return other
+
+
+def _pending_chunks(members: list[_Membership]) -> list[object]:
+    return [chunk for member in members for chunk in member.consumer.pending.chunks]

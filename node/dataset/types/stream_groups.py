@@ -17,7 +17,7 @@ from shoal.node.dataset.types.stream_consumers import Consumer as Consumer
 from shoal.node.dataset.types.stream_consumers import Consumers
 from shoal.node.dataset.types.stream_consumers import PendingEntry as PendingEntry
 
-GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 910, 470, 230
+GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 1020, 470, 230
 """The memory of each, with its indexes but without its name."""
 
 
@@ -152,6 +152,10 @@ class ConsumerGroup:
             ensure(is_known, "a pending entry is known to its consumer")
         is_indexed = list(self._by_delivery) == sorted(starmap(_delivery_key, self.pending.items()))
         ensure(is_indexed, "each pending entry is indexed by the time of its last delivery")
+
+    def pieces(self) -> list[object]:
+        """See `ValueType.pieces`."""
+        return [*self.pending.chunks, *self._by_delivery.chunks, *self.consumers.pieces()]
 
     def copy(self) -> ConsumerGroup:
         """Return an independent copy. Takes O(1) for each chunk of consumers and of pending entries."""

@@ -20,6 +20,8 @@ from shoal.node.dataset.types.stream_ids import MAX_ID, next_id
 from shoal.node.dataset.types.stream_nodes import StreamNode
 from shoal.node.dataset.types.stream_radix_tree import EMPTY_TREE_NODES, nodes_of_key
 
+NODES_PER_PIECE = 64
+
 Entry = tuple[int, list[bytes]]
 """An id with alternating fields and values."""
 
@@ -347,6 +349,12 @@ class Stream:
         counted = sum(node.memory_bytes for node in nodes[:-1])
         ensure(self._earlier_bytes == counted, "the bytes of the nodes are counted")
         self.groups.check()
+
+    def pieces(self) -> list[object]:
+        """See `ValueType.pieces`."""
+        nodes = list(dict.values(self.nodes))  # in any order, which is far quicker
+        batches = (nodes[start : start + NODES_PER_PIECE] for start in range(0, len(nodes), NODES_PER_PIECE))
+        return [*batches, *(group.pieces for group in self.groups.values())]
 
     def copied(self) -> Stream:
         """Return an independent copy."""

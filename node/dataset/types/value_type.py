@@ -11,6 +11,10 @@ from shoal.node.dataset.types.compact_encodings import EncodingLimits
 V = TypeVar("V")
 
 
+def no_pieces(value: object) -> list[object]:
+    return []
+
+
 @dataclass(frozen=True, slots=True)
 class ValueType(Generic[V]):
     """One type of value. `persistence/codecs.py` has the stored forms, which this layer does not know."""
@@ -33,6 +37,8 @@ class ValueType(Generic[V]):
     """Whether a key can hold a value without elements. If not, `len` counts them."""
     saves_while_changing: bool = False
     """Whether the value may change while it is saved in pieces. If not, a write gets a copy."""
+    pieces: Callable[[V], list[object]] = no_pieces
+    """Returns references to the value's memory, each quick to free. See `storage/discarded_values.py`."""
 
 
 VALUE_TYPES: dict[type, ValueType[Any]] = {}

@@ -93,27 +93,32 @@ def _stream_effort(value: Stream) -> int:
 
 
 _copied, _check = methodcaller("copied"), methodcaller("check")
+_pieces = methodcaller("pieces")
+"""Only the compiled containers have this, and only the compiled store calls it."""
 
 STRING: ValueType[StringValue] = ValueType(
     b"string", 0, copy=lambda value: value[:], effort=lambda value: 1, encoding=encodings.of_string,
     digest=chain, check=lambda value: None, may_be_empty=True,
 )  # fmt: skip
 LIST: ValueType[ListValue] = ValueType(
-    b"list", 1, copy=_copied, effort=len, encoding=encodings.of_list, digest=chain_all, check=_check
-)
+    b"list", 1, copy=_copied, effort=len, encoding=encodings.of_list, digest=chain_all, check=_check,
+    pieces=_pieces,
+)  # fmt: skip
 SET: ValueType[SetValue] = ValueType(
-    b"set", 2, copy=_copied, effort=len, encoding=encodings.of_set, digest=_set_digest, check=_check
-)
+    b"set", 2, copy=_copied, effort=len, encoding=encodings.of_set, digest=_set_digest, check=_check,
+    pieces=_pieces,
+)  # fmt: skip
 SORTED_SET: ValueType[SortedSet] = ValueType(
     b"zset", 3, copy=_copied, effort=len, encoding=encodings.of_sorted_set, digest=_sorted_set_digest,
-    check=_check,
+    check=_check, pieces=_pieces,
 )  # fmt: skip
 HASH: ValueType[HashValue] = ValueType(
-    b"hash", 4, copy=_copied, effort=len, encoding=encodings.of_hash, digest=_hash_digest, check=_check
-)
+    b"hash", 4, copy=_copied, effort=len, encoding=encodings.of_hash, digest=_hash_digest, check=_check,
+    pieces=_pieces,
+)  # fmt: skip
 STREAM: ValueType[Stream] = ValueType(
     b"stream", 6, copy=_copied, effort=_stream_effort, encoding=lambda value, limits: b"stream",
-    digest=_stream_digest, check=_check, may_be_empty=True,
+    digest=_stream_digest, check=_check, may_be_empty=True, pieces=_pieces,
 )  # fmt: skip
 
 register(STRING, bytes, bytearray)

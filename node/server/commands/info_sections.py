@@ -200,7 +200,10 @@ def _memory(server: Server) -> Fields:
         *((account.info_field, size) for account, size in held_by_jobs(server).items()),
         ("mem_allocator", "python"),
         ("active_defrag_running", 0),
-        ("lazyfree_pending_objects", sum(map(len, server.keyspace.discarded))),
+        (
+            "lazyfree_pending_objects",
+            sum(map(len, server.keyspace.discarded)) + len(server.keyspace.discarded_values),
+        ),
         ("lazyfreed_objects", server.keyspace.lazily_freed),
     ]
 

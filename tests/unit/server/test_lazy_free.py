@@ -1,10 +1,15 @@
-"""FLUSHALL ASYNC removes the keys at once and frees them over many turns."""
+"""Flushed keys and large values are removed at once and freed over many turns."""
 
-from itertools import count
+import tracemalloc
+from itertools import count, pairwise
 
 import pytest
 
+from shoal.node.dataset.dataset_check import check_dataset
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.server.lazy_free import SLICE_NS
+from tests.unit.allocations import traced
 from tests.unit.server.client import World, fields
 
 KEYS = 3000
@@ -46,3 +51,119 @@ def test_memory_that_is_being_freed_causes_no_eviction(world):
     while pending(world):
         world.pass_time(20)
     assert client("DBSIZE") == 2
+
+
+def test_lazyfree_lazy_user_flush_changes_the_default_mode(world):
+    client = world.client()
+    client("CONFIG", "SET", "lazyfree-lazy-user-flush", "yes")
+    assert client("FLUSHALL") == "OK" and pending(world)
+
+
+def test_a_slice_frees_at_least_as_many_flushed_keys_as_were_added(world):
+    client = world.client()
+    client("FLUSHALL", "ASYNC")
+    world.pass_time(20)
+    before = pending(world)
+    world.server.keyspace.databases[0].store.put_all((b"%d" % number, b"v") for number in range(KEYS // 2))
+    world.pass_time(20)
+    assert before - pending(world) >= KEYS // 2
+
+
+# --- large values ----------------------------------------------------------------------------------
+
+compiled_only = pytest.mark.skipif(not IS_COMPILED, reason="pure Python frees a value at once")
+
+TEXTS = [b"%040d" % number for number in range(16_000)]
+PAIRS = [word for text in TEXTS for word in (b"1", text)]
+SHORT_PAIRS = [word for number in range(8000) for word in (b"%d" % number, b"v")]
+FILLS = {
+    "list": [("RPUSH", "k", *TEXTS)],
+    "set": [("SADD", "k", *TEXTS)],
+    "hash": [("HSET", "k", *PAIRS[::-1])],
+    "expiring hash": [("HSETEX", "k", "EX", 1000, "FIELDS", 8000, *SHORT_PAIRS)],
+    "sorted set": [("ZADD", "k", *PAIRS)],
+    "stream": [
+        ("CONFIG", "SET", "stream-node-max-entries", 4),
+        ("EVAL", "for i = 1, 4200 do redis.call('XADD', 'k', i, 'f', 'v') end", 0),
+        ("XGROUP", "CREATE", "k", "g", 0),
+        ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">"),
+    ],
+}
+
+
+def filled(kind):
+    """A client of a server whose turns free one piece each."""
+    world = World(enable_debug_command="yes")
+    client = world.client()
+    for command in FILLS[kind]:
+        client(*command)
+    world.server.runner.timer.clock_ns = count(0, 2 * SLICE_NS).__next__
+    return world, client
+
+
+def free_all(world):
+    """Returns the allocated memory after each turn."""
+    sizes = []
+    while world.server.keyspace.discarded or world.server.keyspace.discarded_values:
+        world.pass_time(20)
+        sizes.append(tracemalloc.get_traced_memory()[0])
+    return sizes
+
+
+@compiled_only
+@pytest.mark.parametrize(
+    ("kind", "command"),
+    [
+        *((kind, "UNLINK k") for kind in FILLS),
+        *(("set", command) for command in ("DEL k", "SET k v", "PEXPIRE k 1", "FLUSHALL ASYNC")),
+        ("set", "CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru"),
+    ],
+)
+def test_no_turn_frees_much_of_a_large_value(kind, command):
+    with traced():
+        world, client = filled(kind)
+        size, before = client("MEMORY", "USAGE", "k"), tracemalloc.get_traced_memory()[0]
+        client(*command.split())
+        world.pass_time(20)
+        assert fields(client("INFO", "memory"))["lazyfree_pending_objects"] == "1"
+        sizes = [before, *free_all(world)]
+    assert before - sizes[-1] > size / 3  # Python keeps some objects for reuse
+    assert max(one - other for one, other in pairwise(sizes)) < size / 4
+
+
+@compiled_only
+@pytest.mark.parametrize("kind", FILLS)
+def test_a_value_that_is_still_in_use_stays_whole(kind):
+    world, client = filled(kind)
+    keyspace, digest = world.server.keyspace, client("DEBUG", "DIGEST-VALUE", "k")
+    expected = b"".join(SnapshotEncoder.rdb(keyspace, {}).slices(1 << 20))
+    snapshot = SnapshotEncoder.rdb(keyspace, {})
+    client("COPY", "k", "copy")
+    client("UNLINK", "k")
+    client("RENAME", "copy", "renamed")
+    for _ in range(400):
+        world.pass_time(20)
+    assert len(keyspace.discarded_values) == 1  # it waits for the snapshot
+    assert b"".join(snapshot.slices(1 << 20)) == expected
+    free_all(world)
+    assert client("DEBUG", "DIGEST-VALUE", "renamed") == digest
+    check_dataset(keyspace)
+
+
+@compiled_only
+def test_a_set_can_change_while_its_pieces_are_being_dropped():
+    world, client = filled("set")
+    client("RENAME", "k", "renamed")
+    client("SET", "k", "v")
+    for start in range(0, len(TEXTS) - 2000, 2000):
+        world.server.keyspace.discarded_values.free_piece()
+        client("SREM", "renamed", *TEXTS[start : start + 2000])
+    free_all(world)
+    assert sorted(client("SMEMBERS", "renamed")) == [text.decode() for text in TEXTS[-2000:]]
+
+
+@compiled_only
+def test_values_that_a_script_creates_and_deletes_do_not_pile_up():
+    world, client = filled("set")
+    client("EVAL", "for i = 1, 10 do redis.call('SUNIONSTORE', 'other', 'k') end", 0)
+    assert len(world.server.keyspace.discarded_values) <= 2

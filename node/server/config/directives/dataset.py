@@ -15,7 +15,7 @@ from shoal.node.server.config.directive_types import (
     YesNo,
 )
 
-_FREED_AT_ONCE = "none: values are freed by reference count; only a flush with ASYNC is freed in slices"
+_ALWAYS_LAZY = "none: a compiled node always frees a large value in steps"
 _NO_DEFRAGMENTATION = "none: Python's allocator cannot be told to move what it holds"
 _ONE_STRUCTURE = "none: a value is one Python structure whatever its size"
 
@@ -52,11 +52,11 @@ class DatasetDirectives:
     maxmemory_eviction_tenacity = Integer(10, 0, 100)
     lfu_log_factor = Integer(10)
     lfu_decay_time = Integer(1)
-    lazyfree_lazy_eviction = YesNo(False, caveat=_FREED_AT_ONCE)
-    lazyfree_lazy_expire = YesNo(False, caveat=_FREED_AT_ONCE)
-    lazyfree_lazy_server_del = YesNo(False, caveat=_FREED_AT_ONCE)
-    lazyfree_lazy_user_del = YesNo(False, caveat=_FREED_AT_ONCE)
-    lazyfree_lazy_user_flush = YesNo(False, caveat=_FREED_AT_ONCE)
+    lazyfree_lazy_eviction = YesNo(False, caveat=_ALWAYS_LAZY)
+    lazyfree_lazy_expire = YesNo(False, caveat=_ALWAYS_LAZY)
+    lazyfree_lazy_server_del = YesNo(False, caveat=_ALWAYS_LAZY)
+    lazyfree_lazy_user_del = YesNo(False, caveat=_ALWAYS_LAZY)
+    lazyfree_lazy_user_flush = YesNo(False)
 
     hash_max_listpack_entries = Integer(512, 0, LONG_MAX, alias="hash-max-ziplist-entries")
     hash_max_listpack_value = Memory(64, 0, LONG_MAX, alias="hash-max-ziplist-value")
