@@ -108,8 +108,8 @@ class Lineages(Checker):
 class CandidatesHaveTheData(Checker):
     """A replica announces an offset or requests votes only with a copy of its primary's dataset.
 
-    A former primary must sync before it runs again, unless `cluster-replica-validity-factor` is 0. Durable
-    mode has its own rules for that.
+    A former primary must sync before it runs again, unless `cluster-replica-validity-factor` is 0, or its
+    successor is empty. Durable mode has its own rules for that.
     """
 
     def started(self, node: Node) -> None:
@@ -131,7 +131,12 @@ class CandidatesHaveTheData(Checker):
         competes = source is not None and (header.replication_offset or is_candidate)
         if competes and not lineages.may_have_data_of(node, source):
             raise Violation(f"{node} competes without the data of {source}")
-        if is_candidate and node in lineages.open_tenures and self._limits_age(node):
+        if (
+            is_candidate
+            and node in lineages.open_tenures
+            and self._limits_age(node)
+            and not primary.has_resigned
+        ):
             raise Violation(f"{node} competes with the data that it had as a primary")
 
     def _limits_age(self, node: Node) -> bool:
