@@ -6,7 +6,7 @@ import json
 import os
 import socket
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import RLock
@@ -48,6 +48,7 @@ class NodeProcess:
         self.ahead_ms = 0
         self.is_paused = False
         self.unreachable: set[NodeProcess] = set()
+        self.before_launch: Callable[[], None] = lambda: None
         self._directives = directives
         self._child: Child | None = None
         self._channel: socket.socket | None = None
@@ -94,6 +95,7 @@ class NodeProcess:
         if not settings.exists():  # a restart keeps what CONFIG REWRITE saved
             self.home.mkdir(exist_ok=True)
             settings.write_text("".join(f"{name} {value}\n" for name, value in self._directives.items()))
+        self.before_launch()
         self._channel, node_end = socket.socketpair()
         node_end.setblocking(True)  # despite socket.setdefaulttimeout
         _channels.update((self._channel, node_ends.enter_context(node_end)))

@@ -7,6 +7,7 @@ import os
 import socket
 import time
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +16,7 @@ from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.group import NodeGroup
 from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.local.directives import parse_lines
+from shoal.cli.local.directives import effective_values
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
 
@@ -105,24 +106,27 @@ class Server(NodeGroup):
         if self._directory is None:
             return [self._new_process(root / "node", address, {"save": ""})]
         self._directory.mkdir(parents=True, exist_ok=True)
-        self._convert_snapshot(self._directory)
-        return [self._new_process(root / "node", address, {"dir": self._directory})]
+        process = self._new_process(root / "node", address, {"dir": self._directory})
+        process.before_launch = partial(self._update_files, self._directory, process.home)
+        return [process]
 
-    def _convert_snapshot(self, directory: Path) -> None:
-        """Write the first AOF from a snapshot. The node would start empty, and then overwrite it."""
-        values = parse_lines(f"{name} {value}" for name, value in self._directives.items())
-        storage = Storage.from_values(directory, values)
-        if not storage.uses_aof or storage.is_data_in_aof() is not False:
-            return
-        converter = Server(directory=directory, password=self._password)
-        converter._directives = self._directives | {"appendonly": "no", "save": '""'}
-        with converter:
-            node = converter._process
-            node.call("CONFIG", "SET", "appendonly", "yes")
-            while not storage.has_aof:
-                if node.info("INFO", "persistence")["aof_last_bgrewrite_status"] != "ok":
-                    raise Error(f"cannot write an AOF in {directory}; its snapshot has the data")
-                time.sleep(_POLL_SECONDS)
+    def _update_files(self, directory: Path, home: Path) -> None:
+        """Bring the file that the node will load up to date from the other one (see storage.py)."""
+        storage = Storage.from_values(directory, effective_values(home, ()))
+        is_in_aof = storage.is_data_in_aof()
+        if is_in_aof is False and storage.uses_aof:
+            with self._converter(directory, appendonly="no", save='""') as converter:
+                _write_aof(converter._process, directory)
+        elif is_in_aof and not storage.uses_aof:
+            with self._converter(directory, appendonly="yes", save="3600 1"):
+                pass  # it saves when it stops
+        if not storage.uses_aof and storage.manifest.exists():
+            storage.off_marker.touch()
+
+    def _converter(self, directory: Path, **directives: str) -> Server:
+        converter = _Converter(directory=directory, password=self._password)
+        converter._directives = self._directives | directives | {"shutdown-on-sigterm": "default"}
+        return converter
 
     def _bring_up(self) -> None:
         self._process.wait_ready()
@@ -133,6 +137,24 @@ class Server(NodeGroup):
     def _save(self) -> None:
         if self._directory is not None:
             self._process.shut_down(self._directory)
+
+
+class _Converter(Server):
+    """Loads one data file and writes the other."""
+
+    def _update_files(self, directory: Path, home: Path) -> None:
+        """Its directives already name the right file."""
+
+
+def _write_aof(node: NodeProcess, directory: Path) -> None:
+    node.call("CONFIG", "SET", "appendonly", "yes")
+    while True:
+        state = node.info("INFO", "persistence")
+        if state["aof_last_bgrewrite_status"] != "ok":
+            raise Error(f"cannot write an AOF in {directory}; its snapshot has the data")
+        if state["aof_rewrite_in_progress"] == state["aof_rewrite_scheduled"] == "0":
+            return
+        time.sleep(_POLL_SECONDS)
 
 
 def _remove_socket(path: Path) -> None:

@@ -21,7 +21,7 @@ from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
 
 _OWN_FILES = (SETTINGS_FILE, LOG_FILE, OUTPUT_FILE)
 _TEMPORARY = ("temp-[0-9]*.rdb", "temp-rewriteaof-*.aof", f"{SETTINGS_FILE}.[0-9]*.tmp")
-_AOF_ENDINGS = (".manifest", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[0-9]*.incr.aof")
+_AOF_ENDINGS = (".manifest", ".off", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[0-9]*.incr.aof")
 
 
 def require_unused(directory: Path, ports: Iterable[int]) -> None:

@@ -4,6 +4,7 @@ Why it matters: a node with `appendonly yes` loads only its AOF, and any other n
 After a change it would start empty or outdated, and its next save would overwrite the good file.
 The rule: the node starts in the mode of the file that has its data. CONFIG SET then switches it, and the
 node writes the other file itself. A new name for a file that holds data is refused.
+An AOF that was on all the time has the data. Otherwise, the newer file has it.
 """
 
 from __future__ import annotations
@@ -49,6 +50,11 @@ class Storage:
         return self.aof_folder / f"{self.aof_name}.manifest"
 
     @property
+    def off_marker(self) -> Path:
+        """The node creates it when its AOF is turned off, and removes it when the AOF is complete again."""
+        return self.aof_folder / f"{self.aof_name}.off"
+
+    @property
     def has_aof(self) -> bool:
         """The second form is the single file of Redis 6."""
         return self.manifest.exists() or self.snapshot.with_name(self.aof_name).exists()
@@ -57,9 +63,11 @@ class Storage:
         """Which file has the data of a stopped node that ran with this storage. None if it has no file."""
         if not self.snapshot.exists():
             return self.has_aof or None
-        if self.uses_aof or not self.manifest.exists():
+        if not self.manifest.exists():
             return self.uses_aof and self.has_aof
-        # CONFIG SET may have turned the AOF on, or an earlier run may have left it behind.
+        if self.uses_aof and not self.off_marker.exists():
+            return True
+        # CONFIG SET may have turned the AOF on or off, or an earlier run may have left it behind.
         saved = self.snapshot.stat().st_mtime_ns
         return any(path.stat().st_mtime_ns > saved for path in self.aof_folder.glob("*.incr.aof"))
 

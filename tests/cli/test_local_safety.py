@@ -80,6 +80,19 @@ def test_the_keys_survive_each_change_of_persistence(local):
     assert not local.directory.exists()
 
 
+def test_an_aof_that_config_set_turned_off_is_not_loaded_over_a_newer_snapshot(local):
+    local.succeeds("up", *ALONE, *AOF)
+    local.ask("CONFIG", "SET", "appendonly", "no")
+    local.ask("SET", "key", "value")
+    local.succeeds("down")
+    local.succeeds("up", "--detach")
+    assert (local.ask("GET", "key"), local.ask("INFO")["aof_enabled"]) == ("value", 1)
+    assert not list(local.home.rglob("*.off"))
+    local.ask("CONFIG", "SET", "appendonly", "no")
+    local.succeeds("down", "--delete")
+    assert not local.directory.exists()
+
+
 def test_a_restart_keeps_the_keys_when_the_configuration_file_turns_the_aof_on(local):
     local.succeeds("up", *ALONE)
     local.ask("SET", "key", "value")

@@ -207,3 +207,20 @@ def test_a_directory_keeps_its_snapshot_when_the_aof_is_turned_on(tmp_path: Path
     for count, config in enumerate([{}, {"appendonly": True}, {"appendonly": True}, {}], 1):
         with shoal.Server(directory=tmp_path, config=config) as server, server.client() as client:
             assert client.incr("starts") == count
+
+
+def test_an_outdated_file_is_never_loaded(tmp_path: Path) -> None:
+    with_aof = {"appendonly": True}
+    with shoal.Server(directory=tmp_path, config=with_aof) as server:
+        assert server.client().incr("writes") == 1
+        server.kill()
+    with shoal.Server(directory=tmp_path) as server:
+        assert server.client().incr("writes") == 2
+    with shoal.Server(directory=tmp_path, config=with_aof) as server, server.client() as client:
+        client.config_set("appendonly", "no")
+        assert client.incr("writes") == 3
+        client.save()
+        server.restart()
+        assert server.client().incr("writes") == 4
+        server.restart()
+        assert server.client().incr("writes") == 5

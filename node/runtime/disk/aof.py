@@ -61,6 +61,8 @@ class AppendOnlyFile:
                 f"Creating AOF incr file {directory.manifest.increments[-1].name} on server start"
             )
             return
+        if directory.mark_on():
+            self.log.warning("The AOF was turned off in an earlier run. It lacks the writes after that.")
         self._sync_loaded_increments()
         manifest, verb = directory.manifest, "Opening"
         if not manifest.increments:
@@ -134,6 +136,10 @@ class AppendOnlyFile:
         aof.record(AofMode.OFF, recording=False)
         aof.rewrite_scheduled = False
         aof.write_error = aof.sync_error = None
+        try:
+            self.directory.mark_off()
+        except OSError as error:  # a full disk is a common reason to turn the AOF off
+            self.log.warning(f"Can't mark the AOF as outdated. Remove it before the next start: {error}")
 
     def restart(self) -> None:
         """Write a new base after a full sync. See `AofState.suspend`."""

@@ -46,6 +46,26 @@ class AofDirectory:
         """The path of the increment during the first rewrite, while there is no base."""
         return self.root / f"temp-{self._config.appendfilename}.incr"
 
+    @property
+    def off_marker(self) -> Path:
+        """An empty file that exists while the AOF misses writes, because CONFIG SET has turned it off.
+
+        `shoal up` and `shoal.Server` then start from the snapshot if that is newer.
+        """
+        return self.root / f"{self._config.appendfilename}.off"
+
+    def mark_off(self) -> None:
+        """Raises OSError."""
+        if not self.manifest.is_empty:
+            self.disk.close(self.disk.create(self.off_marker))
+            self.disk.sync_directory(self.root)
+
+    def mark_on(self) -> bool:
+        """Returns whether the AOF was marked off."""
+        if was_off := self.disk.exists(self.off_marker):
+            self.disk.discard(self.off_marker)
+        return was_off
+
     def make_directory(self) -> None:
         self.disk.make_directory(self.root)
 

@@ -146,6 +146,7 @@ class AofRewrite:
         directory.save(manifest)
         if self._is_first:
             aof.state = AofMode.ON
+            directory.mark_on()
         size, increment = directory.disk.size(directory.path(base.name)), self._appender.increment
         if aof.state is not AofMode.OFF and increment is not None:
             aof.current_size = aof.base_size = size + increment.size
