@@ -1,4 +1,4 @@
-"""Paths of the Redis and Valkey programs that Shoal is compared with."""
+"""Paths of the Redis and Valkey programs that Shoal is compared with. See `install-servers`."""
 
 import os
 from pathlib import Path

@@ -21,13 +21,16 @@ import redis
 
 from shoal.cli.main import main
 from tests.patience import DEADLINE_SECONDS, attempts
-from tests.peers import REDIS7_SERVER
+from tests.peers import REDIS7_SERVER, needs
 from tests.ports import HOST, free_ports
 from tests.processes.launcher import SHOAL, Process, launch
 from tests.processes.nodes import check_dataset
 
 SHOAL_SERVER = Path(sys.executable).with_name("shoal-server")
-SERVERS = [pytest.param(REDIS7_SERVER, id="redis7"), pytest.param(SHOAL_SERVER, id="shoal")]
+SERVERS = [
+    pytest.param(REDIS7_SERVER, id="redis7", marks=needs(REDIS7_SERVER)),
+    pytest.param(SHOAL_SERVER, id="shoal"),
+]
 
 
 @dataclass(frozen=True)
@@ -172,8 +175,6 @@ def _answers(port: int) -> bool:
 @pytest.fixture(scope="module", params=SERVERS)
 def server_program(request: pytest.FixtureRequest) -> Path:
     program: Path = request.param
-    if not program.exists():
-        pytest.skip(f"{program} is not installed")
     return program
 
 
