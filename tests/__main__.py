@@ -42,9 +42,22 @@ BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
 SIMULATOR = ("-m", "tests.sim", "--seeds", "200")
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
-ALL_TESTS = ("-n", "6", *BY_FILE)
+ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
 """Many tests mostly wait for the timeouts of real nodes, so it takes six workers to keep two cores busy."""
-PURE_TESTS = ("-n", "3", *BY_FILE, "tests/differential", "tests/unit")
+SAME_IN_PURE_PYTHON = (
+    "tests/differential/test_command_keys.py",
+    "tests/differential/test_command_table.py",
+    "tests/differential/test_script_libraries.py",
+    "tests/unit/dataset/algorithms/test_glob.py",
+    "tests/unit/test_lazy_dataclasses.py",
+)
+"""Slow tests of code that has no compiled version."""
+PURE_TESTS = (
+    *("-n", "3", *BY_FILE, "tests/differential", "tests/unit"),
+    *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
+)
+BACKGROUND = ("nice", "-n", "5")
+"""Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
 QUICK_TESTS = (
     *("-n", "2", *BY_FILE, "-m", "not (processes or peers or hypothesis or exhaustive)"),
     *("tests/architecture", "tests/cli", "tests/cluster", "tests/unit"),
@@ -69,10 +82,9 @@ def main(arguments: list[str]) -> int:
     failed = []
     for command in STYLE:
         failed += _run(" ".join(command), ("-m", *command))
-    if not arguments:
-        failed += _run("simulator", SIMULATOR)  # it keeps all cores busy by itself
+    checks = STATIC_CHECKS if arguments else STATIC_CHECKS | {"simulator": SIMULATOR}
     with ThreadPoolExecutor(1) as background:
-        results = [background.submit(_run_buffered, *check) for check in STATIC_CHECKS.items()]
+        results = [background.submit(_run_buffered, *check) for check in checks.items()]
         if not arguments:
             _compile_tests()
         failed += _run("pytest", (*pytest, *(arguments or ALL_TESTS)))
@@ -100,10 +112,10 @@ def _run(name: str, arguments: Sequence[str], **variables: str) -> list[str]:
 
 
 def _run_buffered(name: str, arguments: Sequence[str]) -> list[str]:
-    """Like `_run`, but print all output at the end, so that it does not mix with that of pytest."""
+    """Like `_run`, but at a low priority, and print all output at the end."""
     started = time.monotonic()
     done = subprocess.run(
-        [sys.executable, *arguments],
+        [*BACKGROUND, sys.executable, *arguments],
         cwd=ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

@@ -229,8 +229,9 @@ def test_rebalance_leaves_each_node_as_many_slots_as_redis_cli_does(twins: tuple
     theirs, ours = twins
     for twin in twins:
         twin.tidy()
+    weights = ("1.1", "1", "0.95")  # redis-cli takes ten milliseconds for each slot that moves
     given = [
-        ["--weight", *(f"{name}={weight}" for name, weight in zip(twin.ids, ("2", "1", "0.5"), strict=True))]
+        ["--weight", *(f"{name}={weight}" for name, weight in zip(twin.ids, weights, strict=True))]
         for twin in twins
     ]
     expected = redis_cli("rebalance", theirs, *given[0])

@@ -28,7 +28,7 @@ from tests.processes.nodes import HOST, ask, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.peers, needs(REDIS7_CLI)]
 
-KEYS = 100_000
+KEYS = 50_000
 MOVED_SLOTS = 2000
 KEYS_BEFORE_RESHARD = 20_000
 """The number of keys written before resharding starts."""

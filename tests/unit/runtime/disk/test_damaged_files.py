@@ -26,7 +26,9 @@ from tests.unit.samples import plain
 
 pytestmark = pytest.mark.exhaustive
 
-TEXT = b"0123456789" * 90
+TEXT = b"0123456789" * 12
+AOF_BYTES = 2500
+"""Enough for each kind of turn twice. The file is loaded once for each of its bytes."""
 LAYOUTS: dict[str, dict[str, object]] = {
     "commands": {},
     "with times": {"aof_timestamp_enabled": True},
@@ -43,13 +45,13 @@ ALLOCATED_BASE = 256 * 1024
 
 
 def written(folder: Path, layout: str) -> tuple[Path, list[tuple[int, str]]]:
-    """Write about 10 KB. Returns the increment, and its size and the digest after each turn."""
+    """Write an AOF. Returns the increment, and its size and the digest after each turn."""
     node = AofNode(folder, appendfsync="no", **LAYOUTS[layout])
     node.start()
     increment = node.append_only.directory.path("appendonly.aof.1.incr.aof")
     states = [(0, node.digest)]
     number = 0
-    while states[-1][0] < 10_000:
+    while states[-1][0] < AOF_BYTES:
         number += 1
         node.server.keyspace.now_ms += 700
         node.run_all(
@@ -88,7 +90,7 @@ class MemoryDisk(Disk):
 def test_truncation_at_any_byte_keeps_exactly_the_complete_commands(tmp_path: Path, layout: str) -> None:
     increment, states = written(tmp_path, layout)
     data = increment.read_bytes()
-    assert len(data) >= 10_000
+    assert len(data) >= AOF_BYTES and len(states) > 10
     disk, reached = MemoryDisk(increment), 0
     found = AofNode(tmp_path, disk)
     for size in range(len(data) + 1):
