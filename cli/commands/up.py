@@ -260,12 +260,12 @@ async def _supervise(nodes: LocalNodes, signals: AsyncIterator[int], printer: Pr
         printer.line("All nodes have ended.")
         return 1 if any(nodes.exited().values()) else 0
 
-    async def signalled() -> int:
+    async def signaled() -> int:
         await _wait_for_signal(signals)
         printer.line("Stopping all nodes...")
         return 0
 
-    return await first_of(all_exited, signalled)
+    return await first_of(all_exited, signaled)
 
 
 def _announce(

@@ -1,7 +1,7 @@
-"""The tool's output: report lines, colours, tables and the JSON document.
+"""The tool's output: report lines, colors, tables and the JSON document.
 
 Text from a server may contain terminal control sequences. All report lines pass through this module, which
-escapes them before it adds colours.
+escapes them before it adds colors.
 """
 
 from __future__ import annotations
@@ -56,14 +56,14 @@ class Printer:
         self.errors: list[str] = []
         self.warnings: list[str] = []
         self.is_terminal = self.out.isatty()
-        self._coloured = self.is_terminal and "NO_COLOR" not in os.environ
+        self._colored = self.is_terminal and "NO_COLOR" not in os.environ
 
-    def line(self, text: str = "", colour: str = "") -> None:
+    def line(self, text: str = "", color: str = "") -> None:
         if self.as_json:
             return
         text = escape(text)
-        if colour and self._coloured:
-            text = f"{colour}{text}{_RESET}"
+        if color and self._colored:
+            text = f"{color}{text}{_RESET}"
         self._print(text)
 
     def step(self, text: str) -> None:

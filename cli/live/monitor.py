@@ -27,7 +27,7 @@ HISTORY_ROUNDS = 60
 class Monitor:
     def __init__(self, observer: Observer) -> None:
         self._observer = observer
-        self._colours: dict[str, int] = {}
+        self._colors: dict[str, int] = {}
         self._ops: deque[float] = deque(maxlen=HISTORY_ROUNDS)
         self._findings = diagnose(observer.survey)
         self.overview = self._summarize(observer.survey)
@@ -41,10 +41,8 @@ class Monitor:
         problems = [
             Problem(each.summary, [*each.evidence], each.advice) for each in lasting(earlier, self._findings)
         ]
-        self._assign_colours(survey)
-        nodes = [
-            _node_row(survey, member, self._colours.get(member.id)) for member in survey.members.values()
-        ]
+        self._assign_colors(survey)
+        nodes = [_node_row(survey, member, self._colors.get(member.id)) for member in survey.members.values()]
         nodes.sort(key=lambda node: (node.colour is None, node.colour, node.role))
         # Replicas would count every write again.
         self._ops.append(sum(node.ops or 0 for node in nodes if node.role == "primary"))
@@ -81,15 +79,15 @@ class Monitor:
             ],
         )
 
-    def _assign_colours(self, survey: Survey) -> None:
-        """A shard keeps its colour through a failover, because the replica had it already."""
+    def _assign_colors(self, survey: Survey) -> None:
+        """A shard keeps its color through a failover, because the replica had it already."""
         by_shard: dict[str, int] = {}
         for owner in sorted(
-            survey.owners, key=lambda each: (each.id not in self._colours, ranges_of(each.slots))
+            survey.owners, key=lambda each: (each.id not in self._colors, ranges_of(each.slots))
         ):
-            taken, colour = set(by_shard.values()), self._colours.get(owner.id, 0)
-            by_shard[owner.id] = next(free for free in count(colour) if free not in taken)
-        self._colours = {
+            taken, color = set(by_shard.values()), self._colors.get(owner.id, 0)
+            by_shard[owner.id] = next(free for free in count(color) if free not in taken)
+        self._colors = {
             key: by_shard[each.shard] for key, each in survey.members.items() if each.shard in by_shard
         }
 
@@ -117,10 +115,10 @@ def _node_state(survey: Survey, member: Member) -> tuple[str, str]:
     return "ok", "good"
 
 
-def _node_row(survey: Survey, member: Member, colour: int | None) -> NodeRow:
+def _node_row(survey: Survey, member: Member, color: int | None) -> NodeRow:
     role, slots = "primary" if member.line.is_primary else "replica", member.slots
     state, tone = _node_state(survey, member)
-    row = NodeRow(member.id, str(member), role, colour, state, tone, ranges_of(slots), slots.bit_count())
+    row = NodeRow(member.id, str(member), role, color, state, tone, ranges_of(slots), slots.bit_count())
     details = {
         "Id": member.id,
         "Slots": slot_list(slots),

@@ -12,12 +12,12 @@ SLOTS_PER_CELL = 16
 
 @dataclass(slots=True)
 class NodeRow:
-    """A figure is None if it is unknown or does not apply. The nodes of a shard have the same colour."""
+    """A figure is None if it is unknown or does not apply. The nodes of a shard have the same color."""
 
     id: str
     address: str
     role: str
-    colour: int | None
+    colour: int | None  # a key of `shoal top --json`, so it keeps this spelling
     state: str
     tone: str
     ranges: tuple[SlotRange, ...]

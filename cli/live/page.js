@@ -3,7 +3,7 @@
 const SLOTS = 16384;
 const POLL_MS = 500;
 const TIMEOUT_MS = 10000;
-const COLOURS = ["#3b82f6", "#14b8a6", "#a06cf0", "#ec6aa8", "#84b821", "#22b8e6", "#d9a514", "#6366f1"];
+const COLORS = ["#3b82f6", "#14b8a6", "#a06cf0", "#ec6aa8", "#84b821", "#22b8e6", "#d9a514", "#6366f1"];
 
 let overview;
 const view = { slot: null, pointed: null, node: null, sortedBy: null, direction: 1, paused: false };
@@ -50,8 +50,8 @@ const clock = (seconds) => new Date(seconds * 1000).toTimeString().slice(0, 8);
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 const nodeOf = (id) => overview.nodes.find((node) => node.id === id);
 const ownerOf = (slot) => overview.nodes.find((node) => node.ranges.some(([a, b]) => a <= slot && slot <= b));
-const colourOf = (node) => ({ "--colour": node?.colour == null ? "var(--muted)" : COLOURS[node.colour % COLOURS.length] });
-const dot = (node) => element("i", { class: `dot ${node?.role ?? ""}`, style: colourOf(node) });
+const colorOf = (node) => ({ "--color": node?.colour == null ? "var(--muted)" : COLORS[node.colour % COLORS.length] });
+const dot = (node) => element("i", { class: `dot ${node?.role ?? ""}`, style: colorOf(node) });
 const pill = (text, tone) => element("span", { class: `pill ${tone}` }, text);
 const term = ([name, value]) => [element("dt", {}, name), element("dd", {}, value)];
 
@@ -92,28 +92,28 @@ function arcs(ranges, radius) {
 function drawRing() {
   const { nodes, moves } = overview;
   const owners = nodes.filter((node) => node.slots);
-  show("arcs", owners.map((node) => path({ d: arcs(node.ranges, 108), class: node.tone, style: colourOf(node) })));
-  show("moving", moves.map((move) => path({ d: arcs(move.ranges, 88), style: colourOf(nodeOf(move.target)) })));
+  show("arcs", owners.map((node) => path({ d: arcs(node.ranges, 108), class: node.tone, style: colorOf(node) })));
+  show("moving", moves.map((move) => path({ d: arcs(move.ranges, 88), style: colorOf(nodeOf(move.target)) })));
   show("moves", moves.map((move) => element("li", {}, dot(nodeOf(move.target)), move.text)));
 }
 
 function drawChoice() {
   const slot = view.pointed ?? view.slot;
   const perCell = SLOTS / overview.heat.length;
-  const centre = (above, figure, below) =>
-    show("centre", element("small", {}, above), element("b", {}, figure), element("small", {}, below));
+  const center = (above, figure, below) =>
+    show("center", element("small", {}, above), element("b", {}, figure), element("small", {}, below));
   byId("heat").querySelector(".chosen")?.classList.remove("chosen");
   fill(byId("needle"), { d: slot === null ? "" : ray(slot + 0.5, 90, 126) });
   if (slot === null) {
     const served = sum(overview.nodes.map((node) => (node.tone === "bad" ? 0 : node.slots)));
-    centre("Serving", count(served), `of ${count(SLOTS)} slots`);
+    center("Serving", count(served), `of ${count(SLOTS)} slots`);
     show("cell", `CPU time, ${perCell} slots per cell`);
     return;
   }
   const cell = Math.floor(slot / perCell);
   const owner = ownerOf(slot)?.address ?? "no owner";
   const share = (100 * overview.heat[cell]) / (sum(overview.heat) || 1);
-  centre("Slot", slot, owner);
+  center("Slot", slot, owner);
   show("cell", `Slots ${cell * perCell}-${(cell + 1) * perCell - 1}: ${share.toFixed(1)}% of the CPU time`);
   byId("heat").children[cell].classList.add("chosen");
   fill(byId("ring"), { "aria-valuenow": slot, "aria-valuetext": `Slot ${slot}, ${owner}` });
@@ -129,7 +129,7 @@ function drawRoute() {
 
 // Traffic
 
-function heatColour(level) {
+function heatColor(level) {
   const [low, high, part] = level < 0.5 ? ["well", "warm", level] : ["warm", "hot", level - 0.5];
   return level ? `color-mix(in srgb, var(--${high}) ${Math.ceil(200 * part)}%, var(--${low}))` : "";
 }
@@ -142,7 +142,7 @@ function drawHeat() {
   // Even traffic looks warm, not hot. The root keeps ordinary slots visible beside a very hot one.
   const scale = Math.max(...heat, (10 * sum(heat)) / heat.length, 1);
   const levels = heat.map((value) => (value / scale) ** 0.4);
-  levels.forEach((level, cell) => (cells[cell].style.background = heatColour(level)));
+  levels.forEach((level, cell) => (cells[cell].style.background = heatColor(level)));
   let spikes = "";
   for (let cell = 0; cell < heat.length; cell += 4) {
     spikes += ray((cell + 2) * perCell, 124, 124 + 35 * Math.max(...levels.slice(cell, cell + 4)));
@@ -208,10 +208,10 @@ function drawNodes() {
     ?.querySelector("button").focus({ preventScroll: true });
 }
 
-// Underlines each node's address in the colour of its shard.
-const withColours = (text) => text.split(/(\S+:\d+)/).map((part) => {
+// Underlines each node's address in the color of its shard.
+const withColors = (text) => text.split(/(\S+:\d+)/).map((part) => {
   const node = overview.nodes.find((each) => each.address === part);
-  return node ? element("u", { style: colourOf(node) }, part) : part;
+  return node ? element("u", { style: colorOf(node) }, part) : part;
 });
 
 const eventItem = (event) => element(
@@ -219,7 +219,7 @@ const eventItem = (event) => element(
   { class: "event", title: `${new Date(event.time * 1000).toDateString()}, seen by ${event.seen_by.join(", ")}` },
   element("time", {}, clock(event.time)),
   pill(event.kind, event.tone),
-  element("p", {}, ...withColours(event.text), " ", element("small", {}, event.remark)),
+  element("p", {}, ...withColors(event.text), " ", element("small", {}, event.remark)),
 );
 
 function drawEvents() {

@@ -19,7 +19,7 @@ from shoal.cli.observe.wording import EventRow
 from shoal.cluster.slots import key_slot
 
 _TONES = {"good": "green", "warning": "yellow", "bad": "bold red", "plain": "dim"}
-_COLOURS = ("blue", "cyan", "magenta", "yellow", "green", "bright_blue", "bright_cyan", "bright_magenta")
+_COLORS = ("blue", "cyan", "magenta", "yellow", "green", "bright_blue", "bright_cyan", "bright_magenta")
 _LEVELS = " ▁▂▃▄▅▆▇█"
 _LABEL_WIDTH = 6
 _NOTICES_SHOWN = 2
@@ -34,8 +34,8 @@ def _line(*parts: Text) -> Text:
     return Text(" ", no_wrap=True, overflow="ellipsis").join(parts)
 
 
-def _colour(node: NodeRow) -> str:
-    return "dim" if node.colour is None else _COLOURS[node.colour % len(_COLOURS)]
+def _color(node: NodeRow) -> str:
+    return "dim" if node.colour is None else _COLORS[node.colour % len(_COLORS)]
 
 
 class Screen:
@@ -109,7 +109,7 @@ class Screen:
         owners = Text()
         for start, _ in spans:
             if node := self._overview.owner_of(start * SLOTS_PER_CELL):
-                owners.append("x" if node.tone == "bad" else "█▓"[(node.colour or 0) % 2], _colour(node))
+                owners.append("x" if node.tone == "bad" else "█▓"[(node.colour or 0) % 2], _color(node))
             else:
                 owners.append("·", "red")
         hottest = max(*heat, 1)
@@ -127,7 +127,7 @@ class Screen:
         for node in rows:
             figures = ("-" if (value := each.value(node)) is None else each.format(value) for each in columns)
             table.add_row(
-                _line(_text(">" if node is selected else "■", _colour(node)), _text(node.address)),
+                _line(_text(">" if node is selected else "■", _color(node)), _text(node.address)),
                 _text(node.role),
                 _text(node.state, _TONES[node.tone]),
                 *map(_text, figures),

@@ -9,7 +9,7 @@ There are two kinds of repair:
   keys. In a tie, a node that already claims the slot wins. If that takes the slot from its only owner, it
   moves as in a reshard, because a direct claim would hide the keys that have not arrived yet.
 
-Source for the choice of owner: the behaviour of `redis-cli --cluster fix` 7.0. That tool differs in one case:
+Source for the choice of owner: the behavior of `redis-cli --cluster fix` 7.0. That tool differs in one case:
 after an interrupted reshard, it moves the keys back if the source has more of them.
 """
 

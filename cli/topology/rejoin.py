@@ -1,4 +1,4 @@
-"""Recognise an existing cluster, and reconnect its nodes after their addresses have changed."""
+"""Recognize an existing cluster, and reconnect its nodes after their addresses have changed."""
 
 from __future__ import annotations
 

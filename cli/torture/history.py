@@ -37,7 +37,7 @@ class Operation:
     completed: float | None = None
     outcome: Outcome = Outcome.UNKNOWN
     precedes: int = NEVER
-    """Operations from this number on began after the acknowledgement. Times cannot tell: they may tie."""
+    """Operations from this number on began after the acknowledgment. Times cannot tell: they may tie."""
     is_confirmed: bool = False
     """Whether WAIT confirmed the write. The client sets this."""
     error: str = ""

@@ -44,9 +44,9 @@ def preload() -> None:
     """Do the part of a node's startup that does not depend on its configuration."""
     main.import_node()
     from shoal.node.commands.registry import COMMANDS
-    from shoal.node.server.acl.catalogue import Catalogue
+    from shoal.node.server.acl.catalog import Catalog
 
-    Catalogue(COMMANDS)  # caches each command's ACL categories
+    Catalog(COMMANDS)  # caches each command's ACL categories
 
 
 def _become(request: Request) -> None:

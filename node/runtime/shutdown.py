@@ -55,7 +55,7 @@ class ShutdownSequence:
         self._stop = stop
         self._start = start
         """Runs a function in a new task, then finishes a turn."""
-        self._signalled: Shutdown | None = None
+        self._signaled: Shutdown | None = None
         """A signal's request, until the next tick."""
         self._handing_over: tuple[Handover, Shutdown] | None = None
         self._pending: Shutdown | None = None
@@ -113,7 +113,7 @@ class ShutdownSequence:
     def schedule(self, request: Shutdown) -> None:
         """Start the shutdown at the next tick. A second signal skips the wait for replicas."""
         now = request.now or self._pending is not None or self._handing_over is not None
-        self._signalled = replace(request, now=now)
+        self._signaled = replace(request, now=now)
 
     def _exit_during_save(self) -> bool:
         """Abandon the final snapshot and exit, on a second SIGINT. Return False if none is in progress."""
@@ -130,10 +130,10 @@ class ShutdownSequence:
         A snapshot cannot start during a script, because it would hold half of the script's writes. An endless
         script needs SCRIPT KILL or SHUTDOWN NOSAVE.
         """
-        if self._signalled is not None and self._waits_for_script(self._signalled):
+        if self._signaled is not None and self._waits_for_script(self._signaled):
             return
-        if self._signalled is not None:
-            request, self._signalled = self._signalled, None
+        if self._signaled is not None:
+            request, self._signaled = self._signaled, None
             self.begin(request)
         if self._handing_over is not None:
             self._continue_after_handover(*self._handing_over)
@@ -155,7 +155,7 @@ class ShutdownSequence:
 
     def abort(self, session: Session) -> None:
         """SHUTDOWN ABORT."""
-        if not (self._signalled or self._handing_over or self._pending or self._saving):
+        if not (self._signaled or self._handing_over or self._pending or self._saving):
             self.server.blocked.end_wait(session, CommandError("ERR No shutdown in progress."))
             return
         if self._saving is not None:
@@ -219,7 +219,7 @@ class ShutdownSequence:
 
     def _cancel(self) -> None:
         """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
-        self._signalled = self._handing_over = self._pending = self._saving = None
+        self._signaled = self._handing_over = self._pending = self._saving = None
         self.server.pause.shutdown_until_ms = 0
         waiting, self._waiting = self._waiting, []
         for session in waiting:

@@ -4,7 +4,7 @@
 - `lua/`: the environment that scripts see, assembled by `lua/sandbox.lua`.
 - `conversion.py`: replies to Lua values and back. `native/` does the same for the common cases.
 - `shebang.py`, `library_header.py`: the first line of a script or library.
-- `bounded_scripts.py`, `tail_calls.py`: analysing and patching bytecode.
+- `bounded_scripts.py`, `tail_calls.py`: analyzing and patching bytecode.
 - `numbers.py`, `lrand48.py`: bit operations and random numbers for the Lua libraries.
 
 May import only `node.resp`.

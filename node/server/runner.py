@@ -65,7 +65,7 @@ class CommandRunner:
     # --- calling a handler -------------------------------------------------------------------------
 
     def run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
-        """`call` for a client or its script: also honours MONITOR and CLIENT NO-TOUCH."""
+        """`call` for a client or its script: also honors MONITOR and CLIENT NO-TOUCH."""
         monitors = self._monitors
         if entry.script_at and monitors.sessions:
             monitors.feed(session, argv)

@@ -22,14 +22,14 @@ from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
-_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def redis_cli(subcommand: str, *arguments: str) -> tuple[int, list[str]]:
-    """Run `redis-cli --cluster`. Returns the exit status and the lines without colours."""
+    """Run `redis-cli --cluster`. Returns the exit status and the lines without colors."""
     command = [str(REDIS7_CLI), "--cluster", subcommand, *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
-    return done.returncode, _COLOUR.sub("", done.stdout).splitlines()
+    return done.returncode, _COLOR.sub("", done.stdout).splitlines()
 
 
 def verdicts(lines: list[str]) -> list[str]:

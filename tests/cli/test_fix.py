@@ -97,7 +97,7 @@ def write(twin: Twin, number: int, key: str, value: tuple[str, ...]) -> None:
         node.execute_command(*(word.replace("%s", key) for word in value))
 
 
-def test_equal_values_of_every_type_are_recognised_where_debug_is_not_allowed(twin: Twin) -> None:
+def test_equal_values_of_every_type_are_recognized_where_debug_is_not_allowed(twin: Twin) -> None:
     twin.mark(1, SLOT, "IMPORTING", 0)
     for name, value in VALUES.items():
         write(twin, 0, f"{tag(SLOT)}{name}", value)

@@ -261,7 +261,7 @@ def test_the_default_directory_follows_xdg_state_home(tmp_path: Path) -> None:
     assert f"no cluster in {tmp_path}/shoal/7123" in result.err
 
 
-def test_a_reused_pid_is_not_signalled(bench: Bench) -> None:
+def test_a_reused_pid_is_not_signaled(bench: Bench) -> None:
     assert bench.run("up", "--detach", "--primaries", 1, "--replicas", 0).status == 0
     assert bench.run("down").status == 0
     recorded = load_state(bench.directory)

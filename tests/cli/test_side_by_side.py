@@ -22,7 +22,7 @@ from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 pytestmark = [pytest.mark.peers, pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 SLOT = FIRST_SLOT
-_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 @dataclass(frozen=True)
@@ -166,7 +166,7 @@ def redis_cli(command: str, twin: Twin, *options: str) -> Outcome:
         [str(REDIS7_CLI), "--cluster", command, twin.addresses[0], *argv],
         input="yes\n" * 8, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False,
     )  # fmt: skip
-    return Outcome(done.returncode, _COLOUR.sub("", done.stdout), done.stderr)
+    return Outcome(done.returncode, _COLOR.sub("", done.stdout), done.stderr)
 
 
 def verdicts(outcome: Outcome, twin: Twin) -> list[str]:

@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from shoal.node.commands.spec import CommandSpec, Flag
-from shoal.node.server.acl.catalogue import Catalogue
+from shoal.node.server.acl.catalog import Catalog
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import check_same, parse
 from tests.peers import REDIS8_SERVER, needs
@@ -87,9 +87,9 @@ class RedisClient:
 class ShoalClient:
     """A client of a fresh Shoal server, with replies in the same form as `RedisClient`."""
 
-    def __init__(self, resp: int, catalogue: Catalogue | None = None) -> None:
+    def __init__(self, resp: int, catalog: Catalog | None = None) -> None:
         world = World(enable_debug_command="yes")
-        world.server.acl.catalogue = catalogue or world.server.acl.catalogue
+        world.server.acl.catalog = catalog or world.server.acl.catalog
         self.client = world.client()
         self.client.reader = hiredis.Reader()
         self.client("HELLO", resp)
@@ -111,10 +111,10 @@ def declared(info: list[Any]) -> CommandSpec:
 
 
 @pytest.fixture(scope="module")
-def catalogue(redis8: RealServer) -> Catalogue:
+def catalog(redis8: RealServer) -> Catalog:
     """The commands of Redis 8.0, without those of its vector sets module."""
     infos: Any = redis8.run("COMMAND").value
-    return Catalogue({info[0]: declared(info) for info in infos if b"module" not in info[2]})
+    return Catalog({info[0]: declared(info) for info in infos if b"module" not in info[2]})
 
 
 @pytest.fixture(params=[2, 3])
@@ -149,9 +149,9 @@ def test_users_are_shown_as_in_redis(redis: RedisClient, rules: list[list[str]],
 @example([["(+@read", "~a*)", "(+@all -@dangerous %W~c)", "(+select|0 ~* allchannels)"]], False, ALL_LINES)
 @example([["+@write", "( +get ~b )", "(allchannels +publish"]], True, ALL_LINES)
 def test_permissions_match_redis(
-    redis: RedisClient, catalogue: Catalogue, rules: list[list[str]], all_channels: bool, lines: list[str]
+    redis: RedisClient, catalog: Catalog, rules: list[list[str]], all_channels: bool, lines: list[str]
 ) -> None:
-    ours = ShoalClient(redis.resp, catalogue)
+    ours = ShoalClient(redis.resp, catalog)
     default = "allchannels" if all_channels else "resetchannels"
     redis("ACL", "DELUSER", "ann")
     for server in (ours, redis):
@@ -165,8 +165,8 @@ def test_permissions_match_redis(
         assert ours(*asked) == redis(*asked), asked
 
 
-def test_categories_contain_the_same_commands_as_in_redis(redis: RedisClient, catalogue: Catalogue) -> None:
-    ours = ShoalClient(redis.resp, catalogue)
+def test_categories_contain_the_same_commands_as_in_redis(redis: RedisClient, catalog: Catalog) -> None:
+    ours = ShoalClient(redis.resp, catalog)
     assert ours("ACL", "CAT") == redis("ACL", "CAT")
     for name in CATEGORIES.split():
         mine, real = ours("ACL", "CAT", name), redis("ACL", "CAT", name)

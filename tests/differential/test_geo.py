@@ -101,9 +101,9 @@ def test_searches_find_the_same_members_at_the_same_distances(valkey8: RealServe
             add = ("GEOADD", "all", *somewhere(), f"m{number}")
             assert ours.run(*add) == valkey8.run(*add)
         for _ in range(60):
-            centre = rng.choice([("FROMMEMBER", f"m{rng.randrange(60)}"), ("FROMLONLAT", *somewhere())])
+            center = rng.choice([("FROMMEMBER", f"m{rng.randrange(60)}"), ("FROMLONLAT", *somewhere())])
             shape = rng.choice([("BYRADIUS", length(), "km"), ("BYBOX", length(), length(), "mi")])
-            area = (*centre, *shape)
+            area = (*center, *shape)
             search = ("GEOSEARCH", "all", *area, rng.choice(["ASC", "DESC"]), "WITHDIST", "WITHCOORD")
             assert ours.run(*search) == valkey8.run(*search), search
             store = ("GEOSEARCHSTORE", "found", "all", *area, "STOREDIST")

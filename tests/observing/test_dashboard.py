@@ -109,7 +109,7 @@ def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path
         lambda: page.press(Keys.TAB) or page.evaluate("document.activeElement === ring"), "Tab gets there"
     )
     page.press(Keys.ARROW_LEFT)
-    assert page.text("#centre b") == "16383"
+    assert page.text("#center b") == "16383"
     for key in ("é/x", "a{b}{c}", "{}{b}", "{{b}}"):
         page.press("/", key, Keys.TAB)
         assert page.text("#route").endswith(
@@ -175,6 +175,6 @@ def test_a_migration_and_a_failover_of_the_seed_appear_live(cluster, page, tmp_p
     page.wait_for(f"tr[data-node='{heir.id}']", "primaryok3,461")
     page.wait_for(f"tr[data-node='{source.id}']", "failed")
     page.wait_for("#problems", f"{source.port} is down")
-    wait_until(lambda: page.evaluate("arcs.firstChild.outerHTML") == ring, "the shard keeps its colour")
+    wait_until(lambda: page.evaluate("arcs.firstChild.outerHTML") == ring, "the shard keeps its color")
     page.press(Keys.TAB, Keys.TAB, Keys.ENTER)
     page.save(tmp_path / "failover.png")

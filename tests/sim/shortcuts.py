@@ -17,7 +17,7 @@ from shoal.node.server.replication import primary_link
 def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
     """Return the attributes to replace, each with its owner and its new value."""
     builtin_commands.load()
-    catalogue = access.Catalogue(COMMANDS)
+    catalog = access.Catalog(COMMANDS)
     return [
         # Periodic work and polling follow the run's tick.
         (machine, "CRON_MS", tick_ms),
@@ -29,5 +29,5 @@ def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
         (Dispatcher, "commands_processed", 0),
         (Traffic, "tick", lambda traffic: None),
         # All nodes have the same commands.
-        (access, "Catalogue", lambda commands: catalogue),
+        (access, "Catalog", lambda commands: catalog),
     ]

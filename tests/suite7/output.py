@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 _UNIT_LINE = re.compile(r"^\[(ok|err|exception|ignore|skip)\]: (.*)$")
 _TIMING = re.compile(r" \(\d+ ms\)$")
 _FILE = re.compile(r" in tests/\S+\.tcl$")
@@ -31,7 +31,7 @@ class Outcome:
 
 def unit_outcome(text: str) -> Outcome:
     """The outcome of one file under `runtest`."""
-    outcome, lines = Outcome(), _COLOUR.sub("", text).splitlines()
+    outcome, lines = Outcome(), _COLOR.sub("", text).splitlines()
     for position, line in enumerate(lines):
         found = _UNIT_LINE.match(line)
         if found is None:
@@ -54,7 +54,7 @@ def unit_outcome(text: str) -> Outcome:
 def cluster_outcome(text: str) -> Outcome:
     """The outcome of one file under `runtest-cluster`."""
     outcome = Outcome()
-    lines = _COLOUR.sub("", text).splitlines()
+    lines = _COLOR.sub("", text).splitlines()
     for line in lines:
         found = _CLUSTER_LINE.match(line)
         if found is not None:

@@ -2,7 +2,7 @@
 
 Many tests check such a name early, and would fail before they reach their subject. Each patch accepts both
 the old and the new form. `tests/differential` compares the exact form with Redis 8.0. Tests of changed
-behaviour are not patched but listed in `known_failures.toml`.
+behavior are not patched but listed in `known_failures.toml`.
 """
 
 from __future__ import annotations

@@ -37,15 +37,15 @@ def parse_place(longitude: bytes, latitude: bytes) -> Place:
 
 
 def parse_unit(word: bytes) -> float:
-    """Return the length of the unit in metres."""
-    metres = _UNITS.get(word.lower())
-    if metres is None:
+    """Return the length of the unit in meters."""
+    meters = _UNITS.get(word.lower())
+    if meters is None:
         raise CommandError("ERR unsupported unit provided. please use M, KM, FT, MI")
-    return metres
+    return meters
 
 
 def show_distance(length: float) -> bytes:
-    """Four decimals are enough for kilometres too."""
+    """Four decimals are enough for kilometers too."""
     whole, decimals = divmod(round(length * 10_000), 10_000)
     return b"%d.%04d" % (whole, decimals)
 
@@ -149,6 +149,6 @@ def geohash(call: Call, key: bytes, *members: bytes) -> Reply:
 def geodist(call: Call, key: bytes, member1: bytes, member2: bytes, *unit: bytes) -> Reply:
     if len(unit) > 1:
         raise CommandError(SYNTAX_ERROR)
-    metres = parse_unit(unit[0]) if unit else 1.0
+    meters = parse_unit(unit[0]) if unit else 1.0
     one, other = _places(call, key, (member1, member2))
-    return None if one is None or other is None else show_distance(distance(one, other) / metres)
+    return None if one is None or other is None else show_distance(distance(one, other) / meters)

@@ -71,13 +71,13 @@ class Search:
     """The parsed arguments of a search."""
 
     name: str
-    centre: Place | None = None
-    """None if the centre is a member of a missing key."""
-    has_centre: bool = False
+    center: Place | None = None
+    """None if the center is a member of a missing key."""
+    has_center: bool = False
     radius: float | None = None
     box: tuple[float, float] | None = None
     unit: float = 1.0
-    """In metres."""
+    """In meters."""
     count: int = 0
     """0 means no limit."""
     any: bool = False
@@ -90,10 +90,10 @@ class Search:
 
     @property
     def area(self) -> Area:
-        assert self.centre is not None
+        assert self.center is not None
         if self.box is not None:
-            return Area(self.centre, box=(self.box[0] * self.unit, self.box[1] * self.unit))
-        return Area(self.centre, (self.radius or 0.0) * self.unit)
+            return Area(self.center, box=(self.box[0] * self.unit, self.box[1] * self.unit))
+        return Area(self.center, (self.radius or 0.0) * self.unit)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class Found:
     member: bytes
     score: float
     place: Place
-    metres: float
+    meters: float
 
 
 # --- commands --------------------------------------------------------------------------------------
@@ -270,7 +270,7 @@ def _around_place(
     options: Options,
 ) -> Reply:
     value = call.db.read_as(key, SortedSet)
-    search = Search("georadius", parse_place(*place), has_centre=True)
+    search = Search("georadius", parse_place(*place), has_center=True)
     _parse_radius(search, radius)
     _parse(search, value, args, options)
     return _run_search(call, search, value)
@@ -285,9 +285,9 @@ def _around_member(
     options: Options,
 ) -> Reply:
     value = call.db.read_as(key, SortedSet)
-    search = Search("georadius", has_centre=True, radius=0.0)
+    search = Search("georadius", has_center=True, radius=0.0)
     if value is not None:
-        search.centre = _place_of_member(value, member)
+        search.center = _place_of_member(value, member)
         _parse_radius(search, radius)
     _parse(search, value, args, options)
     return _run_search(call, search, value)
@@ -313,11 +313,11 @@ def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], opt
             raise CommandError(SYNTAX_ERROR)
         rest = args[at + 1 : at + 1 + size]
         if arg == b"FROMMEMBER" and not from_place:
-            search.centre = None if value is None else _place_of_member(value, rest[0])
-            search.has_centre = from_member = True
+            search.center = None if value is None else _place_of_member(value, rest[0])
+            search.has_center = from_member = True
         elif arg == b"FROMLONLAT" and not from_member:
-            search.centre = parse_place(*rest)
-            search.has_centre = from_place = True
+            search.center = parse_place(*rest)
+            search.has_center = from_place = True
         elif arg == b"BYRADIUS" and search.box is None:
             _parse_radius(search, rest)
         elif arg == b"BYBOX" and search.radius is None:
@@ -372,7 +372,7 @@ def _check(search: Search) -> None:
     if search.destination is not None and has_parts:
         what = "GEOSEARCHSTORE" if search.name == "geosearchstore" else "STORE option in GEORADIUS"
         raise CommandError(f"ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
-    if not search.has_centre:
+    if not search.has_center:
         raise CommandError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {search.name}")
     if search.radius is None and search.box is None:
         raise CommandError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {search.name}")
@@ -402,7 +402,7 @@ def _find_matches(search: Search, value: SortedSet) -> list[Found]:
     order = search.order or (b"ASC" if search.count and not search.any else None)
     found = _inside(search.area, value, search.count if search.any else 0)
     if order is not None:
-        found.sort(key=lambda one: one.metres, reverse=order == b"DESC")
+        found.sort(key=lambda one: one.meters, reverse=order == b"DESC")
     return found[: search.count] if search.count else found
 
 
@@ -417,9 +417,9 @@ def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
         ranks = value.ranks_of_scores(ScoreRange(float(first), float(stop), high_open=True))
         for member, score in value.at(ranks):
             place = place_of(score)
-            metres = area.distance_inside(place)
-            if metres is not None:
-                found.append(Found(member, score, place, metres))
+            meters = area.distance_inside(place)
+            if meters is not None:
+                found.append(Found(member, score, place, meters))
             if limit and len(found) >= limit:
                 return found
     return found
@@ -428,7 +428,7 @@ def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
 def _format_match(search: Search, one: Found) -> Reply:
     parts: list[Reply] = [one.member]
     if search.with_distance:
-        parts.append(show_distance(one.metres / search.unit))
+        parts.append(show_distance(one.meters / search.unit))
     if search.with_score:
         parts.append(int(one.score))
     if search.with_place:
@@ -440,7 +440,7 @@ def _store(call: Call, search: Search, destination: bytes, found: list[Found]) -
     """Store the matches with geohashes or distances as scores. An empty result deletes the key."""
     if found:
         scores = {
-            one.member: one.metres / search.unit if search.store_distance else one.score for one in found
+            one.member: one.meters / search.unit if search.store_distance else one.score for one in found
         }
         call.db.set(destination, SortedSet.of(scores))
         event = "geosearchstore" if search.name == "geosearchstore" else "georadiusstore"

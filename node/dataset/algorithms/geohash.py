@@ -1,8 +1,8 @@
 """Geohashes: longitude and latitude in a 52-bit score, so that nearby places tend to have close scores.
 
 Each coordinate becomes a number of `step` bits, and the two are interleaved, longitude first. A cell is a
-prefix of such a number, so the scores of its places form one range. A search covers the cell of its centre
-and the eight neighbours, with cells large enough to contain the area.
+prefix of such a number, so the scores of its places form one range. A search covers the cell of its center
+and the eight neighbors, with cells large enough to contain the area.
 
 The formulas and their order of operations match Redis's, because scores and distances must agree to the last
 bit. Source: Redis's description of GEOADD; the haversine formula on a sphere.
@@ -67,7 +67,7 @@ class Cell:
             -LATITUDE_LIMIT + (row + 1) / size * height,
         )
 
-    def neighbour(self, east: int, north: int) -> Cell:
+    def neighbor(self, east: int, north: int) -> Cell:
         """Return an adjacent cell; each offset is -1, 0 or 1. Wraps around at the edge of the map."""
         used = (1 << 2 * self.step) - 1
         columns, rows = self.bits & _ODD_BITS, self.bits & _EVEN_BITS
@@ -114,7 +114,7 @@ def score_of(place: Place) -> int:
 
 
 def place_of(score: float) -> Place:
-    """Return the centre of the cell that a score encodes."""
+    """Return the center of the cell that a score encodes."""
     bounds = Cell(_as_uint64(score), STEP_MAX).bounds
     return Place(
         _clamp((bounds.west + bounds.east) / 2, LONGITUDE_LIMIT),
@@ -164,7 +164,7 @@ def _every_second_bit(bits: int) -> int:
 
 
 def distance(one: Place, other: Place) -> float:
-    """Return the great-circle distance in metres."""
+    """Return the great-circle distance in meters."""
     half_longitude = math.sin((other.longitude * _RADIANS - one.longitude * _RADIANS) / 2)
     if half_longitude == 0:
         return _distance_north(one.latitude, other.latitude)
@@ -185,28 +185,28 @@ EVERYWHERE = Bounds(-math.inf, -math.inf, math.inf, math.inf)
 
 @dataclass(frozen=True, slots=True)
 class Area:
-    """A circle around `centre`, or a box if it has a width and a height; in metres."""
+    """A circle around `center`, or a box if it has a width and a height; in meters."""
 
-    centre: Place
+    center: Place
     radius: float = 0.0
     box: tuple[float, float] | None = None
     """Width and height."""
 
     def distance_inside(self, place: Place) -> float | None:
-        """Return the distance from the centre, or None if the place is outside the area."""
+        """Return the distance from the center, or None if the place is outside the area."""
         if self.box is not None:
             width, height = self.box
-            if _distance_north(place.latitude, self.centre.latitude) > height / 2:
+            if _distance_north(place.latitude, self.center.latitude) > height / 2:
                 return None
-            if distance(place, Place(self.centre.longitude, place.latitude)) > width / 2:
+            if distance(place, Place(self.center.longitude, place.latitude)) > width / 2:
                 return None
-            return distance(self.centre, place)
-        metres = distance(self.centre, place)
-        return None if metres > self.radius else metres
+            return distance(self.center, place)
+        meters = distance(self.center, place)
+        return None if meters > self.radius else meters
 
     @property
     def reach(self) -> float:
-        """The distance from the centre to the farthest point."""
+        """The distance from the center to the farthest point."""
         if self.box is None:
             return self.radius
         width, height = self.box
@@ -216,7 +216,7 @@ class Area:
     def bounds(self) -> Bounds:
         """The bounding box. Closer to a pole, the same width spans more degrees."""
         width, height = (self.radius, self.radius) if self.box is None else (self.box[0] / 2, self.box[1] / 2)
-        longitude, latitude = self.centre.longitude, self.centre.latitude
+        longitude, latitude = self.center.longitude, self.center.latitude
         rise = height / EARTH_RADIUS_M / _RADIANS
         edge = latitude - rise if latitude < 0 else latitude + rise
         if math.isinf(edge):
@@ -225,12 +225,12 @@ class Area:
         return Bounds(longitude - spread, latitude - rise, longitude + spread, latitude + rise)
 
     def cells(self) -> list[Cell]:
-        """Return the cell of the centre and the neighbours that may overlap the area."""
-        bounds, step = self.bounds, _step_for(self.reach, self.centre.latitude)
-        cell = cell_at(self.centre, step)
+        """Return the cell of the center and the neighbors that may overlap the area."""
+        bounds, step = self.bounds, _step_for(self.reach, self.center.latitude)
+        cell = cell_at(self.center, step)
         if step > 1 and not _covers(cell, bounds):
             step -= 1
-            cell = cell_at(self.centre, step)
+            cell = cell_at(self.center, step)
         inside = cell.bounds
         may_skip = step >= 2
         reaches = {
@@ -240,24 +240,24 @@ class Area:
             (1, 0): inside.east <= bounds.east,
         }
         chosen = [cell]
-        for east, north in _NEIGHBOURS:
+        for east, north in _NEIGHBORS:
             sides = [side for side in ((east, 0), (0, north)) if side != (0, 0)]
             if not may_skip or all(reaches[side] for side in sides):
-                chosen.append(cell.neighbour(east, north))
+                chosen.append(cell.neighbor(east, north))
         return chosen
 
 
-_NEIGHBOURS = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
-"""(east, north) of the neighbours, in the order in which they are searched."""
+_NEIGHBORS = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
+"""(east, north) of the neighbors, in the order in which they are searched."""
 
 
-def _step_for(metres: float, latitude: float) -> int:
+def _step_for(meters: float, latitude: float) -> int:
     """Choose a precision whose cells are about as large as the distance, and larger near the poles."""
-    if metres == 0:
+    if meters == 0:
         return STEP_MAX
     step = 1
-    while metres < _MERCATOR_MAX:
-        metres *= 2
+    while meters < _MERCATOR_MAX:
+        meters *= 2
         step += 1
     step -= 2
     if abs(latitude) > 66:
@@ -268,10 +268,10 @@ def _step_for(metres: float, latitude: float) -> int:
 
 
 def _covers(cell: Cell, bounds: Bounds) -> bool:
-    """Whether the cell and its neighbours cover the bounds."""
+    """Whether the cell and its neighbors cover the bounds."""
     return (
-        cell.neighbour(0, 1).bounds.north >= bounds.north
-        and cell.neighbour(0, -1).bounds.south <= bounds.south
-        and cell.neighbour(1, 0).bounds.east >= bounds.east
-        and cell.neighbour(-1, 0).bounds.west <= bounds.west
+        cell.neighbor(0, 1).bounds.north >= bounds.north
+        and cell.neighbor(0, -1).bounds.south <= bounds.south
+        and cell.neighbor(1, 0).bounds.east >= bounds.east
+        and cell.neighbor(-1, 0).bounds.west <= bounds.west
     )

@@ -10,7 +10,7 @@ A scan visits hashes in ascending order, and its cursor is the next hash. Splitt
 hash, so a scan terminates and returns every key that stays in the table exactly once.
 
 Sampling picks a random bucket and one of 85 positions in it, and retries if that position is empty. So all
-keys are equally likely. One retry is usually enough: buckets are two thirds full on average, and neighbours
+keys are equally likely. One retry is usually enough: buckets are two thirds full on average, and neighbors
 that fit in half a bucket are joined.
 
 Hashes are Python's, keyed with a per-process secret. Otherwise a client could send thousands of keys that
@@ -33,7 +33,7 @@ from shoal.node.dataset.structures.invariants import ensure
 MAX_BUCKET_SIZE = 85
 """The capacity of a dict with 128 slots."""
 JOIN_THRESHOLD = MAX_BUCKET_SIZE // 4
-"""A smaller bucket is joined with its neighbour if both fit in half a bucket."""
+"""A smaller bucket is joined with its neighbor if both fit in half a bucket."""
 CURSOR_BITS = 48
 """A cursor is this many leading bits of a hash, which leaves space for SCAN to add a slot number."""
 
@@ -109,22 +109,22 @@ class Directory(list[Bucket[V]], Generic[V]):
         self.at_depth[depth] += 2
 
     def join_for(self, key: bytes) -> None:
-        """Join the bucket of a removed key with its neighbour, repeatedly, while both are small."""
+        """Join the bucket of a removed key with its neighbor, repeatedly, while both are small."""
         key_hash = hash(key)
         while (bucket := self[key_hash >> self.shift]).depth and len(bucket) < JOIN_THRESHOLD:
-            neighbour = self[(bucket.prefix ^ 1) << self.depth - bucket.depth]
-            if neighbour.depth != bucket.depth or len(bucket) + len(neighbour) > MAX_BUCKET_SIZE // 2:
+            neighbor = self[(bucket.prefix ^ 1) << self.depth - bucket.depth]
+            if neighbor.depth != bucket.depth or len(bucket) + len(neighbor) > MAX_BUCKET_SIZE // 2:
                 return
-            self._join(self.owned(bucket), neighbour)
+            self._join(self.owned(bucket), neighbor)
 
-    def _join(self, bucket: Bucket[V], neighbour: Bucket[V]) -> None:
-        bucket.update(neighbour)
+    def _join(self, bucket: Bucket[V], neighbor: Bucket[V]) -> None:
+        bucket.update(neighbor)
         bucket.depth -= 1
         bucket.prefix >>= 1
         self._register(bucket)
-        if self.buckets[-1] is not neighbour:
+        if self.buckets[-1] is not neighbor:
             last = self.owned(self.buckets[-1])
-            last.position = neighbour.position
+            last.position = neighbor.position
             self.buckets[last.position] = last
         self.buckets.pop()
         self.at_depth[bucket.depth] += 1

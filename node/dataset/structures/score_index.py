@@ -152,7 +152,7 @@ class ScoreIndex:
             self._limit *= 2
 
     def _rebalance(self, chunk: int) -> None:
-        """After a removal, drop the chunk if it is empty, or merge it with a neighbour if it is small."""
+        """After a removal, drop the chunk if it is empty, or merge it with a neighbor if it is small."""
         size = len(self._scores[chunk])
         if size:
             self._lasts[chunk] = self._scores[chunk][-1]

@@ -5,7 +5,7 @@
     1rrrrrnn            n+1 registers of rank r+1 (VAL, up to 4, rank up to 32)
 
 The same ranks have several encodings, and GET and DUMP expose the bytes. So an update takes the same steps as
-in Redis: split the register's run, then merge equal neighbours among five runs, starting with the previous
+in Redis: split the register's run, then merge equal neighbors among five runs, starting with the previous
 one.
 """
 
@@ -124,7 +124,7 @@ class SparseRegisters:
         return True
 
     def _join(self, at: int) -> None:
-        """Merge neighbours of equal rank among the five runs from `at`."""
+        """Merge neighbors of equal rank among the five runs from `at`."""
         runs = self._runs
         for _ in range(_RUNS_TO_JOIN):
             if at + 1 >= len(runs):

@@ -2,7 +2,7 @@
 
 The tree branches on the 16 bytes of each id. Every branch and every leaf is a node, and so is each compressed
 run of bytes between them. The tree is never built: the keys are sorted, so a key's contribution follows from
-its neighbours.
+its neighbors.
 """
 
 from __future__ import annotations

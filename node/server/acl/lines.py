@@ -7,7 +7,7 @@ from dataclasses import field
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.server import hidden_characters
-from shoal.node.server.acl.catalogue import Catalogue
+from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
 from shoal.node.server.acl.users import (
     DEFAULT,
@@ -99,7 +99,7 @@ def read_user_line(args: Sequence[bytes], known: Sequence[UserLine]) -> UserLine
         raise _declaration_error(
             name, "Duplicate user found. A user can only be defined once in config files"
         )
-    rules = RuleContext(Catalogue({}), all_channels=False)
+    rules = RuleContext(Catalog({}), all_channels=False)
     user = User(name, rules)
     try:
         changes = join_selectors(args[1:])

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from shoal.node.commands.spec import CommandSpec, Flag, KeyUse
 from shoal.node.dataset.algorithms.glob import glob_match
-from shoal.node.server.acl.catalogue import Catalogue
+from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import Access, Selector
 from shoal.node.server.acl.users import User
 
@@ -47,10 +47,10 @@ class Denial(NamedTuple):
 class AccessRequest:
     """A command with its arguments, and the permissions that it needs."""
 
-    def __init__(self, spec: CommandSpec, argv: Sequence[bytes], catalogue: Catalogue) -> None:
+    def __init__(self, spec: CommandSpec, argv: Sequence[bytes], catalog: Catalog) -> None:
         self.spec = spec
         self.argv = argv
-        self.bit = catalogue.bit(spec)
+        self.bit = catalog.bit(spec)
 
     @cached_property
     def keys(self) -> list[tuple[int, Access]]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import IntFlag
 
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
-from shoal.node.server.acl.catalogue import EVERY_COMMAND, Catalogue, CatalogueEntry
+from shoal.node.server.acl.catalog import EVERY_COMMAND, Catalog, CatalogEntry
 
 
 class RuleError(Exception):
@@ -55,7 +55,7 @@ class Selector:
 
     def __init__(self, *, all_channels: bool) -> None:
         self.commands = 0
-        """Bits from the `Catalogue`; negative if future commands are allowed too."""
+        """Bits from the `Catalog`; negative if future commands are allowed too."""
         self.all_commands = False
         """Whether nothing was removed since `+@all`, so that the bits need no check."""
         self.first_arguments: dict[str, list[bytes]] = {}
@@ -86,7 +86,7 @@ class Selector:
 
     # --- rules -------------------------------------------------------------------------------------
 
-    def apply(self, rule: bytes, catalogue: Catalogue) -> None:
+    def apply(self, rule: bytes, catalog: Catalog) -> None:
         """Apply one rule. Raises RuleError if it is invalid."""
         keyword = rule.lower()
         if keyword in (b"allkeys", b"~*", b"resetkeys"):
@@ -104,17 +104,17 @@ class Selector:
         elif rule[:1] == b"&":
             self._add_channels(rule[1:])
         elif rule[:2] in (b"+@", b"-@"):
-            self._change_category(keyword[2:], catalogue, allow=rule[:1] == b"+")
+            self._change_category(keyword[2:], catalog, allow=rule[:1] == b"+")
             self._remember(keyword)
-        elif rule[:1] in (b"+", b"-") and catalogue.is_private(keyword[1:]):
+        elif rule[:1] in (b"+", b"-") and catalog.is_private(keyword[1:]):
             pass
-        elif rule[:1] in (b"+", b"-") and catalogue.is_unsupported(keyword[1:]):
+        elif rule[:1] in (b"+", b"-") and catalog.is_unsupported(keyword[1:]):
             self._remember(keyword)  # kept for a move back to Redis or Valkey
         elif rule[:1] == b"+" and b"|" in rule:
-            self._allow_part(rule[1:], catalogue)
+            self._allow_part(rule[1:], catalog)
             self._remember(keyword)
         elif rule[:1] in (b"+", b"-"):
-            self._change(_find(rule[1:], catalogue), allow=rule[:1] == b"+")
+            self._change(_find(rule[1:], catalog), allow=rule[:1] == b"+")
             self._remember(keyword)
         else:
             raise RuleError(SYNTAX_ERROR)
@@ -143,17 +143,17 @@ class Selector:
             del self.command_rules[earlier]
         self.command_rules[name] = rule[:1]
 
-    def _change(self, entry: CatalogueEntry, *, allow: bool) -> None:
+    def _change(self, entry: CatalogEntry, *, allow: bool) -> None:
         self._set(entry.mask, allow=allow)
         self.first_arguments.pop(entry.name, None)
 
-    def _change_category(self, name: bytes, catalogue: Catalogue, *, allow: bool) -> None:
-        category = catalogue.categories.get(name.decode("latin-1"))
+    def _change_category(self, name: bytes, catalog: Catalog, *, allow: bool) -> None:
+        category = catalog.categories.get(name.decode("latin-1"))
         if category is None:
             raise UnknownCommand(_UNKNOWN_COMMAND)
         self._set(category.mask, allow=allow)
         for command in list(self.first_arguments):
-            entry = catalogue.find(command.encode())
+            entry = catalog.find(command.encode())
             if entry is not None and entry.bit & category.members:
                 del self.first_arguments[command]
 
@@ -164,16 +164,16 @@ class Selector:
             self.commands &= ~bits
             self.all_commands = False
 
-    def _allow_part(self, name: bytes, catalogue: Catalogue) -> None:
+    def _allow_part(self, name: bytes, catalog: Catalog) -> None:
         """Allow a subcommand (`+config|get`) or a command with one first argument (`+select|0`)."""
         command, _, part = name.rpartition(b"|")
-        entry = _find(command, catalogue)
+        entry = _find(command, catalog)
         if entry.is_subcommand:
             raise RuleError(_OF_SUBCOMMAND)
         if not part:
             raise RuleError(SYNTAX_ERROR)
         if entry.spec.subcommands:
-            self._change(_find(name, catalogue), allow=True)
+            self._change(_find(name, catalog), allow=True)
             return
         args = self.first_arguments.setdefault(entry.name, [])
         if part.lower() not in [arg.lower() for arg in args]:
@@ -208,8 +208,8 @@ def split_selector(rule: bytes) -> list[bytes]:
         raise RuleError(SYNTAX_ERROR) from None
 
 
-def _find(name: bytes, catalogue: Catalogue) -> CatalogueEntry:
-    entry = catalogue.find(name)
+def _find(name: bytes, catalog: Catalog) -> CatalogEntry:
+    entry = catalog.find(name)
     if entry is None:
         raise UnknownCommand(_UNKNOWN_COMMAND)
     return entry

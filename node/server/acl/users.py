@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from hashlib import sha256
 
 from shoal.lazy_dataclasses import dataclass
-from shoal.node.server.acl.catalogue import Catalogue
+from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import RuleError, Selector, split_selector
 
 DEFAULT = b"default"
@@ -22,7 +22,7 @@ _DIGITS = frozenset(b"0123456789abcdef")
 class RuleContext:
     """The server state that the meaning of a rule depends on."""
 
-    catalogue: Catalogue
+    catalog: Catalog
     all_channels: bool
     """`acl-pubsub-default allchannels`: whether a new user may use every channel."""
 
@@ -111,7 +111,7 @@ class User:
         elif rule[:1] == b"(" and rule[-1:] == b")":
             selector = Selector(all_channels=rules.all_channels)
             for inner in split_selector(rule):
-                selector.apply(inner, rules.catalogue)
+                selector.apply(inner, rules.catalog)
             self.selectors.append(selector)
         elif arg == b"clearselectors":
             del self.selectors[1:]
@@ -119,7 +119,7 @@ class User:
             self.copy_from(User(self.name, rules))
             self.sanitizes = True
         elif rule:
-            self.root.apply(rule, rules.catalogue)
+            self.root.apply(rule, rules.catalog)
 
 
 def default_user(rules: RuleContext) -> User:

@@ -8,7 +8,7 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.acl.catalogue import Catalogue
+from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.description import describe_line
 from shoal.node.server.acl.lines import AclError, configured_users, read_acl_file
 from shoal.node.server.acl.log import AclLog
@@ -45,7 +45,7 @@ class AccessControl:
 
     def __init__(self, context: ServerContext) -> None:
         self.context = context
-        self.catalogue = Catalogue(COMMANDS)
+        self.catalog = Catalog(COMMANDS)
         self.default = default_user(self.rules)
         self.users = {DEFAULT: self.default}
         self.log = AclLog()
@@ -58,7 +58,7 @@ class AccessControl:
 
     @property
     def rules(self) -> RuleContext:
-        return RuleContext(self.catalogue, self.context.config.acl_pubsub_default == "allchannels")
+        return RuleContext(self.catalog, self.context.config.acl_pubsub_default == "allchannels")
 
     @property
     def lines(self) -> list[bytes]:
@@ -136,11 +136,11 @@ class AccessControl:
 
     def denial(self, user: User, spec: CommandSpec, argv: Sequence[bytes]) -> Denial | None:
         """Return why a user may not run a command, or None. Nothing is logged or counted."""
-        return denial(user, AccessRequest(spec, argv, self.catalogue))
+        return denial(user, AccessRequest(spec, argv, self.catalog))
 
     def may_read_every_key(self, user: User, spec: CommandSpec, argv: Sequence[bytes]) -> bool:
         """Whether the command may read keys that are not among its arguments."""
-        return may_read_every_key(user, AccessRequest(spec, argv, self.catalogue))
+        return may_read_every_key(user, AccessRequest(spec, argv, self.catalog))
 
     def _check_and_record(
         self, session: Session, spec: CommandSpec, argv: Sequence[bytes], where: bytes
@@ -214,7 +214,7 @@ class AccessControl:
             for selector in user.selectors
             for name in selector.command_rules
         ]
-        newer = sorted({name.decode("utf-8", "replace") for name in rules if self.catalogue.is_newer(name)})
+        newer = sorted({name.decode("utf-8", "replace") for name in rules if self.catalog.is_newer(name)})
         if newer:
             self.context.log(
                 Level.NOTICE,

@@ -18,7 +18,7 @@ class BlockTimeouts:
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, Session, Blocked]] = []
         self._number = count()
-        """Breaks ties in favour of the client that blocked first."""
+        """Breaks ties in favor of the client that blocked first."""
         self._compact_at = _STALE_ENTRIES_MIN
 
     def __len__(self) -> int:

@@ -186,15 +186,15 @@ def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     arguments=(Arg("categoryname", optional=True),),
 )
 def acl_cat(session: ServerSession, *category: bytes) -> Reply:
-    catalogue = session.server.acl.catalogue
+    catalog = session.server.acl.catalog
     if not category:
-        return [name.encode() for name in catalogue.categories]
+        return [name.encode() for name in catalog.categories]
     if len(category) > 1:
         raise bad_arguments("CAT")
     name = category[0].lower().decode("latin-1")
-    if name not in catalogue.categories:
+    if name not in catalog.categories:
         raise CommandError(b"ERR Unknown category '%b'" % category[0][:128])
-    return [command_name.encode() for command_name in catalogue.in_category(name)]
+    return [command_name.encode() for command_name in catalog.in_category(name)]
 
 
 @command(

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse
 from shoal.node.resp.replies import Reply, SetReply, Status
-from shoal.node.server.acl.catalogue import listed_categories
+from shoal.node.server.acl.catalog import listed_categories
 
 _HIDDEN_FLAGS = Flag.MAY_REPLICATE
 """Internal flags that COMMAND does not report."""

@@ -6,7 +6,7 @@ How it arises: with `appendfsync everysec`, a write that a full or slow disk doe
 and is replicated all the same.
 What goes wrong without the rule: WAIT confirms the write. The primary is killed, and is back before a
 failover. It loads its file, and its replicas copy that. The write is gone from all of them.
-Why the wait ends: the node keeps trying to write, and counts again with every acknowledgement of a replica.
+Why the wait ends: the node keeps trying to write, and counts again with every acknowledgment of a replica.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Durable mode on a primary: a reply leaves only when enough replicas have the writes that it depends on.
 
-Start with durable_mode.py. confirmations.py sends markers and counts their acknowledgements, and
+Start with durable_mode.py. confirmations.py sends markers and counts their acknowledgments, and
 held_replies.py keeps the output until then. `shoal.cluster.durable.terms` decides which node leads.
 """

@@ -29,7 +29,7 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
     """Raise CommandError if the command needs data that this node must not serve."""
     uses_data = _uses_data(entry)
     if uses_data and not gates.durability_problem:
-        # Without a reply to hold, the client's next reply is its acknowledgement.
+        # Without a reply to hold, the client's next reply is its acknowledgment.
         skips, session.has_silent_command = False, session.reply_mode is not ReplyMode.ON
     else:
         skips = session.skips_confirmation or not (session.out or session.has_silent_command)

@@ -1,4 +1,4 @@
-"""A primary's markers: sends them, counts their acknowledgements and keeps the members up to date."""
+"""A primary's markers: sends them, counts their acknowledgments and keeps the members up to date."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ class Confirmations:
                 now_ms = unconfirmed.pop()[1]
         unconfirmed.append((sequence, now_ms))
 
-    # --- acknowledgements --------------------------------------------------------------------------
+    # --- acknowledgments --------------------------------------------------------------------------
 
     def acknowledge(self, replica: Replica, sequence: int) -> None:
         stream, marker, node = self._stream, self._marker, replica.node_id

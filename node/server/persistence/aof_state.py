@@ -5,7 +5,7 @@ turn ends in this order:
 
 1. Append the turn's bytes in one write.
 2. Fsync, if `appendfsync` is `always`.
-3. Perform the other effects, such as acknowledgements to the primary and cluster messages.
+3. Perform the other effects, such as acknowledgments to the primary and cluster messages.
 4. Send output to replicas, then to clients.
 
 So a crash between two steps loses no acknowledged write.

@@ -79,7 +79,7 @@ class CoordinatedFailover:
             raise CommandError("ERR FAILOVER target replica is not online.")
 
     def tick(self) -> None:
-        """Hand over if a replica has caught up. Also called after each acknowledgement."""
+        """Hand over if a replica has caught up. Also called after each acknowledgment."""
         if self.state is not FailoverState.WAITING:
             return
         if self._deadline_ms is not None and self._context.keyspace.steady_ms >= self._deadline_ms:

@@ -81,7 +81,7 @@ class MarkerLog:
         """Take the marker of a snapshot that has replaced the dataset."""
         self._stream.marker = self._parse(auxiliary.get(FIELD, b""), None)
 
-    def acknowledgement(self, term: Term) -> tuple[bytes, ...]:
+    def acknowledgment(self, term: Term) -> tuple[bytes, ...]:
         """The arguments with which REPLCONF ACK confirms the last marker, if this replica may do that."""
         marker, aof = self._stream.marker, self._aof
         if marker is None or not marker.term == term == self.promised or not self.is_promise_saved:

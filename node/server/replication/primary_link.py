@@ -223,7 +223,7 @@ class PrimaryLink:
         return len(self._held) if self.is_connected else 0
 
     def tick(self, steady_ms: int) -> None:
-        """Send the periodic acknowledgement, and enforce `repl-timeout`.
+        """Send the periodic acknowledgment, and enforce `repl-timeout`.
 
         Silence is rounded down to seconds, because a shared snapshot may stall for the primary's whole
         timeout on another replica.
@@ -371,5 +371,5 @@ class PrimaryLink:
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
         fsynced = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
-        marker = () if self._term is None else self._markers.acknowledgement(self._term)
+        marker = () if self._term is None else self._markers.acknowledgment(self._term)
         self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *fsynced, *marker)))

@@ -137,7 +137,7 @@ class PsyncServer:
     # --- attached replicas -------------------------------------------------------------------------
 
     def acknowledge(self, replica: Replica, offset: int) -> None:
-        """Record an acknowledgement. The first one after a diskless full sync puts the replica online."""
+        """Record an acknowledgment. The first one after a diskless full sync puts the replica online."""
         replica.acked_offset = max(replica.acked_offset, offset)
         replica.last_seen_ms = self._context.keyspace.steady_ms
         if replica.state is ReplicaState.AWAITING_ACK and replica.next_offset is not None:

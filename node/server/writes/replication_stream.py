@@ -171,7 +171,7 @@ class ReplicationStream:
             self.catching_up.remove(replica)
         self.retain(replica, None)
 
-    # --- acknowledgements --------------------------------------------------------------------------
+    # --- acknowledgments --------------------------------------------------------------------------
 
     def ask_for_acks(self) -> None:
         """Make replicas acknowledge now instead of within a second. Asks only once per offset."""

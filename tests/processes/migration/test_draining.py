@@ -119,7 +119,7 @@ def test_migrate_moves_exactly_the_keys_that_it_names(ends: tuple[Node, Node]) -
         assert 900_000 < int(client.execute_command("PTTL", KEYS[1])) <= 1_000_000
 
 
-def test_a_batch_is_recognised_after_a_lost_reply(ends: tuple[Node, Node]) -> None:
+def test_a_batch_is_recognized_after_a_lost_reply(ends: tuple[Node, Node]) -> None:
     source, target = ends
     before = contents(source)
     with LossyRelay(target) as relay, client_of(source) as client:

@@ -214,7 +214,7 @@ def test_a_target_that_closes_in_the_middle_gets_the_rest_once_more(
     )
 
 
-def test_keys_that_arrived_are_recognised_after_a_lost_reply(source: Node, target: Node) -> None:
+def test_keys_that_arrived_are_recognized_after_a_lost_reply(source: Node, target: Node) -> None:
     """If the source kept them, clients would keep writing there and the two copies would diverge."""
     fill(source)
     source.ask("PEXPIRE", "hash", 100_000)

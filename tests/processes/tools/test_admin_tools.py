@@ -147,7 +147,7 @@ def test_fix_resolves_an_equal_copy_and_covers_an_unassigned_slot(tool: Tool) ->
     wait_until(tool.passes_check, "the cluster is sound")
 
 
-def test_rebalance_honours_weights_and_evens_out_again(tool: Tool) -> None:
+def test_rebalance_honors_weights_and_evens_out_again(tool: Tool) -> None:
     ids = tool.ids()
     tool.on("rebalance", "--cluster-weight", f"{ids[0]}=1.05", f"{ids[1]}=1", f"{ids[2]}=1")
     wait_until(tool.passes_check, "the cluster is sound")

@@ -74,7 +74,7 @@ class Node:
     @property
     def is_stopping(self) -> bool:
         shutdown = self.process.runtime.shutdown
-        return bool(shutdown._signalled or shutdown._handing_over or shutdown._pending or shutdown._saving)
+        return bool(shutdown._signaled or shutdown._handing_over or shutdown._pending or shutdown._saving)
 
     def log(self, text: str) -> None:
         self._log.append(f"{self.network.scheduler.now} {self} {text}")

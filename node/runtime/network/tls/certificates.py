@@ -37,17 +37,17 @@ class Certificates:
 
     @property
     def for_cluster(self) -> TlsContext | None:
-        """The context for dialling the target of MIGRATE, or None for plain TCP."""
+        """The context for dialing the target of MIGRATE, or None for plain TCP."""
         return self.contexts.outbound if self._config.tls_cluster else None
 
     @property
     def for_replication(self) -> TlsContext | None:
-        """The context for dialling the primary, or None for plain TCP."""
+        """The context for dialing the primary, or None for plain TCP."""
         return self.contexts.outbound if self._config.tls_replication else None
 
     @property
     def for_slot_migration(self) -> TlsContext | None:
-        """The context for dialling the other side of an atomic migration, or None for plain TCP."""
+        """The context for dialing the other side of an atomic migration, or None for plain TCP."""
         return self.contexts.outbound if migrates_over_tls(self._config) else None
 
     def load(self) -> None:

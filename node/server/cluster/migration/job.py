@@ -14,7 +14,7 @@ Steps: TypeAlias = Generator[int, None, None]
 """Work that spans turns. Each step yields the longest delay in milliseconds before the next one."""
 
 AT_ONCE, WAIT = 0, 100
-"""The usual delays. A message or an acknowledgement ends a wait early."""
+"""The usual delays. A message or an acknowledgment ends a wait early."""
 
 
 class MigrationError(Exception):

@@ -71,7 +71,7 @@ class Journal:
             self._position = self._request_acks()
 
     def _request_acks(self) -> tuple[str, int, int]:
-        """Return the current position. An acknowledgement covers only what precedes its request."""
+        """Return the current position. An acknowledgment covers only what precedes its request."""
         stream = self._stream
         stream.needs_marker = True
         position = stream.history.replid, stream.history.offset, stream.needed_sequence

@@ -1,4 +1,4 @@
-"""Stream behaviour that the differential tests do not cover: time, replicas, snapshots and sizes."""
+"""Stream behavior that the differential tests do not cover: time, replicas, snapshots and sizes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""String behaviour that the differential tests do not cover: limits, in-place changes and LCS."""
+"""String behavior that the differential tests do not cover: limits, in-place changes and LCS."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Small and wide tables: dict behaviour, cursors that survive changes, and uniform sampling."""
+"""Small and wide tables: dict behavior, cursors that survive changes, and uniform sampling."""
 
 from __future__ import annotations
 
@@ -123,9 +123,9 @@ TestLargeTable.settings = settings(max_examples=60, stateful_step_count=15)
 def test_a_bucket_is_joined_with_the_last_one_while_a_copy_shares_both() -> None:
     """The last bucket is removed, and must not be replaced by a copy of itself."""
     directory: Directory[int] = Directory(2)
-    *_, bucket, neighbour = directory.buckets
+    *_, bucket, neighbor = directory.buckets
     keys = [b"%d" % number for number in range(1000)]
-    stay = [key for key in keys if directory[hash(key) >> directory.shift] is neighbour][:10]
+    stay = [key for key in keys if directory[hash(key) >> directory.shift] is neighbor][:10]
     gone, *others = [key for key in keys if directory[hash(key) >> directory.shift] is bucket][
         :JOIN_THRESHOLD
     ]

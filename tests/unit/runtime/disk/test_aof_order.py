@@ -79,15 +79,15 @@ def test_wait_counts_no_replica_until_the_local_aof_has_the_write(tmp_path, wait
     replica.acknowledge()
     disk.at = len(disk.calls)
     assert node.run("SET", "key", "value") == "OK"
-    acknowledgement = b"REPLCONF ACK %d FACK %d\r\n" % ((server.replication.history.offset,) * 2)
-    server.receive(replica.session, acknowledgement)
+    acknowledgment = b"REPLCONF ACK %d FACK %d\r\n" % ((server.replication.history.offset,) * 2)
+    server.receive(replica.session, acknowledgment)
     assert loaded(tmp_path).run("GET", "key") is None
     assert node.run(*wait, 50) is None
     server.begin_turn(server.keyspace.now_ms + 100)
     assert node.reply() == none
     assert node.run(*wait, 0) is None
     node.tick()  # the disk has room again
-    server.receive(replica.session, acknowledgement)
+    server.receive(replica.session, acknowledgment)
     assert node.reply() == one
     assert loaded(tmp_path).run("GET", "key") == "value"
 

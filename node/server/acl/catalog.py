@@ -42,7 +42,7 @@ _UP_TO_7_0 = ("1.", "2.", "3.", "4.", "5.", "6.", "7.0.")
 
 
 @dataclass(frozen=True, slots=True)
-class CatalogueEntry:
+class CatalogEntry:
     """A command, container or subcommand."""
 
     spec: CommandSpec
@@ -79,11 +79,11 @@ _NEWER_COMMANDS = frozenset(
 """Newer commands of Redis up to 8.2 and Valkey up to 9.1, and HOTKEYS. Shoal has some of them."""
 
 
-class Catalogue:
+class Catalog:
     """All commands, in declaration order."""
 
     def __init__(self, commands: Mapping[bytes, CommandSpec]) -> None:
-        self._by_name: dict[str, CatalogueEntry] = {}
+        self._by_name: dict[str, CatalogEntry] = {}
         self._private: set[bytes] = set()
         """Commands that take the permission of another one."""
         self.categories = {name: Category() for name in ACL_CATEGORIES}
@@ -95,23 +95,23 @@ class Catalogue:
             children = []
             own, bit = bit, bit << 1
             for child in spec.subcommands.values():
-                children.append(CatalogueEntry(child, bit, bit))
+                children.append(CatalogEntry(child, bit, bit))
                 bit <<= 1
-            self._add(CatalogueEntry(spec, own, own | sum(child.bit for child in children)))
+            self._add(CatalogEntry(spec, own, own | sum(child.bit for child in children)))
             for entry in children:
                 self._add(entry)
 
-    def _add(self, entry: CatalogueEntry) -> None:
+    def _add(self, entry: CatalogEntry) -> None:
         self._by_name[entry.name] = entry
         for name in sorted(entry.spec.acl_categories):
             category = self.categories.setdefault(name, Category())
             category.members |= entry.bit
             category.mask |= entry.mask
 
-    def __iter__(self) -> Iterator[CatalogueEntry]:
+    def __iter__(self) -> Iterator[CatalogEntry]:
         return iter(self._by_name.values())
 
-    def find(self, name: bytes) -> CatalogueEntry | None:
+    def find(self, name: bytes) -> CatalogEntry | None:
         """Look up a name such as `get` or `config|get`, case-insensitively."""
         return self._by_name.get(name.decode("latin-1").lower())
 
@@ -131,7 +131,7 @@ class Catalogue:
         return entry.spec.plug_in is not None or not entry.spec.since.startswith(_UP_TO_7_0)
 
     def bit(self, spec: CommandSpec) -> int:
-        """Return a command's bit, or 0 if it was registered after the catalogue was built."""
+        """Return a command's bit, or 0 if it was registered after the catalog was built."""
         entry = self._by_name.get(spec.permission_of or spec.full_name)
         return entry.bit if entry is not None else 0
 
