@@ -27,13 +27,19 @@ SLOT = key_slot(KEY.encode())
 LARGE = Random(1).randbytes(3 << 20).hex()
 
 
+def set_slot(node: Node, *args: str) -> None:
+    """By default, Valkey gives its replica only two seconds to follow, which a large value may use up."""
+    timeout = ("TIMEOUT", 60_000) if node.command == (str(VALKEY9_SERVER),) else ()
+    node.ask("CLUSTER", "SETSLOT", SLOT, *args, *timeout)
+
+
 def move_slot(source: Node, target: Node) -> None:
     source_id, target_id = source.ask("CLUSTER", "MYID"), target.ask("CLUSTER", "MYID")
-    target.ask("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source_id)
-    source.ask("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target_id)
+    set_slot(target, "IMPORTING", source_id)
+    set_slot(source, "MIGRATING", target_id)
     assert source.ask("MIGRATE", HOST, target.port, KEY, 0, 60_000) == "OK"
     for node in (target, source):
-        node.ask("CLUSTER", "SETSLOT", SLOT, "NODE", target_id)
+        set_slot(node, "NODE", target_id)
 
 
 def is_in_sync(replica: Node, port: int) -> bool:
