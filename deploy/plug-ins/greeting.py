@@ -1,9 +1,6 @@
 """An example plug-in. GREET key replaces the name in a string with a greeting, and returns it."""
 
-from shoal.node.commands.call import Call
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag, KeyUse, key_arg, one_key
-from shoal.node.resp.replies import Reply
+from shoal.plugin import Call, Flag, KeyUse, Reply, command, key_arg, one_key
 
 
 @command(

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from random import Random
+from typing import Any, TypeVar, cast
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
+from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
+
+D = TypeVar("D", bound=ModuleData)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +88,28 @@ class Call:
     def is_clustered(self) -> bool:
         """Whether cluster mode is on, so that a key that the command computes may be on another node."""
         return False
+
+    @property
+    def protocol(self) -> int:
+        """The client's version of RESP, for a reply whose shape depends on it."""
+        return 2
+
+    @property
+    def directive_values(self) -> Mapping[str, Any]:
+        """The configuration, for the directives of plug-ins."""
+        return {}
+
+    def module_data(self, cls: type[D]) -> D:
+        """Return a plug-in's data that belongs to no key. Do not keep it: a full sync replaces it."""
+        if cls not in self.keyspace.module_data:
+            if cls not in DATA_CLASSES.values():
+                raise TypeError(f"{cls.__qualname__} is not a registered type")
+            self.keyspace.module_data[cls] = cls()
+        return cast(D, self.keyspace.module_data[cls])
+
+    def module_data_changed(self) -> None:
+        """Record a change to such data, so that the command is propagated. Call it as the last step."""
+        self.keyspace.changes += 1
 
     def may_answer_with(self, elements: int) -> bool:
         """Whether a reply of this many elements fits the client's output limit.

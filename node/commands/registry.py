@@ -16,7 +16,10 @@ COMMANDS: dict[bytes, CommandSpec] = {}
 """Every command by its lower-case name. Subcommands are in their container's `subcommands`."""
 
 PLUG_INS: dict[str, str] = {}
-"""The plug-in modules that have registered commands: name -> file."""
+"""The plug-ins that have registered commands or described themselves: name -> file."""
+PLUG_IN_NAMES: dict[str, str] = {}
+"""The name of each Python package that has described itself."""
+PLUG_IN_VERSIONS: dict[str, int] = {}
 
 H = TypeVar("H", bound=Handler)
 
@@ -102,8 +105,24 @@ def add(spec: CommandSpec) -> None:
     if key in table:
         raise ValueError(f"the command {spec.name} is declared twice")
     table[key] = spec
-    if spec.plug_in is not None:
-        PLUG_INS[spec.plug_in] = getattr(sys.modules[spec.plug_in], "__file__", None) or ""
+    if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
+        PLUG_INS[spec.plug_in] = _file_of(spec.plug_in)
+
+
+def describe_plug_in(package: str, *, name: str, version: int) -> None:
+    """Set what MODULE LIST reports for a module or package. Call it with `__name__`, before any command."""
+    PLUG_IN_NAMES[package], PLUG_IN_VERSIONS[name], PLUG_INS[name] = name, version, _file_of(package)
+
+
+def plug_in_name(spec: CommandSpec) -> str | None:
+    """The name under which MODULE LIST has the command's plug-in, or None if it has none."""
+    module = f"{getattr(spec.handler, '__module__', '')}."
+    described = (name for package, name in PLUG_IN_NAMES.items() if module.startswith(f"{package}."))
+    return next(described, spec.plug_in)
+
+
+def _file_of(module: str) -> str:
+    return getattr(sys.modules[module], "__file__", None) or ""
 
 
 def find(words: list[bytes]) -> CommandSpec | None:

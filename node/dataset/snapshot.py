@@ -30,7 +30,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import AccessInfo, Record, StringBatch
 from shoal.node.dataset.types.sizes import value_bytes
-from shoal.node.dataset.types.values import Value, parts_of, type_of
+from shoal.node.dataset.types.values import Value, effort_of, type_of
 
 LARGE_VALUE_ELEMENTS = 4096
 """Larger containers are written in pieces, so that one value does not overrun a slice."""
@@ -160,7 +160,7 @@ class SnapshotIterator:
         """Write a key, or hold its value if it is large."""
         key, value, expiry_ms, access = record
         self._keys_written += 1
-        if type(value) is bytes or parts_of(value) <= LARGE_VALUE_ELEMENTS:
+        if type(value) is bytes or effort_of(value) <= LARGE_VALUE_ELEMENTS:
             return self._sink.add(index, key, value, expiry_ms, access)
         self._large.append(_LargeValue(index, key, value, self._sink.add_in_pieces(index, *record), is_early))
         if not type_of(value).saves_while_changing:

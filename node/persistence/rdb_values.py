@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from math import isnan
 from struct import unpack
-from typing import cast
 
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_integer
 from shoal.node.dataset.types.hashes import HashValue, hash_of
@@ -57,7 +56,7 @@ class ValueReader:
         if kind == rdb.MODULE and self._reader is None:
             self._reader = _module_reader(source)
         if self._reader is not None:
-            return cast(Value, self._reader.read(source))
+            return self._reader.read(source)
         if kind == rdb.STRING:
             return source.string()
         if kind in _BLOBS:

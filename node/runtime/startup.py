@@ -41,7 +41,7 @@ from shoal.node.server.acl.lines import AclError
 from shoal.node.server.cluster.settings import check_cluster_ports
 from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
 from shoal.node.server.config.config import Config
-from shoal.node.server.config.config_file import ConfigFileError
+from shoal.node.server.config.config_file import ConfigFileError, read_plug_in_lines
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 from shoal.node.server.state.command_table import CommandTable, RenamingError
@@ -68,7 +68,8 @@ def serve(config: Config) -> int:
     builtin_commands.load()
     try:
         plug_ins.load(config.command_modules)
-    except plug_ins.PlugInError as error:
+        read_plug_in_lines(config)
+    except (plug_ins.PlugInError, ConfigFileError) as error:
         print(error, file=sys.stderr)
         return 1
     log = Log(config.logfile, config.loglevel)

@@ -40,6 +40,7 @@ from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.config.config import Config
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.eviction import Eviction
+from shoal.node.server.extensions import add_subscribers
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.memory_usage import MemoryUsage
 from shoal.node.server.monitoring.command_logs import CommandLogs
@@ -56,13 +57,14 @@ from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.scripting.suspension import Suspension
-from shoal.node.server.server_session import ReplaySession, ScriptSession, ServerSession
+from shoal.node.server.server_session import ReplaySession, ScriptSession, ServerSession, TimerSession
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ReplaceSnapshot, ServerEffect
 from shoal.node.server.state.host import Host
 from shoal.node.server.state.session import Session
+from shoal.node.server.timers import Timers
 from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
@@ -98,6 +100,7 @@ class Server:
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
+        add_subscribers(self.keyspace)
         register_monitoring_hooks(context, self.command_logs, self.timer, self.table)
         register_data_hooks(context, self.replication.stream, self.eviction, self.aof)
         register_client_hooks(
@@ -163,6 +166,7 @@ class Server:
         self.memory = MemoryUsage(context, self.replication.stream, self.aof)
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
+        self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
         self.dispatcher = Dispatcher(
             context, table, checks, runner, self.client_limits, self.suspension, native, native_scripts
         )
@@ -214,6 +218,8 @@ class Server:
         elif not self.suspension.is_suspended:
             if steady_ms >= self.active_expiry.next_ms:
                 self.active_expiry.run(steady_ms)
+            if steady_ms >= self.timers.next_ms:
+                self.timers.run(steady_ms)
             if self.eviction.limit:
                 self.eviction.make_room()
         if self.pause.until_ms and self.pause.expire(steady_ms):
@@ -235,6 +241,7 @@ class Server:
             or self.replication.wants_turn
             or self.suspension.wants_turn
             or self.active_expiry.is_behind
+            or self.timers.is_behind
         )
 
     def _tick(self) -> None:

@@ -1,4 +1,4 @@
-"""The sessions that a `Server` creates: for clients, for scripts and for replayed commands.
+"""The sessions that a `Server` creates: for clients, scripts, timers and replayed commands.
 
 Command handlers reach every part of the server through `session.server`. The parts themselves know only
 the base class, `Session`.
@@ -6,12 +6,13 @@ the base class, `Session`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
 from shoal.node.commands.call import KeyWait
 from shoal.node.commands.registry import find
 from shoal.node.resp.replies import NO_REPLY, Reply
+from shoal.node.server.acl.users import default_user
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
@@ -62,6 +63,14 @@ class ServerSession(Session):
     def is_clustered(self) -> bool:
         return self.server.cluster is not None
 
+    @property
+    def protocol(self) -> int:
+        return self.resp
+
+    @property
+    def directive_values(self) -> Mapping[str, Any]:
+        return vars(self.server.config)
+
     def may_answer_with(self, elements: int) -> bool:
         """See `Call`. Earlier replies of the same transaction count only once EXEC has finished."""
         return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
@@ -111,6 +120,22 @@ class ScriptSession(ServerSession):
     def may_answer_with(self, elements: int) -> bool:
         """Replies go to the script, which has no output limit."""
         return True
+
+    def send_bytes(self, data: bytes) -> None:
+        """There is no connection to push anything to."""
+
+
+class TimerSession(ServerSession):
+    """The session in which the timers of plug-ins run. It has all permissions, and never blocks."""
+
+    __slots__ = ()
+
+    takes_replies = is_metered = False
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server, 0, "timer", "")
+        self.user = default_user(server.acl.rules)
+        self.authenticated = self.in_exec = True
 
     def send_bytes(self, data: bytes) -> None:
         """There is no connection to push anything to."""

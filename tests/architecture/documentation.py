@@ -40,7 +40,7 @@ from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, file
 _ABBREVIATIONS = "AMD API CPU CSV TCP URL DNS HTTP EPYC JSON LFU MIT PGO README RESP SMB TLS UTF"
 _PLACEHOLDERS = "HOST IMAGE OLD PID PORT REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT PYTHONPATH STOP XNACK docker down keysizes pip pytest redis-cli"
-_EXAMPLES = "GREET"
+_EXAMPLES = "GREET TAG ADD FIND"
 FOREIGN = {
     *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES}".split(),
     *("podman-compose", "prometheus-redis-exporter", "valkey-cli", "npm", "REDIS_URL", "Type"),

@@ -48,5 +48,7 @@ def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
 def test_a_build_needs_no_symbolic_links(unpacked: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     linked = modules(ROOT, monkeypatch)
     sources = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
-    assert len(linked) == len(sources) + len(list(ROOT.glob("src/shoal/*.py")))
+    assert len(linked) == len(sources) + len(
+        [*ROOT.glob("src/shoal/*.py"), *ROOT.glob("src/shoal/type_kit/*.py")]
+    )
     assert modules(unpacked, monkeypatch) == linked

@@ -192,7 +192,7 @@ cdef bint _matches(tuple filters, Slice key, type kind) except -1:
 
 cdef inline bint _is_among(type kind, tuple types) except -1:
     for each in types:
-        if PyType_IsSubtype(kind, <type?>each):
+        if PyType_IsSubtype(kind, <type>each):
             return True
     return False
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from shoal.node.dataset.types.compact_encodings import EncodingLimits, estimate_list_nodes
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import Value, encoding_of, parts_of
+from shoal.node.dataset.types.values import Value, effort_of, encoding_of
 
 FEW_ALLOCATIONS = 64
 
@@ -19,7 +19,7 @@ def counts_as_lazy(value: Value, limits: EncodingLimits) -> bool:
     if isinstance(value, Stream):
         of_groups = sum(1 + len(group.pending) for group in value.groups.values())
         return value.radix_nodes + of_groups > FEW_ALLOCATIONS
-    if parts_of(value) <= FEW_ALLOCATIONS:
+    if effort_of(value) <= FEW_ALLOCATIONS:
         return False
     if isinstance(value, ListValue):
         return estimate_list_nodes(value, limits) > FEW_ALLOCATIONS

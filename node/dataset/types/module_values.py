@@ -108,13 +108,19 @@ class ModuleValue(Saved):
         """
         return None
 
-    def dismantle(self) -> Iterator[object]:
-        """Take the value apart when it is no longer used, and yield after each hundred objects or so.
+    def pieces(self) -> list[object]:
+        """Return references to the parts of a large value, so that it is freed one part at a time.
 
-        Override it to free a large value in steps, and to break reference cycles among its parts: a node
-        never looks for those. No part may refer to the value itself. It may be called more than once.
+        The value may still be in use, so change nothing. A part that can be called returns further parts.
         """
-        return iter(())
+        return []
+
+    def break_cycles(self) -> None:
+        """Unlink parts that refer to each other. It is called when the last reference to the value goes.
+
+        A node never searches its data for reference cycles. So no part may refer to the value itself.
+        """
+        return
 
 
 class ModuleData(Saved):
@@ -169,26 +175,23 @@ def _register_value(name: str, cls: type[ModuleValue]) -> None:
     if name in VALUE_CLASSES or cls in VALUE_TYPES:
         raise ValueError(f"the type {name} is declared twice")
     VALUE_CLASSES[name] = cls
-    if cls.dismantle is not ModuleValue.dismantle:
+    if cls.break_cycles is not ModuleValue.break_cycles:
         # Only the reference count knows that no key, snapshot or reply holds the value.
-        cls.__del__ = _dismantle_at_once  # type: ignore[attr-defined]
+        cls.__del__ = cls.break_cycles  # type: ignore[attr-defined]
     value_type = ValueType(
         name=name.encode(),
         number=_MODULE_NUMBER,
         copy=cls.copied,
         effort=cls.effort,
+        memory_bytes=cls.memory_bytes,
         encoding=lambda value, limits: b"raw",
         digest=_digest,
         check=cls.check,
         may_be_empty=True,
+        pieces=cls.pieces,
         saves_while_changing=cls.saves_while_changing,
     )
     register(value_type, cls)
-
-
-def _dismantle_at_once(value: ModuleValue) -> None:
-    for _ in value.dismantle():
-        pass
 
 
 def _digest(digest: int, value: ModuleValue) -> int:

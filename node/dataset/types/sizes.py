@@ -7,13 +7,9 @@ nearly all of the memory.
 
 from __future__ import annotations
 
-from sys import getsizeof
-
-from shoal.node.dataset.structures.allocation import allocated
+from shoal.node.dataset.types.value_type import VALUE_TYPES
 from shoal.node.dataset.types.values import Value
 
 
 def value_bytes(value: Value) -> int:
-    if isinstance(value, bytes | bytearray):
-        return allocated(getsizeof(value))
-    return value.memory_bytes()
+    return VALUE_TYPES[type(value)].memory_bytes(value)

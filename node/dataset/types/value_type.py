@@ -27,6 +27,8 @@ class ValueType(Generic[V]):
     """Returns an independent copy."""
     effort: Callable[[V], int]
     """How long it takes to save the value, counted in short elements. It must not visit them."""
+    memory_bytes: Callable[[V], int]
+    """The memory of the value, in constant time."""
     encoding: Callable[[V, EncodingLimits], bytes]
     """The reply of OBJECT ENCODING."""
     digest: Callable[[int, V], int]

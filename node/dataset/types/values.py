@@ -7,16 +7,19 @@ their methods. Plug-ins add types through `module_values.py`.
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Callable, Sized
 from operator import methodcaller
-from typing import cast
+from sys import getsizeof
+from typing import TypeVar, cast
 
 from shoal.node.dataset.algorithms.digests import add, add_digest, chain, chain_all
 from shoal.node.dataset.algorithms.grisu import grisu_text
+from shoal.node.dataset.structures.allocation import allocated
 from shoal.node.dataset.types import compact_encodings as encodings
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.dataset.types.hashes import HASH_CLASSES, ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.sets import SET_CLASSES
 from shoal.node.dataset.types.sets import SetValue as SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
@@ -27,7 +30,9 @@ from shoal.node.resp.replies import BulkPairs, SetReply
 from shoal.node.resp.writer import allow_as_reply
 
 StringValue = bytes | bytearray
-Value = bytes | bytearray | ListValue | HashValue | SetValue | SortedSet | Stream
+Value = bytes | bytearray | ListValue | HashValue | SetValue | SortedSet | Stream | ModuleValue
+
+C = TypeVar("C", bound=Sized)
 
 
 def type_of(value: Value) -> ValueType[Value]:
@@ -44,7 +49,7 @@ def copy_value(value: Value) -> Value:
     return type_of(value).copy(value)
 
 
-def parts_of(value: Value) -> int:
+def effort_of(value: Value) -> int:
     """Return the cost of saving the value, counted in short elements."""
     return VALUE_TYPES[type(value)].effort(value)
 
@@ -92,34 +97,41 @@ def _stream_effort(value: Stream) -> int:
     return len(value) + sum(len(group.pending) + len(group.consumers) for group in value.groups.values())
 
 
-_copied, _check = methodcaller("copied"), methodcaller("check")
-_pieces = methodcaller("pieces")
-"""Only the compiled containers have this, and only the compiled store calls it."""
+def _container(
+    name: bytes, number: int, encoding: Callable[[C, EncodingLimits], bytes], digest: Callable[[int, C], int]
+) -> ValueType[C]:
+    """Only the compiled containers have `pieces`, and only the compiled store calls it."""
+    copied, memory_bytes, check, pieces = map(methodcaller, ("copied", "memory_bytes", "check", "pieces"))
+    return ValueType(name, number, copied, len, memory_bytes, encoding, digest, check, pieces=pieces)
+
 
 STRING: ValueType[StringValue] = ValueType(
-    b"string", 0, copy=lambda value: value[:], effort=lambda value: 1, encoding=encodings.of_string,
-    digest=chain, check=lambda value: None, may_be_empty=True,
-)  # fmt: skip
-LIST: ValueType[ListValue] = ValueType(
-    b"list", 1, copy=_copied, effort=len, encoding=encodings.of_list, digest=chain_all, check=_check,
-    pieces=_pieces,
-)  # fmt: skip
-SET: ValueType[SetValue] = ValueType(
-    b"set", 2, copy=_copied, effort=len, encoding=encodings.of_set, digest=_set_digest, check=_check,
-    pieces=_pieces,
-)  # fmt: skip
-SORTED_SET: ValueType[SortedSet] = ValueType(
-    b"zset", 3, copy=_copied, effort=len, encoding=encodings.of_sorted_set, digest=_sorted_set_digest,
-    check=_check, pieces=_pieces,
-)  # fmt: skip
-HASH: ValueType[HashValue] = ValueType(
-    b"hash", 4, copy=_copied, effort=len, encoding=encodings.of_hash, digest=_hash_digest, check=_check,
-    pieces=_pieces,
-)  # fmt: skip
+    name=b"string",
+    number=0,
+    copy=lambda value: value[:],
+    effort=lambda value: 1,
+    memory_bytes=lambda value: allocated(getsizeof(value)),
+    encoding=encodings.of_string,
+    digest=chain,
+    check=lambda value: None,
+    may_be_empty=True,
+)
+LIST = _container(b"list", 1, encodings.of_list, chain_all)
+SET = _container(b"set", 2, encodings.of_set, _set_digest)
+SORTED_SET = _container(b"zset", 3, encodings.of_sorted_set, _sorted_set_digest)
+HASH = _container(b"hash", 4, encodings.of_hash, _hash_digest)
 STREAM: ValueType[Stream] = ValueType(
-    b"stream", 6, copy=_copied, effort=_stream_effort, encoding=lambda value, limits: b"stream",
-    digest=_stream_digest, check=_check, may_be_empty=True, pieces=_pieces,
-)  # fmt: skip
+    name=b"stream",
+    number=6,
+    copy=Stream.copied,
+    effort=_stream_effort,
+    memory_bytes=Stream.memory_bytes,
+    encoding=lambda value, limits: b"stream",
+    digest=_stream_digest,
+    check=Stream.check,
+    may_be_empty=True,
+    pieces=methodcaller("pieces"),
+)
 
 register(STRING, bytes, bytearray)
 register(LIST, ListValue)

@@ -1,6 +1,6 @@
-"""Loads plug-ins: Python modules that add commands, imported before the node accepts clients.
+"""Loads plug-ins: Python modules that extend a node, imported before the node accepts clients.
 
-A plug-in uses the same `@command` decorator as the built-in commands. The directive `load-commands
+A plug-in declares what it adds with `shoal.plugin`. The directive `load-commands
 package.module` names a module. An installed package can also name its own in the entry-point group
 `shoal.commands`.
 """

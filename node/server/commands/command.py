@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.node.commands.help import help_command
-from shoal.node.commands.registry import COMMANDS, command
+from shoal.node.commands.registry import COMMANDS, command, plug_in_name
 from shoal.node.commands.spec import Arg, CommandSpec, Flag, KeyUse
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply, SetReply, Status
@@ -117,7 +117,7 @@ def command_list(session: ServerSession, *options: bytes) -> Reply:
     kind, wanted = options[1].lower(), options[2].lower()
     if kind == b"module":
         plug_in = options[2].decode("utf-8", "replace")
-        return [s.full_name.encode() for s in _with_subcommands() if s.plug_in == plug_in]
+        return [s.full_name.encode() for s in _with_subcommands() if plug_in_name(s) == plug_in]
     if kind == b"aclcat":
         category = wanted.decode("latin-1")
         return [s.full_name.encode() for s in _with_subcommands() if category in s.acl_categories]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from shoal.node.commands.registry import plug_in_name
 from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse
 from shoal.node.resp.replies import Reply, SetReply, Status
 from shoal.node.server.acl.catalog import listed_categories
@@ -76,8 +77,8 @@ def command_docs(spec: CommandSpec) -> dict[bytes, Reply]:
     }
     if spec.complexity:
         docs[b"complexity"] = spec.complexity.encode()
-    if spec.plug_in:
-        docs[b"module"] = spec.plug_in.encode()
+    if plug_in := plug_in_name(spec):
+        docs[b"module"] = plug_in.encode()
     if spec.doc_flags:
         docs[b"doc_flags"] = _names(spec.doc_flags)
     if spec.deprecated_since:

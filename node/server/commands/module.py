@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
-from shoal.node.commands.registry import PLUG_INS, command, container
+from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS, command, container
 from shoal.node.commands.spec import Arg, Flag
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.server_session import ServerSession
@@ -12,8 +12,6 @@ from shoal.node.server.server_session import ServerSession
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT
 _CHANGES = _ADMIN | Flag.NO_ASYNC_LOADING
 _NOT_LOADED = "ERR Error loading the extension. Please check the server logs."
-_NO_VERSION = 1
-"""Plug-ins have no version, but the reply needs one."""
 
 container(
     "MODULE",
@@ -27,7 +25,7 @@ help_command("MODULE", since="5.0.0")
 def loaded_modules() -> list[Reply]:
     """Describe the loaded plug-ins for MODULE LIST and HELLO."""
     return [
-        {b"name": name.encode(), b"ver": _NO_VERSION, b"path": path.encode(), b"args": []}
+        {b"name": name.encode(), b"ver": PLUG_IN_VERSIONS.get(name, 1), b"path": path.encode(), b"args": []}
         for name, path in PLUG_INS.items()
     ]
 

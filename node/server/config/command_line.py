@@ -125,7 +125,7 @@ def _is_name_only(arg: str) -> bool:
 def load_config(command_line: CommandLine, files: Files, defaults: str = "") -> Config:
     """Read all sources of configuration in order, after `defaults`. Raises StartupStopped on any error."""
     config = Config()
-    reader = ConfigReader(config, lambda pattern: _included(pattern, config.dir, files))
+    reader = ConfigReader(config, lambda pattern: _included(pattern, config.dir, files), awaits_plug_ins=True)
     texts = [ConfigText("SHOAL_DEFAULTS", defaults)]
     if command_line.file is not None:
         config.file = files.absolute(command_line.file)

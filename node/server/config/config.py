@@ -54,6 +54,8 @@ class Config(
         """In the order of the file."""
         self.command_modules: list[str] = []
         """The plug-ins that `load-commands` names, in the order of the file."""
+        self.plug_in_lines: list[tuple[str, str]] = []
+        """Each line that may set a plug-in's directive, with its location. Plug-ins load later."""
         self.users: list[UserLine] = []
         """The `user` lines, in the order of the file."""
         self._hooks: list[tuple[frozenset[str], Hook]] = []

@@ -54,9 +54,10 @@ ReadInclude = Callable[[str], list[ConfigText]]
 class ConfigReader:
     """Reads one or more texts, in order, into one `Config`."""
 
-    def __init__(self, config: Config, read_include: ReadInclude) -> None:
+    def __init__(self, config: Config, read_include: ReadInclude, *, awaits_plug_ins: bool = False) -> None:
         self.config = config
         self.read_include = read_include
+        self.awaits_plug_ins = awaits_plug_ins
         self.seen: set[str] = set()
         """The directives that have been set so far."""
         self.depth = 0
@@ -98,6 +99,8 @@ class ConfigReader:
             self._add_user(values)
         elif name == LOAD_COMMANDS and len(values) == 1:
             self.config.command_modules.append(values[0])
+        elif "." in name and self.awaits_plug_ins:
+            self.config.plug_in_lines.append((line, self.place))
         elif name in _UNSUPPORTED:
             raise DirectiveError(_UNSUPPORTED[name])
         elif name not in _RETIRED or len(values) != 1:
@@ -121,6 +124,18 @@ class ConfigReader:
         for text in included:
             self.read(text)
         self.depth -= 1
+
+
+def read_plug_in_lines(config: Config) -> None:
+    """Set the directives of plug-ins, once these have declared them. Raises ConfigFileError."""
+    for directive in DIRECTIVES.values():
+        vars(config).setdefault(directive.attribute, directive.default)
+    reader = ConfigReader(config, lambda pattern: [])
+    for line, place in config.plug_in_lines:
+        try:
+            reader.read_line(line)
+        except DirectiveError as error:
+            raise ConfigFileError(place, str(error)) from None
 
 
 def check_combinations(config: Config) -> None:

@@ -20,7 +20,8 @@ cdef class Command:
     cdef bint runs_script  # if so, it has no handler and no gate, and never joins a batch
     cdef int gate  # READS_OPEN or WRITES_OPEN
     cdef Py_ssize_t min_args, max_args
-    cdef bint has_keys  # if so, the first is argv[1]
+    cdef bint has_keys
+    cdef int first_key  # its position in argv
     cdef int key_step  # the distance to each further key, or 0
     cdef bint is_quick  # if so, consecutive calls are timed together
     cdef bint may_grow

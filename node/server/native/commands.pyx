@@ -3,10 +3,10 @@
 cimport cython
 
 from shoal.node.commands.native.call cimport Handler
-from shoal.node.resp.native.buffer cimport is_keyword, slice_of
+from shoal.node.resp.native.buffer cimport slice_of
 
 from shoal.node.commands.native.handlers import HANDLERS
-from shoal.node.server.state.command_entry import WRITES
+from shoal.node.server.state.command_entry import NO_SINGLE_KEY, WRITES
 
 SCRIPT_COMMANDS = ("EVAL", "EVALSHA", "FCALL")
 
@@ -26,11 +26,14 @@ cdef class Command:
         self.gate = WRITES_OPEN if entry.gate == WRITES else READS_OPEN
         self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
         self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
-        if entry.key_position not in (0, 1):
+        self.first_key = entry.key_position
+        if entry.key_position == NO_SINGLE_KEY:
             keys = entry.key_slice
-            if keys is None or (keys.start, keys.stop) != (1, None):
-                raise ValueError(f"the keys of {entry.spec.name} do not start at its first argument")
-            self.key_step = keys.step
+            if keys is None or keys.stop is not None:
+                raise ValueError(f"the keys of {entry.spec.name} do not run up to its last argument")
+            self.first_key, self.key_step = keys.start, keys.step
+        if self.first_key >= self.min_args:
+            raise ValueError(f"the first key of {entry.spec.name} is optional")
 
 
 @cython.final
@@ -50,7 +53,7 @@ cdef class Commands:
     cdef Command find(self, Slice name):
         if name.size >= 3:
             for command in <tuple>self._buckets[_bucket_of(name)]:
-                if is_keyword(name, (<Command>command).name):
+                if _is_name(name, slice_of((<Command>command).name)):
                     return <Command>command
         return None
 
@@ -79,6 +82,19 @@ cdef class Commands:
                 if command.histogram_ns[bucket]:
                     command.entry.histogram_ns[bucket] += command.histogram_ns[bucket]
                     command.histogram_ns[bucket] = 0
+
+
+cdef inline bint _is_name(Slice text, Slice name) noexcept:
+    """Compare with a name in lower case. Only its letters have a second case."""
+    cdef Py_ssize_t index
+    cdef char wanted
+    if text.size != name.size:
+        return False
+    for index in range(text.size):
+        wanted = name.data[index]
+        if text.data[index] | (0x20 if wanted >= c'a' else 0) != wanted:
+            return False
+    return True
 
 
 cdef inline int _bucket_of(Slice name) noexcept:

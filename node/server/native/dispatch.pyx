@@ -125,13 +125,13 @@ cdef class NativeDispatcher:
     cdef bint add(self, Command command, Py_ssize_t argc, Slice encoded) noexcept:
         """Add a command whose arguments follow those of the batch. Returns False if it cannot join."""
         cdef const Slice* argv = self.batch.arguments + self.batch.arguments_used
-        cdef int slot = 0, position = 1 + command.key_step
+        cdef int slot = 0, position = command.first_key + command.key_step
         if self.batch.count == MAX_BATCH_COMMANDS or encoded.size > MAX_REQUEST_BYTES:
             return False
         if not self._open & command.gate or not command.min_args <= argc <= command.max_args:
             return False
         if command.has_keys:
-            slot = slot_of(argv[1])
+            slot = slot_of(argv[command.first_key])
             if self._served is not None:
                 if (<char*>self._served)[slot] != SERVED:
                     return False
@@ -181,7 +181,7 @@ cdef class NativeDispatcher:
         for index in range(self.batch.count):
             request = &self.batch.requests[index]
             if (<Command>request.command).has_keys:
-                keys[count] = request.argv[1]
+                keys[count] = request.argv[(<Command>request.command).first_key]
                 slots[count] = request.slot
                 count += 1
         self._call.prefetch(keys, slots, count)
@@ -375,7 +375,8 @@ cdef list _arguments(const Request* request):
 
 
 cdef list _keys(const Request* request):
-    cdef int position = 1, step = (<Command>request.command).key_step or request.argc
+    cdef int position = (<Command>request.command).first_key
+    cdef int step = (<Command>request.command).key_step or request.argc
     keys = []
     while position < request.argc:
         keys.append(to_bytes(request.argv[position]))

@@ -11,6 +11,7 @@ import hiredis
 import pytest
 import redis
 
+from tests import peers
 from tests.processes.nodes import HOST, SHOAL, running_node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -124,3 +125,92 @@ def test_a_command_blocks_until_its_key_is_deleted(python_path: Path, tmp_path: 
         wait_until(lambda: reply.done() or node.info()["blocked_clients"] == "1", "the client is blocked")
         node.ask("DEL", "key")
         assert str(reply.exception()) == "GONE deleted"
+
+
+OLD_NAMES = """
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Flag
+from shoal.node.dataset.eviction.last_access import note_idle
+
+@command("AGE", arity=2, flags=Flag.NONE, group="string", since="1.0.0", complexity="O(1)", summary="")
+def age(call, key):
+    note_idle(call.db, key, 1000)
+    return call.db.look(key)
+"""
+
+
+def test_plug_ins_for_version_0_1_still_load(python_path: Path, tmp_path: Path) -> None:
+    """`released_greeting.py` is that version's example."""
+    (python_path / "old.py").write_text(OLD_NAMES)
+    (python_path / "released.py").write_text(Path(__file__).with_name("released_greeting.py").read_text())
+    with running_node(tmp_path, "--load-commands", "old", "--load-commands", "released") as node:
+        assert node.ask("GREET", "name") == node.ask("AGE", "name") == "Hello, stranger!"
+        assert node.ask("OBJECT", "IDLETIME", "name") >= 1000
+
+
+def test_the_example_of_a_type_follows_a_replica_and_a_reload(tmp_path: Path) -> None:
+    tags = ("--tags.max-length", "4", "--load-commands", "tags", "--enable-debug-command", "yes")
+    with running_node(tmp_path / "ours", *tags) as node:
+        assert [node.ask("TAG.ADD", "a", "red", "big"), node.ask("TAG.ADD", "b", "red")] == [2, 1]
+        with pytest.raises(hiredis.ReplyError, match="longer than"):
+            node.ask("TAG.ADD", "a", "green")
+        with running_node(tmp_path / "replica", *tags, "--replicaof", f"{HOST} {node.port}") as replica:
+            wait_until(lambda: replica.ask("TAG.FIND", "red") == ["a", "b"], "the index is copied")
+            node.ask("CONFIG", "SET", "tags.max-length", "5")
+            node.ask("RENAME", "b", "c")
+            node.ask("TAG.ADD", "c", "green")
+            node.ask("SET", "a", "no tags")
+            wait_until(lambda: replica.ask("TAG.FIND", "red") == ["c"], "the index follows")
+            assert replica.ask("TAG.GET", "c") == ["red", "green"]
+        node.ask("DEBUG", "RELOAD")
+        assert [node.ask("TAG.FIND", tag) for tag in ("red", "big")] == [["c"], []]
+        node.ask("SAVE")
+        saved = tmp_path / "saved"
+        saved.mkdir()
+        (saved / "dump.rdb").write_bytes((node.directory / "dump.rdb").read_bytes())
+    status, reason = refusal("--dir", str(saved), "--unixsocket", str(saved / "socket"))
+    assert status == 1 and "of the type tag-set00, which no loaded plug-in supports" in reason
+
+
+VECTOR_SETS = """
+from shoal import plugin
+
+@plugin.data_type("vectorset")
+class VectorSet(plugin.ModuleValue):
+    def __init__(self, items):
+        self.items = items
+    def copied(self):
+        return self
+    def memory_bytes(self):
+        return 100 * len(self.items)
+    def save(self):
+        yield from self.items
+    @classmethod
+    def load(cls, items):
+        found = []
+        def take(*readers):
+            for read in readers:
+                found.append((yield from read()))
+        yield from take(*[items.unsigned] * 4)
+        for _ in range(found[1]):
+            yield from take(items.string, items.string, items.unsigned)
+            yield from take(*[items.unsigned] * found[-1])
+        return cls(found)
+"""
+
+
+@peers.needs(peers.REDIS88_SERVER)
+def test_a_type_exchanges_values_with_the_module_of_its_name(python_path: Path, tmp_path: Path) -> None:
+    (python_path / "vectors.py").write_text(VECTOR_SETS)
+    real = (str(peers.REDIS88_SERVER),)
+    with running_node(tmp_path / "first", command=real) as first:
+        for number in range(50):
+            first.ask("VADD", "v", "VALUES", 3, number, number % 7, 1, f"element:{number}")
+        first.ask("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        ours = ("--load-commands", "vectors", "--repl-diskless-sync-delay", "0")
+        with running_node(tmp_path / "ours", *ours, "--replicaof", f"{HOST} {first.port}") as node:
+            wait_until(lambda: node.ask("TYPE", "v") == "vectorset", "we have the value")
+            with running_node(tmp_path / "last", "--replicaof", f"{HOST} {node.port}", command=real) as last:
+                wait_until(lambda: last.info()["master_link_status"] == "up", "Redis has loaded it")
+                query = ("VSIM", "v", "VALUES", 3, 1, 2, 3, "WITHSCORES", "TRUTH")
+                assert last.ask(*query) == first.ask(*query) != []

@@ -17,7 +17,7 @@ from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
 from shoal.node.dataset.types.module_values import Command
 from shoal.node.dataset.types.sizes import value_bytes
-from shoal.node.dataset.types.values import Value, copy_value, parts_of
+from shoal.node.dataset.types.values import Value, copy_value, effort_of
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.aof_writer import commands_for, with_expiry
 from shoal.node.persistence.codecs import ELEMENTS_PER_COMMAND, codec_of
@@ -175,7 +175,7 @@ class _RdbSink(RdbWriter):
 def _is_bulky(value: Value) -> bool:
     if isinstance(value, (bytes, bytearray)):
         return len(value) > LARGE_BYTES
-    return parts_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value) > LARGE_BYTES
+    return effort_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value) > LARGE_BYTES
 
 
 def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[Command] | None:

@@ -1,0 +1,93 @@
+"""What plug-ins declare for a server, besides commands and types: observers, directives and timers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Generic, NamedTuple, Protocol, TypeVar
+
+from shoal.node.commands.call import Call
+from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.observers import KeyIndex, KeyObserver
+from shoal.node.resp.replies import Reply
+from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.directive_types import Directive
+
+T = TypeVar("T")
+S = TypeVar("S", bound=type[KeyObserver] | type[KeyIndex])
+
+SUBSCRIBERS: list[type[KeyObserver] | type[KeyIndex]] = []
+
+
+def subscribe(cls: S) -> S:
+    """Declare a `KeyObserver` or a `KeyIndex`. The node creates the instances, without arguments."""
+    if not issubclass(cls, KeyObserver | KeyIndex):
+        raise TypeError(f"{cls.__name__} is neither a KeyObserver nor a KeyIndex")
+    SUBSCRIBERS.append(cls)
+    return cls
+
+
+def add_subscribers(keyspace: Keyspace) -> None:
+    for cls in SUBSCRIBERS:
+        if issubclass(cls, KeyIndex):
+            keyspace.add_index(cls)
+        else:
+            keyspace.observers.add(cls())
+
+
+class Setting(Generic[T]):
+    """A plug-in's directive. Call it to get the present value."""
+
+    def __init__(self, declaration: Directive[T]) -> None:
+        self._declaration = declaration
+
+    def __call__(self, call: Call) -> T:
+        value: T = call.directive_values.get(self._declaration.attribute, self._declaration.default)
+        return value
+
+
+def directive(name: str, declaration: Directive[T]) -> Setting[T]:
+    """Declare a directive for the configuration file, the command line and CONFIG.
+
+    As for a module of Redis, its name has a dot: `tags.max-length`.
+    """
+    if not re.fullmatch(r"[a-z0-9_-]+\.[a-z0-9_.-]+", name):
+        raise ValueError(f"the name of a plug-in's directive is in lower case and has a dot: {name!r}")
+    if name in DIRECTIVES:
+        raise ValueError(f"the directive {name} is declared twice")
+    declaration.name = declaration.attribute = name
+    declaration.origin = "shoal"
+    DIRECTIVES[name] = declaration
+    return Setting(declaration)
+
+
+class Execute(Protocol):
+    def __call__(self, *argv: bytes) -> Reply:
+        """Run a command as a client with all permissions would. Raises CommandError for an error reply."""
+
+
+TimerFunction = Callable[[Call, Execute], bool | None]
+
+
+class Timer(NamedTuple):
+    function: TimerFunction
+    every_ms: int
+
+
+TIMERS: list[Timer] = []
+
+
+def timer(*, every_ms: int) -> Callable[[TimerFunction], TimerFunction]:
+    """Declare a function that runs between commands, on primaries and replicas.
+
+    It reads through its `Call`, and writes only with `Execute`. It should do a millisecond of work at most,
+    and return True to be called again as soon as the clients have had their turn.
+    """
+    if every_ms <= 0:
+        raise ValueError("the period of a timer must be positive")
+
+    def register(function: TimerFunction) -> TimerFunction:
+        TIMERS.append(Timer(function, every_ms))
+        return function
+
+    return register

@@ -1,0 +1,95 @@
+"""Runs the timers of plug-ins.
+
+The problem: a timer runs on every node, at any time. A direct write would change a replica, a slot that is
+being handed over, or a primary that is paused for a failover. That write would be lost.
+
+The rule: a timer writes with commands, which pass the same gates as a client's. Where a client would have to
+wait, the timer gets TRYAGAIN. A direct write stops the node, because the replicas would never learn of it.
+"""
+
+from __future__ import annotations
+
+from traceback import format_exc
+
+from shoal.cluster.effects import Level
+from shoal.node.dataset.subscriptions import ObserverError
+from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.extensions import TIMERS, Timer
+from shoal.node.server.gate_checks import GateChecks
+from shoal.node.server.runner import CommandRunner
+from shoal.node.server.state.command_table import CommandTable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+NEVER = 1 << 62
+MUST_WAIT = "TRYAGAIN The command would have to wait, and a timer cannot"
+
+
+class Timers:
+    """Calls the timers that are due. `next_ms` is when the next one is."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        session: Session,
+        table: CommandTable,
+        checks: GateChecks,
+        runner: CommandRunner,
+        blocked: BlockedClients,
+    ) -> None:
+        self._context, self._keyspace, self._session = context, context.keyspace, session
+        self._table, self._checks, self._runner, self._blocked = table, checks, runner, blocked
+        self._due_ms = dict.fromkeys(TIMERS, 0)
+        self.next_ms = 0 if TIMERS else NEVER
+        self.is_behind = False
+        """Whether a timer has asked to be called again at once."""
+        self._changes = 0
+        """What `Keyspace.changes` is unless the running timer has written directly."""
+
+    def run(self, steady_ms: int) -> None:
+        self.is_behind = False
+        if self._context.gates.loading:
+            return
+        for timer, due_ms in self._due_ms.items():
+            if steady_ms >= due_ms:
+                has_more = self._call(timer)
+                self._due_ms[timer] = steady_ms if has_more else steady_ms + timer.every_ms
+                self.is_behind |= has_more
+        self.next_ms = min(self._due_ms.values())
+
+    def _call(self, timer: Timer) -> bool:
+        self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes
+        has_more = False
+        try:
+            has_more = timer.function(self._session, self._execute) is True
+        except (MemoryError, ObserverError) as error:
+            self._context.stop("a plug-in's timer", error)
+        except Exception:
+            self._context.log(Level.WARNING, f"A plug-in's timer has failed\n{format_exc()}")
+        self._end_reading()
+        return has_more
+
+    def _end_reading(self) -> None:
+        if self._keyspace.changes != self._changes:
+            self._context.stop("a plug-in's timer", RuntimeError("it has changed a key without a command"))
+        self._runner.propagation.propagate_each()  # the expired keys that it came across
+
+    def _execute(self, *args: bytes) -> Reply:
+        session, argv = self._session, list(args)
+        self._end_reading()
+        entry = self._table.find(argv)
+        if not entry.runs_in_scripts:
+            raise CommandError(f"ERR '{entry.spec.full_name}' is not allowed in a timer")
+        try:
+            flags = self._checks.check(session, entry, argv)
+            if self._checks.hold(session, entry, argv, flags, is_queued=False):
+                self._blocked.forget(session)
+                raise CommandError(MUST_WAIT)
+            reply = self._runner.run(session, entry, argv)
+            self._runner.finish(session, entry, argv, reply)
+        finally:
+            self._changes = self._keyspace.changes
+        if isinstance(reply, CommandError):
+            raise reply
+        return reply

@@ -1,0 +1,53 @@
+"""The interface for plug-ins. `deploy/plug-ins/README.md` is its manual, and `shoal.type_kit` tests a type.
+
+A plug-in is a module that a node imports at startup. It declares commands, types, observers, directives and
+timers with the functions here.
+"""
+
+from shoal.node.commands.call import Call, KeyWait
+from shoal.node.commands.registry import command, container, describe_plug_in
+from shoal.node.commands.spec import (
+    Arg,
+    Flag,
+    KeyUse,
+    all_keys,
+    block,
+    counted_keys,
+    key_arg,
+    key_at,
+    one_key,
+    one_of,
+    token,
+)
+from shoal.node.dataset.algorithms.numbers import require_float, require_integer
+from shoal.node.dataset.database import Database
+from shoal.node.dataset.observers import Change, KeyEvent, KeyIndex, KeyObserver
+from shoal.node.dataset.types.hashes import HashValue
+from shoal.node.dataset.types.module_values import (
+    Float32,
+    Item,
+    Items,
+    Loading,
+    ModuleData,
+    ModuleValue,
+    data_type,
+)
+from shoal.node.dataset.types.values import Value
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, SetReply, Status
+from shoal.node.server.config.directive_types import Choice, Integer, Text, YesNo
+from shoal.node.server.extensions import Execute, directive, subscribe, timer
+
+__all__ = [
+    # commands
+    "command", "container", "describe_plug_in", "Call", "Database", "KeyWait", "Flag", "KeyUse",
+    "one_key", "all_keys", "key_at", "counted_keys", "Arg", "key_arg", "token", "one_of", "block",
+    "require_integer", "require_float",
+    # replies
+    "Reply", "CommandError", "OK", "NO_REPLY", "Status", "SetReply",
+    # types
+    "data_type", "ModuleValue", "ModuleData", "Item", "Items", "Loading", "Float32", "Value", "HashValue",
+    # observers
+    "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
+    # directives and timers
+    "directive", "Integer", "YesNo", "Text", "Choice", "timer", "Execute",
+]  # fmt: skip

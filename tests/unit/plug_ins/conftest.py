@@ -1,0 +1,27 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from shoal.node import builtin_commands
+from shoal.node.commands import registry
+from shoal.node.dataset.types import module_values, value_type
+from shoal.node.server import extensions
+from shoal.node.server.config.config import DIRECTIVES
+
+REGISTRIES = (
+    registry.COMMANDS, registry.PLUG_INS, registry.PLUG_IN_NAMES, registry.PLUG_IN_VERSIONS, DIRECTIVES,
+    value_type.VALUE_TYPES, module_values.VALUE_CLASSES, module_values.DATA_CLASSES, extensions.SUBSCRIBERS,
+    extensions.TIMERS,
+)  # fmt: skip
+
+
+@pytest.fixture(autouse=True)
+def _forget_declarations() -> Iterator[None]:
+    builtin_commands.load()
+    before = [each.copy() for each in REGISTRIES]
+    yield
+    for each, saved in zip(REGISTRIES, before, strict=True):
+        each.clear()
+        (each.update if isinstance(each, dict) else each.extend)(saved)
