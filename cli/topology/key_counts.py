@@ -9,7 +9,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list
 from shoal.cli.topology.views import LiveNode
-from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.cluster.slots import SLOT_COUNT, key_slot, slot_ranges
 
 _COUNT_AT_ONCE = 2048
 _MEASURE_AT_ONCE = 128
@@ -30,6 +30,31 @@ async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
 
 
 async def estimate_bytes(node: Client, slots: Sequence[int]) -> list[int]:
+    """The memory of each slot, from the node's statistics if they have it."""
+    reported = await _reported_bytes(node, slots)
+    return await _sampled_bytes(node, slots) if reported is None else reported
+
+
+async def _reported_bytes(node: Client, slots: Sequence[int]) -> list[int] | None:
+    sizes: dict[int, int] = {}
+    for start in range(0, len(slots), _COUNT_AT_ONCE):
+        ranges = slot_ranges(sorted(slots[start : start + _COUNT_AT_ONCE]))
+        for reply in await node.call_many(
+            [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", *each) for each in ranges]
+        ):
+            if not isinstance(reply, list):
+                return None
+            for entry in reply:
+                match entry:
+                    case [int(slot), list(fields)] if b"memory-bytes" in fields[:-1]:
+                        size = fields[fields.index(b"memory-bytes") + 1]
+                        sizes[slot] = expect_integer(size, "measuring a slot")
+                    case _:
+                        return None
+    return [sizes.get(slot, 0) for slot in slots]
+
+
+async def _sampled_bytes(node: Client, slots: Sequence[int]) -> list[int]:
     """Estimate the memory of each slot from its key count and a sample of its keys."""
     counts = dict(zip(slots, await count_keys(node, slots), strict=True))
     occupied, sizes = [slot for slot in slots if counts[slot]], dict.fromkeys(slots, 0)

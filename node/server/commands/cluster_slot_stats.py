@@ -1,4 +1,4 @@
-"""CLUSTER SLOT-STATS: the keys, time and bytes of each slot."""
+"""CLUSTER SLOT-STATS: the keys, memory, time and traffic of each slot."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _ORDER = block(
     group="cluster",
     since="8.2.0",
     complexity="O(N) for N slots returned. ORDERBY takes O(M log N) for M slots in the shard.",
-    summary="Returns the key count, processor time and network traffic of this shard's slots.",
+    summary="Returns the key count, memory, processor time and network traffic of this shard's slots.",
     arguments=(one_of("filter", _RANGE, _ORDER),),
     tips=("nondeterministic_output", "request_policy:all_shards"),
 )
@@ -66,6 +66,8 @@ def _metrics(session: ServerSession) -> dict[bytes, Metric]:
         metrics[b"cpu-usec"] = lambda slot: nanoseconds[slot] // 1000
         metrics[b"network-bytes-in"] = counters.column(BYTES_IN).__getitem__
         metrics[b"network-bytes-out"] = counters.column(BYTES_OUT).__getitem__
+        # It comes last, so that the others have the same positions as in Valkey.
+        metrics[b"memory-bytes"] = session.db.slot_bytes
     return metrics
 
 

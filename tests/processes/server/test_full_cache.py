@@ -13,7 +13,7 @@ import redis
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.process.heap import heap_meter
-from tests.processes.nodes import HOST, running_node, wait_until
+from tests.processes.nodes import HOST, running_node, wait_for_replica, wait_until
 
 pytestmark = pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
 
@@ -37,11 +37,20 @@ def fill(client, prefix="old", count=4000):
     client.config_set("maxmemory", client.info("memory")["used_memory"])
 
 
-def evicted_by_writes(client, prefix="new"):
-    before = client.info("stats")["evicted_keys"]
-    for number in range(WRITES):
-        client.set(f"{prefix}:{number}", VALUE)
+def evicted_by_writes(client, prefix="new", between_writes=lambda: None):
+    """Write as an application does: as a restricted user, and half of the keys in transactions."""
+    client.execute_command("ACL SETUSER app on >secret ~*new:* +set +@transaction +@connection")
+    before, port = client.info("stats")["evicted_keys"], client.get_connection_kwargs()["port"]
+    with redis.Redis(HOST, port, username="app", password="secret") as app:
+        for number in range(0, WRITES, 2):
+            app.set(f"{prefix}:{number}", VALUE)
+            app.pipeline(transaction=True).set(f"{prefix}:{number + 1}", VALUE).execute()
+            between_writes()
     return client.info("stats")["evicted_keys"] - before
+
+
+def copy_bytes(client):
+    return sum(size for name, size in client.info("memory").items() if name.endswith("_copies"))
 
 
 @contextmanager
@@ -53,7 +62,8 @@ def stopped(pid):
         os.kill(pid, signal.SIGCONT)
 
 
-def test_a_replica_that_stalls_in_its_full_sync_causes_no_eviction(tmp_path):
+@pytest.mark.parametrize("read_bytes", [0, 4096], ids=["stalled", "slow"])
+def test_a_replica_that_falls_behind_in_its_full_sync_causes_no_eviction(tmp_path, read_bytes):
     with (
         running_node(tmp_path, *CACHE, "--repl-diskless-sync-delay", "0") as node,
         redis.Redis(HOST, node.port) as client,
@@ -64,8 +74,39 @@ def test_a_replica_that_stalls_in_its_full_sync_causes_no_eviction(tmp_path):
         assert replica.recv(100) == b"+OK\r\n"
         replica.sendall(encode_command([b"PSYNC", b"?", b"-1"]))
         wait_until(lambda: client.info("persistence")["rdb_bgsave_in_progress"], "the sync starts")
-        assert 0.8 * WRITES < evicted_by_writes(client) < 1.2 * WRITES
+        evicted = evicted_by_writes(client, between_writes=lambda: read_bytes and replica.recv(read_bytes))
+        assert 0.8 * WRITES < evicted < 1.2 * WRITES
         assert client.info("persistence")["rdb_bgsave_in_progress"]
+        assert client.info("memory")["mem_full_sync_copies"] > WRITES * len(VALUE) // 4
+
+
+def test_a_full_cache_keeps_its_keys_through_a_sync_a_failover_and_a_restart(tmp_path):
+    directives = (*CACHE, "--repl-diskless-sync-delay", "0", "--maxmemory", "16mb")
+    for name in ("first", "second"):
+        (tmp_path / name).mkdir()
+    with (
+        running_node(tmp_path / "first", *directives) as first,
+        running_node(tmp_path / "second", *directives) as second,
+        redis.Redis(HOST, first.port) as at_first,
+        redis.Redis(HOST, second.port) as at_second,
+    ):
+        write(at_first, (f"old:{number}" for number in range(2500)))
+        full = at_first.dbsize()
+        second.ask("REPLICAOF", HOST, first.port)
+        assert 0.8 * WRITES < evicted_by_writes(at_first) < 1.2 * WRITES
+        wait_for_replica(first.port)
+        first.ask("FAILOVER")
+        wait_until(lambda: first.info("replication").get("master_link_status") == "up", "they have swapped")
+        with stopped(first.pid):
+            assert 0.8 * WRITES < evicted_by_writes(at_second, "2new") < 1.2 * WRITES
+        wait_for_replica(second.port)
+        keys = sorted(at_second.keys())
+        assert len(keys) > 0.95 * full and sorted(at_first.keys()) == keys
+        first.ask("SAVE")
+        first.stop()
+        first.start()
+        assert sorted(first.ask("KEYS", "*")) == [key.decode() for key in keys]
+        assert first.ask("SET", "small", "v") == "OK" and first.ask("DBSIZE") > 0.95 * full
 
 
 @pytest.mark.parametrize(
@@ -81,9 +122,9 @@ def test_a_hung_disk_causes_no_eviction(tmp_path, command, preamble):
         with stopped(psutil.Process(node.pid).children()[0].pid):
             client.config_set("rdb-key-save-delay", 0)
             assert 0.8 * WRITES < evicted_by_writes(client) < 1.2 * WRITES
-            assert client.info("memory")["mem_not_counted_for_evict"] > WRITES * len(VALUE) // 2
+            assert copy_bytes(client) > WRITES * len(VALUE) // 2
         wait_until(lambda: not psutil.Process(node.pid).children(), "the file is written")
-        wait_until(lambda: not client.info("memory")["mem_not_counted_for_evict"], "the copies are freed")
+        wait_until(lambda: not copy_bytes(client), "the copies are freed")
 
 
 @pytest.mark.parametrize(
@@ -154,14 +195,24 @@ def migration_state(node):
     return status[status.index("state") + 1]
 
 
-def test_a_slow_migration_causes_no_eviction_on_its_source(shards):
+def test_neither_side_evicts_too_much_when_a_migration_stalls_and_resumes(shards):
     source, target = shards
-    with redis.Redis(HOST, source.port) as client:
-        fill(client, "{moves}")
-        client.config_set("rdb-key-save-delay", 10_000_000)
+    with redis.Redis(HOST, source.port) as at_source, redis.Redis(HOST, target.port) as at_target:
+        fill(at_source, "{moves}", count=1000)
+        fill(at_target, "{stays}", count=2000)
+        limit = at_target.info("memory")["maxmemory"]
+        at_source.config_set("rdb-key-save-delay", 100_000_000)
         start_migration(source, target)
         wait_until(lambda: migration_state(source) == "snapshotting", "the copy starts")
-        assert 0.8 * WRITES < evicted_by_writes(client, "{moves}new") < 1.2 * WRITES
+        with stopped(target.pid):
+            assert 0.8 * WRITES < evicted_by_writes(at_source, "{moves}new") < 1.2 * WRITES
+            assert at_source.info("memory")["mem_cluster_slot_export"] > WRITES * len(VALUE)
+            moving = at_source.dbsize()
+            at_source.config_set("rdb-key-save-delay", 0)
+        wait_until(lambda: migration_state(source) in ("success", "failed"), "the migration ends")
+        assert target.ask("CLUSTER", "COUNTKEYSINSLOT", key_slot(b"moves")) == moving
+        assert at_target.info("stats")["evicted_keys"] < 1.2 * moving
+        assert at_target.info("memory")["used_memory_peak"] < 1.1 * limit
 
 
 def test_the_target_of_a_migration_stays_near_its_limit(shards):

@@ -113,7 +113,7 @@ def test_every_command_of_a_tool_gets_a_useful_reply(ports, script):
             assert re.search(pattern, str(theirs)), line
             assert re.search(pattern, str(ours)), line
         else:
-            assert ours == theirs, line
+            assert re.sub(r", 'memory-bytes', \d+", "", str(ours)) == str(theirs), line
 
 
 def test_valkey_admin_can_list_a_hot_slot_by_using_its_number_as_a_cursor(ports):
@@ -131,7 +131,9 @@ def test_slot_stats_replies_as_valkey_does(ports):
     script = ";".join([TRAFFIC, *(f"CLUSTER SLOT-STATS {line}" for line in SLOT_STATS.split(";"))])
     replies = run(ports["shoal"], script), run(ports["valkey"], script)
     for line, *pair in zip(script.split(";"), *replies, strict=True):
-        ours, theirs = (re.sub(r"usec', \d+", "", str(reply)).split("]], ") for reply in pair)
+        ours, theirs = (
+            re.sub(r"usec', \d+|, 'memory-bytes', \d+", "", str(reply)).split("]], ") for reply in pair
+        )
         assert ours == theirs, line
 
 

@@ -245,6 +245,19 @@ def test_interference_rolls_the_migration_back(side, command, reason):
     move.assert_rolled_back(reason)
 
 
+@pytest.mark.parametrize("policy", ["allkeys-lru", "volatile-lru"])
+def test_a_target_refuses_slots_that_cannot_fit_before_it_evicts_anything(policy):
+    move = Move(maxmemory_policy=policy)
+    own = f"{tag_of(6000)}own"
+    move.ask(move.target, "SET", own, "x" * 1000, "EX", 1000)
+    move.ask_all(move.source, [("SET", f"{TAG}{number}", "x" * 1000) for number in range(600)])
+    move.ask(move.target, "CONFIG", "SET", "maxmemory", 500_000)
+    move.start()
+    status = move.finish()
+    assert status["state"] == "failed" and "maxmemory is 500000" in status["message"]
+    assert move.owner_of(0) is move.source and move.ask(move.target, "KEYS", "*") == [own]
+
+
 def test_a_source_with_too_many_copies_gives_up_and_keeps_its_keys():
     move = Move(maxmemory_copies=50_000)
     keys = [f"{TAG}{number}" for number in range(100)]
@@ -256,11 +269,10 @@ def test_a_source_with_too_many_copies_gives_up_and_keeps_its_keys():
     assert "mem_cluster_slot_export:0" in move.ask(move.source, "INFO", "memory")
 
 
-def test_a_full_target_gives_up_instead_of_evicting_hidden_keys(monkeypatch):
+def test_a_full_target_gives_up_instead_of_evicting_hidden_keys():
     move = Move(maxmemory_policy="allkeys-random")
     move.hold_in_snapshot()
-    monkeypatch.setattr(move.target.server.memory, "used_bytes", lambda: 1 << 30)
-    move.ask(move.target, "CONFIG", "SET", "maxmemory", "1mb")
+    move.ask(move.target, "CONFIG", "SET", "maxmemory", 1)
     move.assert_rolled_back("OOM")
     assert move.target.server.keyspace.evicted == 0
 

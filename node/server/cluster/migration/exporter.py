@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.copies import PART_BYTES, CopyJob
@@ -101,6 +102,9 @@ class Exporter(Transfer):
         """Send the keys as they are now. Writes are collected from the same moment on."""
         context, job = self._context, self.job
         self._start(State.SNAPSHOTTING)
+        job.total_bytes = sum(map(context.keyspace.databases[0].slot_bytes, slots_of(job.slots)))
+        if self._is_shoal:
+            self._send(protocol.CAPA, protocol.SIZE, b"%d" % job.total_bytes)
         with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._is_shoal)) as snapshot:
             self._snapshot, job.total_keys = snapshot, snapshot.total_keys
             while not snapshot.done:

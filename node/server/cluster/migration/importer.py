@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import replace
 
 from shoal.cluster.state.handoff_records import Handoff, Stage
@@ -24,6 +25,8 @@ from shoal.node.server.state.session import Session
 MAX_EPOCH_LEAD = 1 << 32
 """A grant whose epoch is further ahead of ours is corrupt, and could make the epochs overflow."""
 
+_OOM = "Ran out of memory (OOM) during slot import"
+
 
 class Importer(Transfer):
     """Receives slots. `receive` stores the data as it arrives, and `steps` answers the source's messages."""
@@ -37,9 +40,12 @@ class Importer(Transfer):
         job: Job,
         source: Node,
         loader: SlotLoader,
+        imports: Iterable[Job],
     ) -> None:
         super().__init__(context, journal, job, source)
         self._snapshots, self._links, self._loader = snapshots, links, loader
+        self._imports = imports
+        """All that are running on this node, now and later."""
         self._session: Session | None = None
         self._messages: deque[Arguments] = deque()
         self._has_input = False
@@ -102,7 +108,7 @@ class Importer(Transfer):
 
     def roll_back(self) -> None:
         """The record stays, so that `Completion` deletes the keys."""
-        if self._loader.is_from_shoal:
+        if self._loader.is_from_shoal or self.job.total_bytes:
             self._send(protocol.FAIL, self.job.message.encode() or b"cancelled")
 
     def disconnect(self) -> None:
@@ -134,6 +140,9 @@ class Importer(Transfer):
         elif (kind := argv[2].upper()) == protocol.RDB and len(argv) == 4:
             self.job.copied_bytes += len(argv[3])
             self.job.copied_keys += self._loader.load(argv[3])
+        elif kind == protocol.CAPA and len(argv) == 5 and argv[3].upper() == protocol.SIZE:
+            self.job.total_bytes = max(parse_integer(argv[4]) or 0, 0)
+            self._check_fits()
         elif kind not in (protocol.ACK, protocol.CAPA):
             self._messages.append([kind, *argv[3:]])
             self._context.effects.append(AdvanceMigrations())
@@ -143,12 +152,18 @@ class Importer(Transfer):
         if self._session is not None and self._has_input and not self._session.closing:
             self._session.send_bytes(protocol.message(*args))
 
+    def _check_fits(self) -> None:
+        """Hidden keys cannot be evicted. So too many of them would evict all others, and then fail anyway."""
+        size = sum(job.total_bytes for job in self._imports if job.outcome is None)
+        if 0 < (limit := self._context.config.maxmemory) < size:
+            raise MigrationError(f"{_OOM}: the slots need {size} bytes, and maxmemory is {limit}")
+
     def _check_can_store(self) -> None:
         gates = self._context.gates
         if not gates.is_primary:
             raise MigrationError("A failover occurred during slot import")
         if gates.is_out_of_memory:
-            raise MigrationError("Ran out of memory (OOM) during slot import")
+            raise MigrationError(_OOM)
         if gates.aof_error is not None or gates.cannot_save:
             raise MigrationError("The target cannot write to its disk")
 

@@ -61,6 +61,8 @@ class Job:
     ended_ms: int = -1
     pause_ms: int = 0
     total_keys: int = 0
+    total_bytes: int = 0
+    """The memory of the slots at the start. A target knows it only if the source announces it."""
     copied_keys: int = 0
     copied_bytes: int = 0
     buffered_bytes: int = 0

@@ -106,7 +106,9 @@ class SlotMigrations:
         """Create an import. Unless `establish` follows at once, it asks the source to connect."""
         job = self._add_job(name, slots, source.id, is_export=False)
         loader = self._new_loader(slots)
-        importer = Importer(self._context, self.journal, self._snapshots, self.links, job, source, loader)
+        importer = Importer(
+            self._context, self.journal, self._snapshots, self.links, job, source, loader, self._importers
+        )
         self._importers[job] = importer
         self._run(job, self._migrate(importer))
         return job

@@ -158,6 +158,15 @@ def test_a_replica_reports_the_slots_of_its_primary():
     assert [slot for slot, _ in reply] == [5459, 5460]
 
 
+def test_memory_bytes_follow_the_keys_of_a_slot():
+    _, client = member()
+    client("SET", "b", "x" * 100_000)
+    assert 100_000 < slot_stats(client)["memory-bytes"] < 101_000
+    assert client("CLUSTER", "SLOT-STATS", "ORDERBY", "MEMORY-BYTES", "LIMIT", 1)[0][0] == SLOT
+    client("DEL", "b")
+    assert slot_stats(client)["memory-bytes"] == 0
+
+
 def test_both_can_be_switched_off_and_on():
     world, client = member(hotkeys_sampling_percentage=100)
     client("GET", "b")
