@@ -21,6 +21,7 @@ def unpacked(tmp_path: Path) -> Path:
         shutil.copytree(ROOT / folder, tmp_path / folder, ignore=shutil.ignore_patterns("__pycache__"))
         (tmp_path / "src" / "shoal").mkdir(parents=True, exist_ok=True)
         (tmp_path / "src" / "shoal" / folder).write_text(f"../../{folder}")
+    shutil.copytree(ROOT / "src/shoal/type_kit", tmp_path / "src/shoal/type_kit")
     for path in (ROOT / "setup.py", *ROOT.glob("src/shoal/*.py")):
         shutil.copy(path, tmp_path / path.relative_to(ROOT))
     return tmp_path
