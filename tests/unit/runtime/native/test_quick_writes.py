@@ -32,6 +32,8 @@ FITTING = 10
 """How many of the turns' writes fit on the disk."""
 PADDING = b"x" * 1_000_000
 """The limit applies to every file, so the AOF must be larger than pytest's captured output."""
+REPLICATION = {"repl_diskless_sync_delay": 0, "repl_ping_replica_period": 2**31 - 1}
+"""Ticks follow the real clock, so a PING could enter the replication stream between any two writes."""
 BUSY_TASKS = SimpleNamespace(idle_seconds=lambda: 0)
 
 
@@ -68,7 +70,7 @@ class Rig:
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.disk = folder, WatchedDisk()
-        self.node = node = AofNode(folder, self.disk, appendfsync="everysec", repl_diskless_sync_delay=0)
+        self.node = node = AofNode(folder, self.disk, appendfsync="everysec", **REPLICATION)
         node.start()
         self.server = node.server
         self.server.begin_turn(*clock.both_ms())
