@@ -261,7 +261,8 @@ cdef void release(TableData* table) noexcept:
 
 
 cdef Py_ssize_t memory_bytes(TableData* table) noexcept:
-    cdef Py_ssize_t total = allocated(_block_bytes(table)), strings = table.packed_size * _strings_per_key(table)
+    cdef Py_ssize_t total = allocated(_block_bytes(table))
+    cdef Py_ssize_t strings = table.packed_size * _strings_per_key(table)
     cdef char* payload = table.storage.block
     cdef uint8_t header
     if strings and memchr(_headers(table, 0), layout.REFERENCE, strings) is not NULL:
