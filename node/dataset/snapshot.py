@@ -29,6 +29,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import AccessInfo, Record, StringBatch
+from shoal.node.dataset.subscriptions import ObserverError
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, effort_of, type_of
 
@@ -138,7 +139,11 @@ class SnapshotIterator:
         for index, cursor in self._cursors:
             self._copied += self._write_strings(index, cursor)
             while cursor.early:
-                self._copied += self._write(index, cursor.early.pop(), is_early=True)
+                record = cursor.early.pop()
+                try:
+                    self._copied += self._write(index, record, is_early=True)
+                except Exception as error:  # if only the command failed, the snapshot would lack the key
+                    raise ObserverError(f"saving {record[0][:100]!r} has raised {error!r}") from error
 
     def _write_next(self, index: int, cursor: KeyCursor, budget: int) -> int:
         """Write keys in order, and return how much of the budget that took."""

@@ -13,7 +13,7 @@ IndexFactory = Callable[[], KeyIndex]
 
 
 class ObserverError(Exception):
-    """An observer or an index has raised an exception."""
+    """An observer, an index or a snapshot has raised an exception."""
 
 
 class KeyFilter(NamedTuple):

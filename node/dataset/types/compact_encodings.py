@@ -24,6 +24,8 @@ EMBEDDED_STRING_MAX_BYTES = 44
 """Longest string Redis stores in one piece with its object header."""
 
 SAMPLED_ELEMENTS = 16
+FEW_ALLOCATIONS = 64
+"""Redis frees a value with more in the background."""
 
 
 @dataclass(slots=True)
@@ -84,6 +86,8 @@ def of_sorted_set(value: SortedSet, limits: EncodingLimits) -> bytes:
 
 def estimate_list_nodes(value: ListValue, limits: EncodingLimits) -> int:
     """Estimate from the first elements how many listpacks Redis would split the list into."""
+    if len(value) <= FEW_ALLOCATIONS:
+        return len(value)  # an upper bound is enough
     max_elements, max_bytes = _list_node_limits(limits)
     sizes = [_packed_size(element, max_bytes) for element in islice(value, SAMPLED_ELEMENTS)]
     per_node = max(1, min(max_elements, max_bytes * len(sizes) // sum(sizes)))

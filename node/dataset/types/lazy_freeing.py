@@ -6,21 +6,14 @@ the same values, although it frees only far larger ones in steps (`storage/disca
 
 from __future__ import annotations
 
-from shoal.node.dataset.types.compact_encodings import EncodingLimits, estimate_list_nodes
-from shoal.node.dataset.types.lists import ListValue
-from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import Value, effort_of, encoding_of
-
-FEW_ALLOCATIONS = 64
+from shoal.node.dataset.types.compact_encodings import FEW_ALLOCATIONS, EncodingLimits
+from shoal.node.dataset.types.values import Value, type_of
 
 
 def counts_as_lazy(value: Value, limits: EncodingLimits) -> bool:
     """Whether Redis would keep the value in more than a few allocations."""
-    if isinstance(value, Stream):
-        of_groups = sum(1 + len(group.pending) for group in value.groups.values())
-        return value.radix_nodes + of_groups > FEW_ALLOCATIONS
-    if effort_of(value) <= FEW_ALLOCATIONS:
-        return False
-    if isinstance(value, ListValue):
-        return estimate_list_nodes(value, limits) > FEW_ALLOCATIONS
-    return encoding_of(value, limits) in (b"hashtable", b"skiplist")
+    value_type = type_of(value)
+    if value_type.allocations is not None:
+        return value_type.allocations(value, limits) > FEW_ALLOCATIONS
+    is_large = value_type.effort(value) > FEW_ALLOCATIONS
+    return is_large and not value_type.encoding(value, limits).startswith((b"listpack", b"intset"))

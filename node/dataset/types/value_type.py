@@ -39,6 +39,8 @@ class ValueType(Generic[V]):
     """Whether a key can hold a value without elements. If not, `len` counts them."""
     saves_while_changing: bool = False
     """Whether the value may change while it is saved in pieces. If not, a write gets a copy."""
+    allocations: Callable[[V, EncodingLimits], int] | None = None
+    """Into how many nodes Redis would pack the elements, if it does. See `lazy_freeing.py`."""
     pieces: Callable[[V], list[object]] = no_pieces
     """Returns references to the value's memory, each quick to free. See `storage/discarded_values.py`."""
 

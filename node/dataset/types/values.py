@@ -97,12 +97,31 @@ def _stream_effort(value: Stream) -> int:
     return len(value) + sum(len(group.pending) + len(group.consumers) for group in value.groups.values())
 
 
+def _stream_allocations(value: Stream, limits: EncodingLimits) -> int:
+    return value.radix_nodes + sum(1 + len(group.pending) for group in value.groups.values())
+
+
 def _container(
-    name: bytes, number: int, encoding: Callable[[C, EncodingLimits], bytes], digest: Callable[[int, C], int]
+    name: bytes,
+    number: int,
+    encoding: Callable[[C, EncodingLimits], bytes],
+    digest: Callable[[int, C], int],
+    allocations: Callable[[C, EncodingLimits], int] | None = None,
 ) -> ValueType[C]:
     """Only the compiled containers have `pieces`, and only the compiled store calls it."""
     copied, memory_bytes, check, pieces = map(methodcaller, ("copied", "memory_bytes", "check", "pieces"))
-    return ValueType(name, number, copied, len, memory_bytes, encoding, digest, check, pieces=pieces)
+    return ValueType(
+        name,
+        number,
+        copied,
+        len,
+        memory_bytes,
+        encoding,
+        digest,
+        check,
+        allocations=allocations,
+        pieces=pieces,
+    )
 
 
 STRING: ValueType[StringValue] = ValueType(
@@ -116,7 +135,7 @@ STRING: ValueType[StringValue] = ValueType(
     check=lambda value: None,
     may_be_empty=True,
 )
-LIST = _container(b"list", 1, encodings.of_list, chain_all)
+LIST = _container(b"list", 1, encodings.of_list, chain_all, encodings.estimate_list_nodes)
 SET = _container(b"set", 2, encodings.of_set, _set_digest)
 SORTED_SET = _container(b"zset", 3, encodings.of_sorted_set, _sorted_set_digest)
 HASH = _container(b"hash", 4, encodings.of_hash, _hash_digest)
@@ -130,6 +149,7 @@ STREAM: ValueType[Stream] = ValueType(
     digest=_stream_digest,
     check=Stream.check,
     may_be_empty=True,
+    allocations=_stream_allocations,
     pieces=methodcaller("pieces"),
 )
 

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from struct import pack
+from weakref import WeakSet
 
 import pytest
 
 from shoal import plugin
 from shoal.cli.file_checks import check_snapshot
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.dump_payload import dump, restore, seal
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.module_encoding import PIECE_BYTES, encode_id
 from shoal.node.persistence.rdb_loader import RdbLoader
+from shoal.node.server.state.context import NodeStopped
 from shoal.type_kit.nodes import Node, rest_of
 from tests.unit.plug_ins import toys
 from tests.unit.plug_ins.toys import Toy, declare_command
@@ -208,3 +211,28 @@ def test_data_outside_of_keys_is_saved_replicated_and_rewritten(is_after):
     copies[2].follow(source)()
     for node in copies:
         assert node.keyspace.module_data[Notes].entries == [b"a", bytes(range(256)) * 20]
+
+
+def test_a_value_that_cannot_be_saved_before_a_write_stops_the_node():
+    """Otherwise the snapshot would succeed without it."""
+    toys.declare(type("Unsaved", (Toy,), {"save": lambda self: iter(["text"])}))
+    source = Node(1)
+    source("TOY.ADD", "key")
+    source.start_snapshot()
+    with pytest.raises(NodeStopped, match="cannot be saved as an item"):
+        source("TOY.ADD", "key", "a")
+
+
+@pytest.mark.skipif(not IS_COMPILED, reason="the pure store frees values at once")
+def test_a_large_value_is_freed_in_its_pieces():
+    class Part:
+        pass
+
+    toys.declare(type("InParts", (Toy,), {"pieces": lambda self: self.entries[:]}), entry=lambda *_: Part())
+    source = Node(1)
+    source("TOY.ADD", "key", *"x" * 1000)
+    parts = WeakSet(source.keyspace.databases[0].stored(b"key").entries)
+    source("DEL", "key")
+    for _ in range(101):
+        source.keyspace.discarded_values.free_piece()
+    assert len(parts) == 900
