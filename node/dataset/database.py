@@ -398,6 +398,24 @@ class Database(StoredKeys):
         self._remove(key)
         self.report(key, Change.DROPPED, event)
 
+    def evict(self, keys: list[bytes], wanted_bytes: int) -> int:
+        """`drop` leading keys until they have freed this much. Returns how many."""
+        if not self._needs_dropped_keys:
+            return self.store.remove_some(keys, wanted_bytes)
+        left_bytes = self.store.data_bytes - wanted_bytes
+        for done, key in enumerate(keys):
+            if self.store.data_bytes <= left_bytes:
+                return done
+            self.drop(key, "evicted")
+        return len(keys)
+
+    @property
+    def _needs_dropped_keys(self) -> bool:
+        """Whether anything but the store has to learn which keys are dropped."""
+        keyspace = self.keyspace
+        is_observed = self.watchers or self.indexes.filters or keyspace.observers.of[Change.DROPPED]
+        return bool(is_observed or keyspace.snapshots)
+
     def drop_from_slot(self, slot: int, limit: int) -> list[bytes]:
         """`drop` and return up to `limit` keys of a slot, expired or not."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
@@ -409,8 +427,7 @@ class Database(StoredKeys):
     def drop_whole_slot(self, slot: int, limit: int) -> int:
         """Like `drop_from_slot`, but only if all keys can go at once. Returns their number, or else 0."""
         count = self.count_in_slot(slot)
-        needs_names = self.watchers or self.indexes.filters or self.keyspace.observers.of[Change.DROPPED]
-        if not 0 < count <= limit or self.keyspace.snapshots or needs_names:
+        if not 0 < count <= limit or self._needs_dropped_keys:
             return 0
         if self.slot_bytes(slot) > MAX_BYTES_DROPPED_AT_ONCE:
             return 0

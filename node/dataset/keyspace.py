@@ -66,12 +66,18 @@ class Keyspace(KeyspaceState):
         for database in self.databases:
             database.build_indexes()
 
+    def set_defragmenting(self, is_on: bool) -> None:
+        self.is_defragmenting = is_on
+        for database in self.databases:
+            database.store.set_defragmenting(is_on)
+
     def empty_copy(self) -> Keyspace:
         """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
         copy = Keyspace(len(self.databases))
         copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
         copy.lfu_settings, copy.discarded = self.lfu_settings, self.discarded
         copy.discarded_values = self.discarded_values
+        copy.set_defragmenting(self.is_defragmenting)
         for factory in self.index_factories:
             copy.add_index(factory)
         return copy

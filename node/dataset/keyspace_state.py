@@ -47,6 +47,8 @@ class KeyspaceState:
         """The memory of all keys and values. The stores keep it current."""
         self.max_data_bytes = NO_LIMIT
         """What `maxmemory` allows."""
+        self.is_defragmenting = False
+        """Whether `activedefrag` is on."""
 
         self.owns_expiry = True
         """Whether this node decides when keys expire. Only the server's gates set it."""

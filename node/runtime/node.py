@@ -51,6 +51,7 @@ from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsClients
 from shoal.node.runtime.process import systemd
 from shoal.node.runtime.process.clock import steady_ms
+from shoal.node.runtime.process.defragmentation import Defragmenter
 from shoal.node.runtime.process.fatal_errors import GuardedNursery
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
@@ -147,6 +148,7 @@ class NodeRuntime:
             nursery.start_soon(certificates.watch_files)
             nursery.start_soon(self.reactor.run)
             nursery.start_soon(self._run_cron)
+            nursery.start_soon(Defragmenter(self.server).run)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
             if sockets.http:
                 self._serve_http(sockets.http)
@@ -302,7 +304,7 @@ class NodeRuntime:
 
     async def _run_cron(self) -> None:
         """Run periodic work ten times a second: expiry, timeouts and save points."""
-        after_clients, after_keys, keyspace = Trimmer(), Trimmer(), self.server.keyspace
+        after_clients = Trimmer()
         while True:
             with trio.move_on_after(CRON_SECONDS):
                 await self._cron_wanted.wait()
@@ -317,7 +319,6 @@ class NodeRuntime:
             self.append_only.tick()
             self.snapshots.tick()
             after_clients.tick(len(self.server.sessions))
-            after_keys.tick(len(keyspace) + sum(map(len, keyspace.discarded)))
             self.migrations.tick()
             if self._deferred_saves and self.server.rdb.can_snapshot:
                 self._save(self._deferred_saves.popleft())

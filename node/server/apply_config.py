@@ -64,6 +64,7 @@ def register_data_hooks(
         (_ENCODINGS, lambda: _apply_encodings(context)),
         (["stream-node-max-bytes", "stream-node-max-entries"], lambda: _apply_stream_nodes(context)),
         (["maxmemory", "maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], eviction.apply_config),
+        (["activedefrag"], lambda: context.keyspace.set_defragmenting(context.config.activedefrag)),
         (["rdb-field-expiry-format", "rdb-listpack-format"], lambda: _apply_rdb_formats(context)),
         (["lazyfree-lazy-user-flush"], lambda: _apply_lazy_flush(context)),
         (["appendfsync"], lambda: _apply_appendfsync(context, aof)),

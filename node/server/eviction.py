@@ -95,11 +95,11 @@ class Eviction:
             keyspace, self._context.rng, config.maxmemory_policy, config.maxmemory_samples, count
         )
         evicted, is_propagating = 0, propagation.is_wanted
-        for database, key in chosen:
-            database.drop(key, "evicted")
-            evicted += 1
+        for database, keys in chosen:
+            done = database.evict(keys, keyspace.data_bytes - wanted_bytes)
+            evicted += done
             if is_propagating:
-                propagation.record_deletion(database.index, key)
+                propagation.record_deletions(database.index, keys[:done])
             if keyspace.data_bytes <= wanted_bytes:
                 break
         keyspace.evicted += evicted

@@ -29,22 +29,27 @@ class MemoryUsage:
 
     def tick(self) -> None:
         """Follow the peak. Clients are left out, because there may be many."""
-        used = EMPTY_SERVER_BYTES + self._keyspace.data_bytes + self.backlog_bytes
-        self.peak_bytes = max(self.peak_bytes, used)
+        self.peak_bytes = max(self.peak_bytes, self.counted_bytes() + self.backlog_bytes)
 
     def used_bytes(self) -> int:
         """All accounts together."""
-        used = EMPTY_SERVER_BYTES + self._keyspace.data_bytes + self.uncounted_bytes()
+        used = self.counted_bytes() + self.uncounted_bytes()
         self.peak_bytes = max(self.peak_bytes, used)
         return used
 
+    def counted_bytes(self) -> int:
+        """What `maxmemory` limits."""
+        return EMPTY_SERVER_BYTES + self._keyspace.data_bytes
+
     def uncounted_bytes(self) -> int:
-        """The accounts that `maxmemory` does not limit: clients, replication, the AOF and copies."""
+        """What it does not limit."""
+        return self.client_bytes() + self.job_bytes()
+
+    def job_bytes(self) -> int:
+        """The memory for replication, the AOF and copies."""
         outputs = [output_bytes(each.session) for each in self._replication.attached if each.is_online]
         for_replicas = max([self.backlog_bytes, *outputs])  # the chunks are shared
-        return (
-            self.client_bytes() + for_replicas + self._aof.unwritten_bytes + self._keyspace.copies.held_bytes
-        )
+        return for_replicas + self._aof.unwritten_bytes + self._keyspace.copies.held_bytes
 
     def client_bytes(self) -> int:
         """The memory of all clients but replicas."""

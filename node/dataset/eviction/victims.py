@@ -11,6 +11,7 @@ Source: Redis's "Key eviction" page.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import groupby, repeat
 from operator import itemgetter
 from random import Random
 
@@ -20,13 +21,13 @@ from shoal.node.dataset.keyspace import Keyspace
 MIN_DRAWS = 32
 """The coldest of only a few keys would often be one that is in use."""
 
-Victim = tuple[Database, bytes]
+Victims = tuple[Database, list[bytes]]
 
 
-def victims(keyspace: Keyspace, rng: Random, policy: str, samples: int, count: int) -> Iterable[Victim]:
-    """Return up to `count` different keys, the best first. The caller deletes each before it takes the next.
+def victims(keyspace: Keyspace, rng: Random, policy: str, samples: int, count: int) -> Iterable[Victims]:
+    """Return up to `count` different keys, the best first. They come in runs from one database each.
 
-    The result is empty only if the policy allows no key.
+    The caller deletes a run before it takes the next. The result is empty only if the policy allows no key.
     """
     scope, _, order = policy.partition("-")
     only_expiring = scope == "volatile"
@@ -40,15 +41,16 @@ def victims(keyspace: Keyspace, rng: Random, policy: str, samples: int, count: i
     if order == "random":
         return _random_keys(sizes, rng, count, only_expiring)
     draws, total = max(count * samples, MIN_DRAWS), sum(sizes.values())
-    candidates: list[tuple[int, Victim]] = []
+    candidates: list[tuple[int, bytes, Database]] = []
     for database, size in sizes.items():
         coldest = _coldest(database, rng, -(-draws * size // total), count, only_expiring)
-        candidates += [(score, (database, key)) for key, score in coldest.items()]
+        candidates += zip(coldest.values(), coldest, repeat(database))
     candidates.sort(key=itemgetter(0), reverse=True)
-    return map(itemgetter(1), candidates[:count])
+    runs = groupby(candidates[:count], itemgetter(2))
+    return [(database, list(map(itemgetter(1), run))) for database, run in runs]
 
 
-def _next_to_expire(databases: list[Database], count: int) -> Iterator[Victim]:
+def _next_to_expire(databases: list[Database], count: int) -> Iterator[Victims]:
     for _ in range(count):
         earliest: tuple[int, Database, bytes] | None = None
         for database in databases:
@@ -57,16 +59,16 @@ def _next_to_expire(databases: list[Database], count: int) -> Iterator[Victim]:
                 earliest = (found[0], database, found[1])
         if earliest is None:
             return
-        yield earliest[1:]
+        yield earliest[1], [earliest[2]]
 
 
-def _random_keys(sizes: dict[Database, int], rng: Random, count: int, only_expiring: bool) -> list[Victim]:
+def _random_keys(sizes: dict[Database, int], rng: Random, count: int, only_expiring: bool) -> list[Victims]:
     """Draw from one database, which is chosen by its size."""
     while sizes:
         [database] = rng.choices(list(sizes), list(sizes.values()))
         if keys := _sample(database, rng, count, only_expiring):
             start = rng.randrange(len(keys))  # a sample is ordered by slot, and its end may not be needed
-            return [(database, key) for key in dict.fromkeys(keys[start:] + keys[:start])]
+            return [(database, list(dict.fromkeys(keys[start:] + keys[:start])))]
         del sizes[database]  # all of its keys are hidden
     return []
 

@@ -63,6 +63,7 @@ cdef int64_t scan(
     HashIndex* index, KeyOf key_of, uint64_t cursor, Py_ssize_t count, Visitor visit, void* context
 ) except -1
 cdef void* random_entry(HashIndex* index, uint64_t* random_state) noexcept
+cdef void prefetch_random_cell(HashIndex* index, uint64_t random_state) noexcept
 cdef int check(HashIndex* index, KeyOf key_of) except -1
 
 

@@ -498,6 +498,12 @@ cdef void* random_entry(HashIndex* index, uint64_t* random_state) noexcept:
     return NULL
 
 
+cdef void prefetch_random_cell(HashIndex* index, uint64_t random_state) noexcept:
+    """Start loading the cell that `random_entry` tries first with this state, if the index is small."""
+    if index.directory is NULL:
+        prefetch_memory(index.only.cells + ((next_random(&random_state) >> 32) * index.only.capacity >> 32))
+
+
 cdef int check(HashIndex* index, KeyOf key_of) except -1:
     """Raise InvariantError if an invariant is broken."""
     cdef Py_ssize_t position, span, size = 0, deepest = 0

@@ -4,7 +4,7 @@
 #
 # The payload is a short string itself, or a `Reference` to any other value.
 
-from cpython.mem cimport PyMem_Free
+from cpython.mem cimport PyMem_Free, PyMem_RawFree
 from cpython.ref cimport Py_XDECREF, PyObject
 from libc.stdint cimport int64_t, uint32_t
 from libc.string cimport memcpy
@@ -21,7 +21,8 @@ cdef extern from *:
     typedef struct {
         int64_t last_access_ms : 44;
         uint64_t frequency : 8, payload_size : 10, has_expiry : 1, has_object : 1;
-        uint32_t key_size, version;
+        uint32_t key_size;
+        uint32_t version : 31, is_in_c_heap : 1;
     } ShoalKeyEntry;
     """
     ctypedef struct Entry "ShoalKeyEntry":
@@ -31,6 +32,7 @@ cdef extern from *:
         bint has_expiry, has_object
         uint32_t key_size
         uint32_t version  # see `key_cursor.pyx`
+        bint is_in_c_heap  # see `key_moves.pyx`
 
     const int64_t NO_EXPIRY "INT64_MIN"
 
@@ -104,7 +106,8 @@ cdef inline Py_ssize_t counted_bytes(const Entry* entry) noexcept:
     if entry is NULL:
         return 0
     cdef Py_ssize_t indexes = INDEX_BYTES_PER_ENTRY + entry.has_expiry * HEAP_BYTES_PER_TIMER
-    return allocated(allocated_bytes(entry)) + indexes + reference_of(entry).value_bytes
+    cdef Py_ssize_t size = allocated_bytes(entry)
+    return (size + 16 if entry.is_in_c_heap else allocated(size)) + indexes + reference_of(entry).value_bytes
 
 
 cdef inline object value_of(const Entry* entry):
@@ -120,9 +123,16 @@ cdef inline bint has_large_value(const Entry* entry) noexcept:
     return not isinstance(<object>object_of(entry), (bytes, bytearray))
 
 
+cdef inline void free_block(Entry* entry, bint is_in_c_heap) noexcept:
+    if is_in_c_heap:
+        PyMem_RawFree(entry)
+    else:
+        PyMem_Free(entry)
+
+
 cdef inline void free_entry(Entry* entry) noexcept:
     cdef PyObject* value = object_of(entry)
-    PyMem_Free(entry)
+    free_block(entry, entry.is_in_c_heap)
     Py_XDECREF(value)
 
 

@@ -7,16 +7,22 @@ from each. So every key has the same chance, however the keys are spread, and on
 from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport int64_t, uint64_t
 
-from shoal.node.dataset.native.hash_index cimport next_random, prefetch_memory, random_entry
+from shoal.node.dataset.native.hash_index cimport (
+    next_random, prefetch_memory, prefetch_random_cell, random_entry
+)
 from shoal.node.dataset.native.key_entry cimport Entry, coldness, entry_of, key_of
-from shoal.node.dataset.native.key_table cimport GROUP_SLOTS, slot_at
+from shoal.node.dataset.native.key_table cimport Group
 from shoal.node.dataset.native.slot_keys cimport Slot
 from shoal.node.dataset.native.timer_heap cimport timer_at
 from shoal.node.resp.native.buffer cimport to_bytes
 
+cdef enum:
+    AHEAD = 16  # this many cache misses overlap
+
 
 cdef struct Draw:
     Slot* slot
+    uint64_t random_state
     Entry* entry
     int64_t coldness
 
@@ -60,18 +66,20 @@ cdef Draw* _draw(KeyTable* table, uint64_t random_state, Py_ssize_t count, bint 
     if draws is NULL:
         raise MemoryError
     _choose_slots(table, &random_state, draws, count, only_expiring)
-    for index in range(count):  # a separate pass, so that the cache misses overlap
-        draw = draws + index
-        if only_expiring:
-            draw.entry = _random_expiring_entry(draw.slot, &random_state)
-        else:
-            draw.entry = <Entry*>random_entry(&draw.slot.entries, &random_state)
-        prefetch_memory(draw.entry)
+    for index in range(count + AHEAD):
+        if index < count and not only_expiring:
+            prefetch_random_cell(&draws[index].slot.entries, draws[index].random_state)
+        if index >= AHEAD:
+            draw = draws + index - AHEAD
+            draw.entry = _random_entry(draw.slot, draw.random_state, only_expiring)
+            prefetch_memory(draw.entry)
     return draws
 
 
-cdef inline Entry* _random_expiring_entry(Slot* slot, uint64_t* random_state) noexcept:
-    return entry_of(timer_at(&slot.expiries, next_random(random_state) % slot.expiries.size))
+cdef inline Entry* _random_entry(Slot* slot, uint64_t random_state, bint only_expiring) noexcept:
+    if only_expiring:
+        return entry_of(timer_at(&slot.expiries, next_random(&random_state) % slot.expiries.size))
+    return <Entry*>random_entry(&slot.entries, &random_state)
 
 
 cdef void _choose_slots(
@@ -80,23 +88,23 @@ cdef void _choose_slots(
     cdef const Py_ssize_t* sizes = &table.group_expiry_counts[0] if only_expiring else &table.group_sizes[0]
     cdef Py_ssize_t index, rank, population = _population(table, only_expiring)
     cdef Py_ssize_t before_group = 0, before_slot = 0  # the number of keys before each
-    cdef int group = 0, number = 0
+    cdef int group = 0, place = 0
+    cdef Slot* slot
     for index in range(count):
         rank = (index * population + next_random(random_state) % <uint64_t>population) // count
         while rank >= before_group + sizes[group]:
             before_slot = before_group = before_group + sizes[group]
-            group += 1
-            number = group * GROUP_SLOTS
-        while rank >= before_slot + _size(slot_at(table, number), only_expiring):
-            before_slot += _size(slot_at(table, number), only_expiring)
-            number += 1
-        draws[index].slot = slot_at(table, number)
+            group, place = group + 1, 0
+        while rank >= before_slot + _size(table.groups[group], place, only_expiring):
+            before_slot += _size(table.groups[group], place, only_expiring)
+            place += 1
+        slot = table.groups[group].slots[place]
+        draws[index].slot, draws[index].random_state = slot, next_random(random_state)
+        prefetch_memory(<void*>&slot.expiries if only_expiring else <void*>&slot.entries.only)
 
 
-cdef inline Py_ssize_t _size(const Slot* slot, bint only_expiring) noexcept:
-    if slot is NULL:
-        return 0
-    return slot.expiries.size if only_expiring else slot.entries.size
+cdef inline Py_ssize_t _size(const Group* group, int place, bint only_expiring) noexcept:
+    return group.expiry_counts[place] if only_expiring else group.sizes[place]
 
 
 cdef void _move_coldest_to_front(Draw* draws, Py_ssize_t size, Py_ssize_t count) noexcept:

@@ -4,7 +4,7 @@ cimport cython
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from shoal.node.dataset.native cimport hash_index, key_samples, key_table
+from shoal.node.dataset.native cimport hash_index, key_samples, key_table, timer_heap
 from shoal.node.dataset.native.key_cursor cimport KeyCursor, preserve
 from shoal.node.dataset.native.key_entry cimport (
     NO_EXPIRY,
@@ -16,8 +16,10 @@ from shoal.node.dataset.native.key_entry cimport (
     is_due,
     key_of,
     record_access,
+    timer_of,
     value_of,
 )
+from shoal.node.dataset.native.key_moves cimport Position, move_entries
 from shoal.node.dataset.native.key_table cimport (
     GROUP_COUNT,
     GROUP_SLOTS,
@@ -44,6 +46,7 @@ cdef enum:
 cdef class KeyStore:
     def __cinit__(self, keyspace):
         self.keyspace = keyspace
+        self.table.uses_c_heap = keyspace.is_defragmenting
 
     def __dealloc__(self):
         cdef int number
@@ -106,6 +109,18 @@ cdef class KeyStore:
         key_table.remove(&self.table, &place)
         self.report_bytes()
 
+    def remove_some(self, list keys not None, Py_ssize_t wanted_bytes, /):
+        cdef Py_ssize_t done = 0, left_bytes = self.table.data_bytes - wanted_bytes
+        cdef Place place
+        while done < len(keys) and self.table.data_bytes > left_bytes:
+            if done % MAX_PREFETCHED == 0:
+                _prefetch_for_removal(self, keys[done : done + MAX_PREFETCHED])
+            place = _existing(self, keys[done])
+            key_table.remove(&self.table, &place)
+            done += 1
+        self.report_bytes()
+        return done
+
     def remove_slot(self, int number, /):
         cdef Slot* slot = _slot(self, number)
         if slot is not NULL:
@@ -142,6 +157,15 @@ cdef class KeyStore:
         place = _existing(self, key)  # a plug-in's code has run
         key_table.recount(&self.table, &place, size)
         self.report_bytes()
+
+    def set_defragmenting(self, bint is_on, /):
+        self.table.uses_c_heap = is_on
+
+    def move_keys(self, position, Py_ssize_t count, /):
+        cdef Position reached = Position(_checked(position[0]), position[1])
+        moved = move_entries(&self.table, &reached, count)
+        self.report_bytes()
+        return None if reached.slot == SLOT_COUNT else (reached.slot, reached.cursor), moved
 
     # --- expiry --------------------------------------------------------------------------------------
 
@@ -311,6 +335,20 @@ cdef int64_t _native_expiry(expiry_ms) except? -1:
 
 cdef int _add_key(void* entry, void* keys) except -1:
     (<list>keys).append(to_bytes(key_of(entry)))
+
+
+cdef int _prefetch_for_removal(KeyStore store, list keys) except -1:
+    cdef Slice[MAX_PREFETCHED] texts
+    cdef int[MAX_PREFETCHED] slots
+    cdef Place place
+    cdef int index
+    for index in range(len(keys)):
+        texts[index] = slice_of(<bytes?>keys[index])
+        slots[index] = slot_of(texts[index])
+    key_table.prefetch(&store.table, texts, slots, len(keys))
+    for index in range(len(keys) if store.table.expiry_count else 0):
+        if locate(&store.table, texts[index], slots[index], &place) is not NULL and place.entry.has_expiry:
+            timer_heap.prefetch(&place.slot.expiries, timer_of(place.entry))
 
 
 cdef int _read_records(

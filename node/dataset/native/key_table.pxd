@@ -16,13 +16,21 @@ cdef enum:
     MAX_PREFETCHED = 16
 
 
+cdef struct Group:
+    Slot* slots[GROUP_SLOTS]  # an empty slot is NULL
+    # Copies of the slots' counts, so that sampling does not have to load the slots.
+    uint32_t sizes[GROUP_SLOTS]
+    uint32_t expiry_counts[GROUP_SLOTS]
+
+
 cdef struct KeyTable:
     # All zeros is an empty table. Its owner calls `release`.
     Py_ssize_t size, expiry_count
     Py_ssize_t data_bytes  # of all slots and groups
     PyObject* large_values  # a list of those that have left their keys, or NULL; the owner takes it
+    bint uses_c_heap  # for new entries; see `key_moves.pyx`
     TimerHeap schedule  # the slots that have expiries, by their earliest
-    Slot** groups[GROUP_COUNT]  # an empty group or slot is NULL
+    Group* groups[GROUP_COUNT]  # an empty group is NULL
     Py_ssize_t group_sizes[GROUP_COUNT]
     Py_ssize_t group_expiry_counts[GROUP_COUNT]
     uint32_t paused[GROUP_COUNT]  # a bit for each slot that is left out of the schedule
@@ -53,8 +61,13 @@ cdef int check(KeyTable* table) except -1
 
 
 cdef inline Slot* slot_at(const KeyTable* table, unsigned int number) noexcept:
-    cdef Slot** group = table.groups[number // GROUP_SLOTS]
-    return NULL if group is NULL else group[number % GROUP_SLOTS]
+    cdef Group* group = table.groups[number // GROUP_SLOTS]
+    return NULL if group is NULL else group.slots[number % GROUP_SLOTS]
+
+
+cdef inline void count_bytes(KeyTable* table, Slot* slot, Py_ssize_t added) noexcept:
+    table.data_bytes += added
+    slot.data_bytes += added
 
 
 cdef inline Entry* locate(const KeyTable* table, Slice key, int slot_number, Place* place) noexcept:

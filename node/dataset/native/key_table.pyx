@@ -7,7 +7,7 @@ Slots are allocated with their first key, and so are the groups of 32 slots that
 expire is found through two heaps: the table orders its slots, and each slot orders its keys.
 """
 
-from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc
+from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Malloc, PyMem_RawMalloc
 from cpython.ref cimport Py_XDECREF, Py_XINCREF, PyObject
 from libc.stdint cimport UINT32_MAX
 from libc.string cimport memcmp, memcpy, memmove, memset
@@ -24,6 +24,7 @@ from shoal.node.dataset.native.key_entry cimport (
     counted_bytes,
     entry_bytes,
     entry_of,
+    free_block,
     free_entry,
     has_large_value,
     object_of,
@@ -38,7 +39,7 @@ from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.sizes import value_bytes as count_value
 
 cdef Py_ssize_t SLOT_BYTES = allocated(sizeof(Slot)) + 16  # even one key has an index of several cells
-cdef Py_ssize_t GROUP_BYTES = GROUP_SLOTS * sizeof(Slot*)
+cdef Py_ssize_t GROUP_BYTES = sizeof(Group)
 
 
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
@@ -70,7 +71,7 @@ cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) n
     cdef Reference reference = Reference(object_of(place.entry), value_bytes)
     cdef Py_ssize_t before = counted_bytes(place.entry)
     memcpy(<char*>payload_of(place.entry).data, &reference, sizeof(reference))
-    _count_bytes(table, place.slot, counted_bytes(place.entry) - before)
+    count_bytes(table, place.slot, counted_bytes(place.entry) - before)
 
 
 cdef int remove(KeyTable* table, const Place* place) except -1:
@@ -81,7 +82,7 @@ cdef int remove(KeyTable* table, const Place* place) except -1:
     _stop_timer(table, place.slot, place.entry)
     hash_index.remove(&place.slot.entries, place.key_hash, place.cell)
     _count_keys(table, place.slot, -1)
-    _count_bytes(table, place.slot, -counted_bytes(place.entry))
+    count_bytes(table, place.slot, -counted_bytes(place.entry))
     _close_if_empty(table, place.slot)
     free_entry(place.entry)
 
@@ -131,9 +132,9 @@ cdef Entry* _write(
         _reschedule(table, place.slot)
     entry.payload_size, entry.has_object = payload.size, has_object
     memmove(<char*>payload_of(entry).data, payload.data, payload.size)
-    _count_bytes(table, slot_at(table, place.slot_number), counted_bytes(entry) - old_bytes)
-    if entry != place.entry:
-        PyMem_Free(place.entry)  # only now, because it may hold the payload
+    count_bytes(table, slot_at(table, place.slot_number), counted_bytes(entry) - old_bytes)
+    if place.entry is not NULL and entry != place.entry:
+        free_block(place.entry, place.entry.is_in_c_heap)  # only now, because it may hold the payload
     Py_XINCREF(object_of(entry))
     Py_XDECREF(old_object)
     return entry
@@ -142,7 +143,9 @@ cdef Entry* _write(
 cdef Entry* _new_entry(KeyTable* table, const Place* place, size_t size, int64_t expiry_ms) except NULL:
     """Put an entry without a payload into the table. It replaces the key's old entry, if there is one."""
     cdef Slot* slot = _open_slot(table, place.slot_number) if place.slot is NULL else place.slot
-    cdef Entry* entry = <Entry*>PyMem_Malloc(size) if place.key.size <= UINT32_MAX else NULL
+    cdef Entry* entry = NULL
+    if place.key.size <= UINT32_MAX:
+        entry = <Entry*>(PyMem_RawMalloc(size) if table.uses_c_heap else PyMem_Malloc(size))
     try:
         if entry is NULL:
             raise MemoryError
@@ -152,7 +155,7 @@ cdef Entry* _new_entry(KeyTable* table, const Place* place, size_t size, int64_t
         if place.entry is NULL:
             hash_index.insert(&slot.entries, key_of, place.key_hash, entry)
     except MemoryError:
-        PyMem_Free(entry)
+        free_block(entry, table.uses_c_heap)
         _close_if_empty(table, slot)
         raise
     if place.entry is NULL:
@@ -162,7 +165,7 @@ cdef Entry* _new_entry(KeyTable* table, const Place* place, size_t size, int64_t
     else:
         entry[0] = place.entry[0]
         hash_index.replace(place.cell, entry)
-    entry.has_expiry = expiry_ms != NO_EXPIRY
+    entry.has_expiry, entry.is_in_c_heap = expiry_ms != NO_EXPIRY, table.uses_c_heap
     memcpy(<char*>key_of(entry).data, place.key.data, place.key.size)
     _start_timer(table, slot, entry, expiry_ms)
     if place.entry is not NULL:
@@ -182,7 +185,7 @@ cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1:
             continue
         table.paused[group] = paused[group]
         if table.groups[group] is not NULL:
-            for slot in table.groups[group][:GROUP_SLOTS]:
+            for slot in table.groups[group].slots:
                 if slot is not NULL:
                     timer_heap.reserve(&table.schedule)
                     _reschedule(table, slot)
@@ -250,7 +253,7 @@ cdef Slot* next_slot(const KeyTable* table, int number) noexcept:
 
 cdef void release(KeyTable* table) noexcept:
     """Empty the table without reading its slots. The caller becomes their owner."""
-    cdef Slot** group
+    cdef Group* group
     for group in table.groups:
         PyMem_Free(group)
     timer_heap.release(&table.schedule)
@@ -262,14 +265,14 @@ cdef Slot* _open_slot(KeyTable* table, int number) except NULL:
     cdef int group = number // GROUP_SLOTS
     cdef Slot* slot = <Slot*>PyMem_Calloc(1, sizeof(Slot))
     if slot is not NULL and table.groups[group] is NULL:
-        table.groups[group] = <Slot**>PyMem_Calloc(GROUP_SLOTS, sizeof(Slot*))
+        table.groups[group] = <Group*>PyMem_Calloc(1, sizeof(Group))
         table.data_bytes += 0 if table.groups[group] is NULL else GROUP_BYTES
     if slot is NULL or table.groups[group] is NULL:
         PyMem_Free(slot)
         raise MemoryError
     slot.number, slot.has_owner = number, True
-    table.groups[group][number % GROUP_SLOTS] = slot
-    _count_bytes(table, slot, SLOT_BYTES)
+    table.groups[group].slots[number % GROUP_SLOTS] = slot
+    count_bytes(table, slot, SLOT_BYTES)
     return slot
 
 
@@ -280,7 +283,7 @@ cdef void _close_if_empty(KeyTable* table, Slot* slot) noexcept:
 
 cdef void _close(KeyTable* table, Slot* slot) noexcept:
     cdef int group = slot.number // GROUP_SLOTS
-    table.groups[group][slot.number % GROUP_SLOTS] = NULL
+    table.groups[group].slots[slot.number % GROUP_SLOTS] = NULL
     table.data_bytes -= slot.data_bytes
     if not table.group_sizes[group]:
         table.data_bytes -= GROUP_BYTES
@@ -292,16 +295,13 @@ cdef void _close(KeyTable* table, Slot* slot) noexcept:
 cdef inline void _count_keys(KeyTable* table, const Slot* slot, Py_ssize_t added) noexcept:
     table.size += added
     table.group_sizes[slot.number // GROUP_SLOTS] += added
-
-
-cdef inline void _count_bytes(KeyTable* table, Slot* slot, Py_ssize_t added) noexcept:
-    table.data_bytes += added
-    slot.data_bytes += added
+    table.groups[slot.number // GROUP_SLOTS].sizes[slot.number % GROUP_SLOTS] += added
 
 
 cdef inline void _count_expiries(KeyTable* table, const Slot* slot, Py_ssize_t added) noexcept:
     table.expiry_count += added
     table.group_expiry_counts[slot.number // GROUP_SLOTS] += added
+    table.groups[slot.number // GROUP_SLOTS].expiry_counts[slot.number % GROUP_SLOTS] += added
 
 
 # --- reading -----------------------------------------------------------------------------------------
@@ -354,6 +354,9 @@ cdef int _check_slot(KeyTable* table, Slot* slot) except -1:
     cdef Py_ssize_t expiry_count = 0, data_bytes = SLOT_BYTES
     cdef Entry* entry
     ensure(slot.entries.size > 0, "an empty slot is freed")
+    cdef Group* group = table.groups[slot.number // GROUP_SLOTS]
+    ensure(group.sizes[slot.number % GROUP_SLOTS] == slot.entries.size, "a group knows the size of each slot")
+    ensure(group.expiry_counts[slot.number % GROUP_SLOTS] == slot.expiries.size, "and its expiries")
     hash_index.check(&slot.entries, key_of)
     timer_heap.check(&slot.expiries, _key_precedes)
     for _ in range(slot.entries.size):

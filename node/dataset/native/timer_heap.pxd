@@ -2,7 +2,7 @@ from libc.stdint cimport int64_t, uint32_t
 
 
 cdef packed struct Timer:
-    # A part of the struct that expires. It must not move while it is in a heap.
+    # A part of the struct that expires. If it moves while it is in a heap, call `follow`.
     int64_t at_ms
     uint32_t position
 
@@ -26,5 +26,7 @@ cdef int reserve(TimerHeap* heap) except -1
 cdef void push(TimerHeap* heap, Timer* timer, Precedes precedes) noexcept
 cdef void update(TimerHeap* heap, Timer* timer, Precedes precedes) noexcept
 cdef void remove(TimerHeap* heap, Timer* timer, Precedes precedes) noexcept
+cdef void follow(TimerHeap* heap, Timer* timer) noexcept
+cdef void prefetch(const TimerHeap* heap, const Timer* timer) noexcept
 cdef void release(TimerHeap* heap) noexcept
 cdef int check(const TimerHeap* heap, Precedes precedes) except -1

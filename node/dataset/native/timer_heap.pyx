@@ -7,6 +7,8 @@ heap is stored in pages, so that growing never copies it.
 from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from libc.stdint cimport UINT32_MAX
 
+from shoal.node.dataset.native.hash_index cimport prefetch_memory
+
 from shoal.node.dataset.structures.invariants import ensure
 
 cdef enum:
@@ -47,6 +49,17 @@ cdef void remove(TimerHeap* heap, Timer* timer, Precedes precedes) noexcept:
         _remove_page(heap)
     elif heap.capacity <= PAGE_ITEMS and heap.size < heap.capacity // 3:
         _resize_first_page(heap)  # without memory, it just stays larger
+
+
+cdef void follow(TimerHeap* heap, Timer* timer) noexcept:
+    """Let a copy of a timer take its place."""
+    _item(heap, timer.position).timer = timer
+
+
+cdef void prefetch(const TimerHeap* heap, const Timer* timer) noexcept:
+    """Start loading what `remove` reads first."""
+    prefetch_memory(_item(heap, timer.position))
+    prefetch_memory(_item(heap, heap.size - 1))
 
 
 cdef void release(TimerHeap* heap) noexcept:

@@ -122,6 +122,15 @@ class KeyStore:
             if not self._access_times[group]:
                 self._access_times[group] = self._frequencies[group] = _NO_NUMBERS
 
+    def remove_some(self, keys: list[bytes], wanted_bytes: int, /) -> int:
+        """`remove` leading keys until they have freed this much. Returns how many."""
+        left_bytes = self.data_bytes - wanted_bytes
+        for done, key in enumerate(keys):
+            if self.data_bytes <= left_bytes:
+                return done
+            self.remove(key)
+        return len(keys)
+
     def remove_slot(self, slot: int, /) -> None:
         """Delete all keys of a slot."""
         for key in list(self.tables[slot]):
@@ -174,6 +183,16 @@ class KeyStore:
         value = self.tables[slot].get(key)
         if value is not None and type(value) is not bytes:
             self.keyspace.data_bytes += self._sizes.change(slot, key, value, value)
+
+    def set_defragmenting(self, is_on: bool, /) -> None:
+        """Follow a change of `keyspace.is_defragmenting`. Only the compiled store can choose its memory."""
+
+    def move_keys(self, position: tuple[int, int], count: int, /) -> tuple[tuple[int, int] | None, int]:
+        """Move about `count` keys to new memory. Returns the next position and how many have moved.
+
+        The first position is (0, 0), and None is the end. Python objects cannot be moved.
+        """
+        return None, 0
 
     # --- expiry ------------------------------------------------------------------------------------
 

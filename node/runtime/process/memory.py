@@ -1,7 +1,7 @@
 """The resident size of the process and the machine's physical memory, in bytes.
 
 Linux reports both without a library. Other systems need psutil, which is installed only there. `ru_maxrss` is
-no substitute: it never falls, so eviction would delete every key and still be over the limit.
+no substitute: it never falls.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Returns freed memory to the operating system after most clients have left, or most keys.
+"""Returns freed memory to the operating system after most clients have left.
 
-The C library keeps what they used, so one burst of slow readers or keys would enlarge the process for good.
+The C library keeps what they used, so one burst of slow readers would enlarge the process for good.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def trim_heap() -> None:
 
 
 class Trimmer:
-    """Watches one population: the clients or the keys."""
+    """Watches the number of clients."""
 
     def __init__(self) -> None:
         self._peak = self._last = 0

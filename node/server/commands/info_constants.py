@@ -63,15 +63,11 @@ CONSTANTS = (
     ),
     Constants(
         "stats",
-        "eviction is not timed, and there is no defragmentation",
+        "eviction is not timed, and defragmentation moves every key",
         {
             "total_eviction_exceeded_time": 0,
             "current_eviction_exceeded_time": 0,
-            "total_active_defrag_time": 0,
-            "current_active_defrag_time": 0,
-            "active_defrag_hits": 0,
             "active_defrag_misses": 0,
-            "active_defrag_key_hits": 0,
             "active_defrag_key_misses": 0,
         },
     ),

@@ -50,6 +50,9 @@ class Statistics:
         self.next_sample_ms = 0
         self.migrate_links = 0
         """The number of cached MIGRATE connections. CONFIG RESETSTAT keeps it."""
+        self.defrag_effort = 0
+        """The percentage of the time that defragmentation takes while a pass runs, or else 0."""
+        self.defrag_pass_seconds = 0.0
         self.reset()
 
     def reset(self) -> None:
@@ -64,6 +67,8 @@ class Statistics:
         self.output_limit_disconnections = 0
         self.input_bytes = 0
         self.output_bytes = 0
+        self.defrag_moves = 0
+        self.defrag_seconds = 0.0
         self.snapshots_begun = 0
         self.last_writer_start_us = 0
         """How long it took to start the latest writer process."""

@@ -81,6 +81,10 @@ class Propagation(KeyObserver):
             name = b"DEL" if event.change is Change.EXPIRED else b"HDEL"
             self.operations.append((event.database.index, (name, event.key, *event.fields)))
 
+    def record_deletions(self, database: int, keys: Sequence[bytes]) -> None:
+        """`record_deletion` with one command for each key, because they may be in different slots."""
+        self.operations += [(database, (b"DEL", key)) for key in keys]
+
     # --- sending -----------------------------------------------------------------------------------
 
     def record_or_batch(self, session: Session, argv: Arguments) -> None:

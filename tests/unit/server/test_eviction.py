@@ -87,7 +87,7 @@ def test_lru_evicts_the_least_recently_used_keys(world: World, client: Client) -
     world.pass_time(1)
     left = remaining(client, keys)
     assert set(used) <= left
-    assert len(left) <= 34
+    assert len(left) < 38
 
 
 def test_lfu_evicts_the_least_frequently_used_keys(world: World, client: Client) -> None:

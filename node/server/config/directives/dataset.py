@@ -16,7 +16,6 @@ from shoal.node.server.config.directive_types import (
 )
 
 _ALWAYS_LAZY = "none: a compiled node always frees a large value in steps"
-_NO_DEFRAGMENTATION = "none: Python's allocator cannot be told to move what it holds"
 _ONE_STRUCTURE = "none: a value is one Python structure whatever its size"
 
 _POLICIES = (
@@ -73,12 +72,14 @@ class DatasetDirectives:
 
     locale_collate = Text(caveat="none: SORT ALPHA compares bytes, in any locale", origin="newer")
     activerehashing = YesNo(True, caveat="none: Python resizes its tables itself")
-    activedefrag = YesNo(False, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_ignore_bytes = Memory(100 << 20, 1, LONG_MAX, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_threshold_lower = Integer(10, 0, 1000, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_threshold_upper = Integer(100, 0, 1000, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_cycle_min = Integer(1, 1, 99, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_cycle_max = Integer(25, 1, 99, caveat=_NO_DEFRAGMENTATION)
-    active_defrag_cycle_us = Integer(500, 0, 100_000, caveat=_NO_DEFRAGMENTATION, origin="newer")
-    active_defrag_max_scan_fields = Integer(1000, 1, LONG_MAX, caveat=_NO_DEFRAGMENTATION)
+    activedefrag = YesNo(False)
+    active_defrag_ignore_bytes = Memory(100 << 20, 1, LONG_MAX)
+    active_defrag_threshold_lower = Integer(10, 0, 1000)
+    active_defrag_threshold_upper = Integer(100, 0, 1000)
+    active_defrag_cycle_min = Integer(1, 1, 99)
+    active_defrag_cycle_max = Integer(25, 1, 99)
+    active_defrag_cycle_us = Integer(500, 0, 100_000, origin="newer")
+    active_defrag_max_scan_fields = Integer(
+        1000, 1, LONG_MAX, caveat="none: the elements of a container are not moved"
+    )
     jemalloc_bg_thread = YesNo(True, caveat="none: memory comes from Python's allocator, not jemalloc")

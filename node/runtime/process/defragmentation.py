@@ -1,0 +1,93 @@
+"""Shrinks the process while it is much larger than the memory that it uses.
+
+It has the C library return its free pages. With `activedefrag`, a pass moves all keys first, because the
+allocators do not tell which are worth moving. `dataset/native/key_moves.pyx` explains why that helps. Waste
+that an attempt could not remove starts no other attempt.
+"""
+
+from __future__ import annotations
+
+from time import perf_counter
+
+import trio
+
+from shoal.node.runtime.process.memory import resident_bytes
+from shoal.node.runtime.process.trimming import trim_heap
+from shoal.node.server.server import Server
+
+CHECK_SECONDS = 1.0
+KEYS_PER_BATCH = 256
+
+MIN_TRIMMED_BYTES, MIN_TRIMMED_SHARE = 4 << 20, 0.25
+"""Trimming waits for this much new waste, and for this share of the used memory."""
+MAX_TRIMMING_SHARE = 0.01
+"""Trimming blocks the node, so it takes at most this share of the time."""
+
+
+class Defragmenter:
+    """Follows `activedefrag` and the `active-defrag-*` directives."""
+
+    def __init__(self, server: Server) -> None:
+        self._server, self._config, self._statistics = server, server.config, server.statistics
+        self._after_trim = self._after_pass = 0
+        """The least waste since each."""
+
+    async def run(self) -> None:
+        server = self._server
+        while True:
+            await trio.sleep(CHECK_SECONDS)
+            is_freeing = server.keyspace.discarded or server.keyspace.discarded_values
+            if is_freeing or server.loading or server.cron_is_paused:
+                continue
+            wasted, used = self._wasted_bytes(), server.memory.counted_bytes()
+            self._after_trim, self._after_pass = min(self._after_trim, wasted), min(self._after_pass, wasted)
+            if self._config.activedefrag and (effort := self._needed_effort(wasted, used)):
+                await self._run_pass(effort)
+                await self._trim()
+                self._after_pass = self._after_trim
+            elif wasted - self._after_trim > max(MIN_TRIMMED_BYTES, MIN_TRIMMED_SHARE * used):
+                await self._trim()
+
+    async def _trim(self) -> None:
+        began = perf_counter()
+        trim_heap()
+        self._after_trim = self._wasted_bytes()
+        await trio.sleep((perf_counter() - began) / MAX_TRIMMING_SHARE)
+
+    def _wasted_bytes(self) -> int:
+        """Includes the clients, because there may be too many to add them up each second."""
+        memory = self._server.memory
+        return max(resident_bytes() - memory.startup_bytes - memory.counted_bytes() - memory.job_bytes(), 0)
+
+    def _needed_effort(self, wasted: int, used: int) -> int:
+        """The percentage of the time that a pass should take, or 0 if none is needed."""
+        config = self._config
+        lower, upper = config.active_defrag_threshold_lower, config.active_defrag_threshold_upper
+        is_new = (wasted - self._after_pass) * 100 > used * max(lower, 1)
+        if wasted < config.active_defrag_ignore_bytes or not is_new:
+            return 0
+        severity = min((wasted * 100 / used - lower) / max(upper - lower, 1), 1)
+        least, most = config.active_defrag_cycle_min, config.active_defrag_cycle_max
+        return least + round(severity * max(most - least, 0))
+
+    async def _run_pass(self, effort: int) -> None:
+        statistics = self._statistics
+        statistics.defrag_effort = effort
+        for database in self._server.keyspace.databases:
+            position: tuple[int, int] | None = (0, 0)
+            while position is not None and database.store and self._config.activedefrag:
+                began = perf_counter()
+                ends = began + self._config.active_defrag_cycle_us / 1e6
+                while True:
+                    position, moved = database.store.move_keys(position, KEYS_PER_BATCH)
+                    statistics.defrag_moves += moved
+                    if position is None or perf_counter() >= ends:
+                        break
+                await self._rest(perf_counter() - began, effort)
+        statistics.defrag_effort = statistics.defrag_pass_seconds = 0
+
+    async def _rest(self, worked_seconds: float, effort: int) -> None:
+        seconds = worked_seconds * 100 / effort
+        self._statistics.defrag_seconds += seconds
+        self._statistics.defrag_pass_seconds += seconds
+        await trio.sleep(seconds - worked_seconds)
