@@ -12,10 +12,7 @@ import redis
 
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
-from shoal.node.runtime.process.heap import heap_meter
 from tests.processes.nodes import HOST, running_node, wait_for_replica, wait_until
-
-pytestmark = pytest.mark.skipif(heap_meter() is None, reason="needs the allocators' reports")
 
 MEGABYTE = 1 << 20
 VALUE = Random(1).randbytes(8000)
