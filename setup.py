@@ -157,7 +157,7 @@ def layout() -> dict[str, object]:
     inner = find_packages(include=[pattern for name in DIRECTORIES for pattern in (name, f"{name}.*")])
     return {
         "package_dir": {"shoal": "src/shoal", **{f"shoal.{name}": name for name in DIRECTORIES}},
-        "packages": ["shoal", "shoal.type_kit", *(f"shoal.{package}" for package in inner)],
+        "packages": [*find_packages("src"), *(f"shoal.{package}" for package in inner)],
     }
 
 

@@ -108,7 +108,8 @@ class Call:
         return cast(D, self.keyspace.module_data[cls])
 
     def module_data_changed(self) -> None:
-        """Record a change to such data, so that the command is propagated. Call it as the last step."""
+        """Record a change to such data, so that the command is propagated and its indexes are built."""
+        self.keyspace.set_module_data(self.keyspace.module_data)
         self.keyspace.changes += 1
 
     def may_answer_with(self, elements: int) -> bool:

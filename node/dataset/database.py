@@ -23,6 +23,7 @@ from shoal.node.dataset.observers import Change, Watcher
 from shoal.node.dataset.stored_keys import StoredKeys
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.value_type import VALUE_TYPES, unregistered
@@ -34,7 +35,7 @@ WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 MAX_BYTES_DROPPED_AT_ONCE = 1 << 20
 """A larger slot may have a value that must be freed in steps."""
 
-K = TypeVar("K", bound=ListValue | SetValue | SortedSet | Stream)
+K = TypeVar("K", bound=ListValue | SetValue | SortedSet | Stream | ModuleValue)
 L = TypeVar("L", bound=Value)
 
 

@@ -22,8 +22,6 @@ class Keyspace(KeyspaceState):
         self.databases = [Database(self, index) for index in range(databases)]
         self.functions: tuple[bytes, ...] = ()
         """The sources of the function libraries, which are saved and replicated with the data."""
-        self.module_data: dict[type[ModuleData], ModuleData] = {}
-        """The data of plug-ins that belongs to no key. Like the functions, it survives a flush."""
         self.saves_for_valkey = False
         """Whether files and DUMP use Valkey's format for hashes with field expiry instead of Redis's."""
         self.pads_listpacks = False
@@ -71,6 +69,13 @@ class Keyspace(KeyspaceState):
         for database in self.databases:
             database.store.set_defragmenting(is_on)
 
+    def set_module_data(self, data: dict[type[ModuleData], ModuleData]) -> None:
+        """Replace the data of plug-ins or note a change to it, and build the indexes that it defines."""
+        self.module_data = data
+        self.module_data_changes += 1
+        for database in self.databases:
+            database.build_indexes()
+
     def empty_copy(self) -> Keyspace:
         """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
         copy = Keyspace(len(self.databases))
@@ -107,7 +112,7 @@ class Keyspace(KeyspaceState):
 
     def merge(self, other: Keyspace) -> None:
         """Add all keys of `other`, replacing existing ones. Each key keeps its last access."""
-        self.module_data.update(other.module_data)
+        self.set_module_data(self.module_data | other.module_data)
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for key, value in theirs.items():
                 mine.load(key, value, theirs.expiry(key))

@@ -18,6 +18,7 @@ from shoal.node.dataset.storage.discarded_keys import DiscardedKeys
 from shoal.node.dataset.storage.discarded_values import DiscardedValues
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.subscriptions import IndexFactory, Observers
+from shoal.node.dataset.types.module_values import ModuleData
 
 NO_LIMIT = 1 << 62
 
@@ -74,6 +75,9 @@ class KeyspaceState:
         self.discarded_values = DiscardedValues()
         """Flushed keys that the server frees in the background."""
         self.observers = Observers()
+        self.module_data: dict[type[ModuleData], ModuleData] = {}
+        """The data of plug-ins that belongs to no key. Like the functions, it survives a flush."""
+        self.module_data_changes = 0
         self.index_factories: list[IndexFactory] = []
         """Each store has one index from each. See `Keyspace.add_index`."""
 

@@ -12,7 +12,7 @@ from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
-from shoal.node.dataset.subscriptions import Indexes
+from shoal.node.dataset.subscriptions import Indexes, IndexFactory
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 
@@ -33,7 +33,7 @@ class StoredKeys:
     def __init__(self, keyspace: KeyspaceState) -> None:
         self.keyspace = keyspace
         self.store = KeyStore(keyspace)
-        self.indexes = Indexes([ExpiringHashes, *keyspace.index_factories])
+        self.indexes = Indexes(self._index_factories())
         self._hidden: frozenset[int] = frozenset()
 
     def exchange_keys(self, other: StoredKeys) -> None:
@@ -69,9 +69,13 @@ class StoredKeys:
     def expiring_hashes(self) -> ExpiringHashes:
         return self.index_of(ExpiringHashes)
 
+    def _index_factories(self) -> list[IndexFactory]:
+        defined = [factory for data in self.keyspace.module_data.values() for factory in data.indexes()]
+        return [ExpiringHashes, *self.keyspace.index_factories, *defined]
+
     def build_indexes(self) -> None:
         """Bring the indexes in line with the keyspace's factories. A new index reads all keys at once."""
-        wanted, present = [ExpiringHashes, *self.keyspace.index_factories], self.indexes.by_factory
+        wanted, present = self._index_factories(), self.indexes.by_factory
         added = Indexes(factory for factory in wanted if factory not in present)
         for index in added.by_factory.values():
             index.slots_hidden(self._hidden)

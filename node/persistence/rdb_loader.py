@@ -66,7 +66,7 @@ class RdbLoader:
             elif type(event) is SkippedData:
                 self.skipped_modules.append(event.type_name)
             elif isinstance(event, ModuleData):
-                self._keyspace.module_data[type(event)] = event
+                self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})
 
     def _add_short_strings(self, batch: ShortStrings) -> None:
         index, strings = batch

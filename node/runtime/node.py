@@ -330,7 +330,11 @@ class NodeRuntime:
 
     def _has_work_without_clients(self) -> bool:
         """Whether the server needs more turns even if no socket becomes ready."""
-        return self.server.active_expiry.is_behind or self.server.suspension.wants_turn
+        return (
+            self.server.active_expiry.is_behind
+            or self.server.timers.is_behind
+            or self.server.suspension.wants_turn
+        )
 
     def _save(self, waiting: Session | None) -> None:
         """Start a snapshot, or defer it while a script is suspended.

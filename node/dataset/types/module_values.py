@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import ClassVar, Protocol, Self, TypeAlias, TypeVar
+from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from shoal.node.dataset.algorithms.digests import chain_all
 from shoal.node.dataset.types.value_type import VALUE_TYPES, ValueType, register
@@ -141,6 +141,13 @@ class ModuleData(Saved):
     @abstractmethod
     def is_empty(self) -> bool:
         """Empty data is not saved, so that a server without the plug-in can load the file."""
+
+    def indexes(self) -> Iterable[Callable[[], Any]]:
+        """Return a function that creates a `KeyIndex` for each index that this data defines.
+
+        The function identifies its index, so return the same one each time. A new index reads all keys.
+        """
+        return ()
 
 
 VALUE_CLASSES: dict[str, type[ModuleValue]] = {}

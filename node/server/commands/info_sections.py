@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from shoal import __version__
 from shoal.node import implementation
-from shoal.node.commands.registry import PLUG_INS
+from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.job_accounts import held_by_jobs
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
@@ -363,8 +363,8 @@ def _cpu(server: Server) -> Fields:
 
 
 def _modules(server: Server) -> Fields:
-    about = "ver=1,api=1,filters=0,usedby=[],using=[],options=[]"
-    return [("module", f"name={name},{about}") for name in PLUG_INS]
+    about = "api=1,filters=0,usedby=[],using=[],options=[]"
+    return [("module", f"name={name},ver={PLUG_IN_VERSIONS.get(name, 1)},{about}") for name in PLUG_INS]
 
 
 def _commandstats(server: Server) -> Fields:

@@ -63,6 +63,7 @@ class PlugInCalls:
         """Return or raise what `work` does."""
         keyspace, marker = self._keyspace, ChangingKeys()
         changes, stores = keyspace.changes, [database.store for database in keyspace.databases]
+        module_data_changes = keyspace.module_data_changes
         touched: dict[tuple[int, bytes], None] = {}
         outer, keyspace.changing_keys = keyspace.changing_keys, touched
         keyspace.snapshots.append(marker)
@@ -75,6 +76,8 @@ class PlugInCalls:
                 raise
             if not all(map(is_, stores, (database.store for database in keyspace.databases))):
                 self._context.stop("a plug-in's command that flushed or swapped a database", error)
+            if keyspace.module_data_changes != module_data_changes:
+                self._context.stop("a plug-in's command that changed data outside of keys", error)
             self._record_keys(session, list(touched))
             raise
         finally:

@@ -43,6 +43,7 @@ def test_a_package_can_name_itself():
     declare_command("TOY.PROTOCOL", Flag.NONE)(lambda call: call.protocol)
     client = World().client()
     assert [module[:4] for module in client("MODULE", "LIST")] == [["name", "ReJSON", "ver", 20803]]
+    assert "name=ReJSON,ver=20803," in client("INFO", "modules")
     assert client("COMMAND", "LIST", "FILTERBY", "MODULE", "ReJSON") == ["toy.protocol"]
     assert client("TOY.PROTOCOL") == 2 and client("HELLO", 3) and client("TOY.PROTOCOL") == 3
 

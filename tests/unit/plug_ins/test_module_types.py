@@ -180,6 +180,12 @@ def test_a_type_that_saves_while_changing_is_not_copied():
 
 @pytest.mark.parametrize("is_after", [False, True])
 def test_data_outside_of_keys_is_saved_replicated_and_rewritten(is_after):
+    class Keys(plugin.KeyIndex, set):
+        remove = set.discard
+
+        def put(self, key, value):
+            self.add(key)
+
     @plugin.data_type("toy-notes", version=5)
     class Notes(plugin.ModuleData):
         __init__, append, save, load = Toy.__init__, Toy.append, Toy.save, vars(Toy)["load"]
@@ -191,10 +197,15 @@ def test_data_outside_of_keys_is_saved_replicated_and_rewritten(is_after):
         def is_empty(self):
             return not self.entries
 
+        def indexes(self):
+            return [Keys] if b"a" in self.entries else []
+
     @declare_command("TOY.NOTE")
     def note(call, *texts):
         call.module_data(Notes).entries += texts
         call.module_data_changed()
+        if b"fail" in texts:
+            raise RuntimeError("a bug")
         return plugin.OK
 
     source, copies = Node(1), [Node(2), Node(3), Node(4)]
@@ -211,6 +222,12 @@ def test_data_outside_of_keys_is_saved_replicated_and_rewritten(is_after):
     copies[2].follow(source)()
     for node in copies:
         assert node.keyspace.module_data[Notes].entries == [b"a", bytes(range(256)) * 20]
+        assert node.keyspace.databases[0].index_of(Keys) == {b"key"}
+    source("FLUSHALL")
+    source("SET", "later", "value")
+    assert source.keyspace.databases[0].index_of(Keys) == {b"later"}
+    with pytest.raises(NodeStopped, match="outside of keys"):
+        source("TOY.NOTE", "fail")
 
 
 def test_a_value_that_cannot_be_saved_before_a_write_stops_the_node():
