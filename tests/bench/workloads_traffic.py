@@ -1,0 +1,200 @@
+"""The traffic of real applications, for `workloads.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from random import Random
+
+Command = tuple[str | bytes | int | float, ...]
+Step = Callable[[Random], list[Command]]
+
+VALUE = b"v" * 200
+LARGE_VALUE = b"v" * 100_000
+KEYS = 20_000
+PIPELINE = 16
+UNLOCK = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
+TOKEN_BUCKET = """
+local time = redis.call('TIME')
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+local state = redis.call('HMGET', KEYS[1], 'n', 'at')
+local left = math.min(100, (tonumber(state[1]) or 100) + (now - (tonumber(state[2]) or now)) / 10)
+if left >= 1 then left = left - 1 end
+redis.call('HSET', KEYS[1], 'n', left, 'at', now)
+redis.call('PEXPIRE', KEYS[1], 60000)
+return cjson.encode({left = left})
+"""
+
+
+@dataclass(frozen=True)
+class Workload:
+    step: Step
+    """The commands that a client library sends before it waits."""
+    data: Callable[[Random], Iterable[Command]] = lambda rng: ()
+    directives: Sequence[str] = ()
+    login: Sequence[Command] = ()
+    steps: int = 100
+    """For each client in each round."""
+    is_cluster: bool = False
+    has_scripts: bool = False
+    reconnects: bool = False
+    """Whether each step uses a new connection."""
+    blocking_command: Command | None = None
+    """Before each step, another client blocks in this command."""
+    subscribers: int = 0
+    """Of the channel `news`."""
+
+
+def key(rng: Random, prefix: str = "k", among: int = KEYS) -> str:
+    return f"{prefix}:{rng.randrange(among)}"
+
+
+def transaction(*commands: Command) -> list[Command]:
+    return [("MULTI",), *commands, ("EXEC",)]
+
+
+# --- data --------------------------------------------------------------------------------------------
+
+
+def strings(count: int = KEYS, value: bytes = VALUE) -> Callable[[Random], Iterable[Command]]:
+    return lambda rng: (("SET", f"k:{number}", value) for number in range(count))
+
+
+def strings_and_user(rng: Random) -> list[Command]:
+    return [*strings()(rng), ("ACL", "SETUSER", "app", "on", ">pw", "~k:*", "+@all", "-@dangerous")]
+
+
+def places(rng: Random) -> list[Command]:
+    return [("GEOADD", "g", *place(rng), number) for number in range(KEYS)]
+
+
+def place(rng: Random) -> tuple[float, float]:
+    return rng.uniform(10, 11), rng.uniform(50, 51)
+
+
+def tag_sets(rng: Random) -> list[Command]:
+    return [("SADD", f"t:{tag}", *rng.sample(range(10_000), 1000)) for tag in range(50)]
+
+
+# --- steps -------------------------------------------------------------------------------------------
+
+
+def reads(rng: Random) -> list[Command]:
+    return [("GET", key(rng)) for _ in range(PIPELINE)]
+
+
+def mostly_reads(rng: Random) -> list[Command]:
+    return [
+        ("GET", key(rng)) if rng.random() < 0.8 else ("SET", key(rng), VALUE, "EX", 600)
+        for _ in range(PIPELINE)
+    ]
+
+
+def writes_and_reads(among: int, *options: str | int) -> Step:
+    def step(rng: Random) -> list[Command]:
+        keys = [key(rng, among=among) for _ in range(PIPELINE)]
+        return [("GET", name) if at % 2 else ("SET", name, VALUE, *options) for at, name in enumerate(keys)]
+
+    return step
+
+
+def rate_limiter(rng: Random) -> list[Command]:
+    name = key(rng, "r")
+    return transaction(("INCR", name), ("EXPIRE", name, 60, "NX"))
+
+
+def sliding_window(rng: Random) -> list[Command]:
+    name, now = key(rng, "w", 2000), rng.randrange(10**6)
+    return transaction(
+        ("ZREMRANGEBYSCORE", name, 0, now - 50_000),
+        ("ZADD", name, now, now),
+        ("ZCARD", name),
+        ("EXPIRE", name, 60),
+    )
+
+
+def lock(rng: Random) -> list[Command]:
+    name = key(rng, "lock", 10**7)
+    return [("SET", name, "token", "NX", "PX", 30_000), ("EVAL", UNLOCK, 1, name, "token")]
+
+
+def session(rng: Random) -> list[Command]:
+    name = key(rng, "s")
+    return [("HGETALL", name), ("HSET", name, "seen", 1, "user", VALUE), ("PEXPIRE", name, 1_800_000)]
+
+
+def job_queue(rng: Random) -> list[Command]:
+    job = key(rng, "job", 10**7)
+    enqueue = transaction(
+        ("SADD", "queues", "default"), ("HSET", job, "status", "queued", "data", VALUE), ("RPUSH", "q", job)
+    )
+    finish = transaction(
+        ("HSET", job, "status", "done"),
+        ("LREM", "active", 1, job),
+        ("ZADD", "done", 1, job),
+        ("DEL", job),
+        ("ZREM", "done", job),
+    )
+    return [*enqueue, ("LMOVE", "q", "active", "LEFT", "RIGHT"), ("HGETALL", job), *finish]
+
+
+def stream_group(rng: Random) -> list[Command]:
+    return [
+        ("XADD", "x", "MAXLEN", "~", 10_000, "*", "type", "click", "body", VALUE),
+        ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "NOACK", "STREAMS", "x", ">"),
+        ("XACK", "x", "g", f"{rng.randrange(10**6)}-1"),
+    ]
+
+
+def analytics(rng: Random) -> list[Command]:
+    return [
+        ("PFADD", key(rng, "p", 50), key(rng, "u", 10**6)),
+        ("SETBIT", key(rng, "bits", 50), rng.randrange(10**6), 1),
+        ("HINCRBYFLOAT", key(rng, "h", 50), "sum", 1.5),
+        ("PFCOUNT", key(rng, "p", 50)),
+    ]
+
+
+def nearest_places(rng: Random) -> list[Command]:
+    return [("GEOSEARCH", "g", "FROMLONLAT", *place(rng), "BYRADIUS", 3, "km", "ASC", "COUNT", 10)]
+
+
+def large_values(rng: Random) -> list[Command]:
+    name = key(rng, among=200)
+    return [("GET", name) if rng.random() < 0.8 else ("SET", name, LARGE_VALUE)]
+
+
+WORKLOADS = {
+    "plain-cache": Workload(mostly_reads, strings()),
+    "cache-at-maxmemory": Workload(
+        writes_and_reads(10**6),
+        strings(150_000),
+        directives=("--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru"),
+    ),
+    "cache-with-short-ttls": Workload(writes_and_reads(KEYS, "PX", 20)),
+    "acl-user": Workload(mostly_reads, strings_and_user, login=[("AUTH", "app", "pw")]),
+    "expiry-notifications": Workload(mostly_reads, strings(), directives=("--notify-keyspace-events", "Egx")),
+    "client-side-cache": Workload(reads, strings(), login=[("HELLO", 3), ("CLIENT", "TRACKING", "on")]),
+    "maxmemory-clients": Workload(mostly_reads, strings(), directives=("--maxmemory-clients", "200mb")),
+    "cluster-readonly": Workload(reads, strings(), login=[("READONLY",)], is_cluster=True),
+    "rate-limiter": Workload(rate_limiter),
+    "sliding-window": Workload(sliding_window),
+    "token-bucket-script": Workload(lambda rng: [("EVAL", TOKEN_BUCKET, 1, key(rng, "b"))], has_scripts=True),
+    "lock": Workload(lock, has_scripts=True),
+    "session": Workload(session),
+    "job-queue": Workload(job_queue),
+    "stream-group": Workload(stream_group, lambda rng: [("XGROUP", "CREATE", "x", "g", "$", "MKSTREAM")]),
+    "blocking-queue": Workload(lambda rng: [("LPUSH", "q", VALUE)], blocking_command=("BRPOP", "q", 0)),
+    "pub-sub": Workload(lambda rng: [("PUBLISH", "news", VALUE)], subscribers=20),
+    "scan": Workload(lambda rng: [("SCAN", 0, "MATCH", "k:1*", "COUNT", 1000)], strings(), steps=40),
+    "analytics": Workload(analytics),
+    "geo": Workload(nearest_places, places, steps=20),
+    "tags": Workload(lambda rng: [("SINTER", key(rng, "t", 50), key(rng, "t", 50))], tag_sets, steps=20),
+    "large-values": Workload(large_values, strings(200, LARGE_VALUE), steps=20),
+    "connection-per-request": Workload(
+        lambda rng: [("CLIENT", "SETNAME", "web"), ("SELECT", 1), ("GET", key(rng))],
+        strings(),
+        steps=20,
+        reconnects=True,
+    ),
+}
