@@ -11,6 +11,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import KeyIndex, KeyObserver
 from shoal.node.resp.replies import Reply
 from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.config_file import PLUG_IN_NAME
 from shoal.node.server.config.directive_types import Directive
 
 T = TypeVar("T")
@@ -51,7 +52,7 @@ def directive(name: str, declaration: Directive[T]) -> Setting[T]:
 
     As for a module of Redis, its name has a dot: `tags.max-length`.
     """
-    if not re.fullmatch(r"[a-z0-9_-]+\.[a-z0-9_.-]+", name):
+    if not re.fullmatch(PLUG_IN_NAME, name):
         raise ValueError(f"the name of a plug-in's directive is in lower case and has a dot: {name!r}")
     if name in DIRECTIVES:
         raise ValueError(f"the directive {name} is declared twice")

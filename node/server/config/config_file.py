@@ -7,6 +7,7 @@ error names the file, the line and the reason.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
 from shoal import __version__
@@ -21,6 +22,8 @@ LOAD_COMMANDS = "load-commands"
 """Names a plug-in. Like `include` and `user`, it is a line of the file that CONFIG does not know."""
 BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 MAX_INCLUDE_DEPTH = 16
+PLUG_IN_NAME = r"[a-z0-9_-]+\.[a-z0-9_.-]+"
+"""The form of the directives that plug-ins declare."""
 
 _RETIRED = frozenset({"list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"})
 """Directives of old Redis versions that Redis 7 silently ignores."""
@@ -99,7 +102,7 @@ class ConfigReader:
             self._add_user(values)
         elif name == LOAD_COMMANDS and len(values) == 1:
             self.config.command_modules.append(values[0])
-        elif "." in name and self.awaits_plug_ins:
+        elif self.awaits_plug_ins and re.fullmatch(PLUG_IN_NAME, name):
             self.config.plug_in_lines.append((line, self.place))
         elif name in _UNSUPPORTED:
             raise DirectiveError(_UNSUPPORTED[name])

@@ -73,6 +73,8 @@ def test_a_directive_is_read_changed_and_rewritten():
 def test_a_directive_that_no_plug_in_declares_is_an_error():
     with pytest.raises(ConfigFileError, match=f"at line 2\n>>> 'toy.size 5'\n{BAD_DIRECTIVE}"):
         read_plug_in_lines(read_before_plug_ins("port 1\ntoy.size 5"))
+    with pytest.raises(ConfigFileError, match="NO-BREAK SPACE"):
+        read_before_plug_ins("bind\u00a0127.0.0.1")
     with pytest.raises(ValueError, match="has a dot"):
         plugin.directive("port", plugin.Integer(1))
 
