@@ -6,6 +6,7 @@
 - `migration_driver.py` runs atomic slot migrations.
 - `apply_config.py` applies the directives that need a socket, a file or the process.
 - `shutdown.py` handles SHUTDOWN and signals. `host.py` answers the server's questions about the process.
+- `system.py` has the clocks, tasks and outbound connections, so that the simulator can pass in its own.
 - `network/`, `disk/` and `process/` hold the sockets, the files and the process-wide services.
 
 May import all of `node` and `cluster`. Only `startup.py` imports `node.py`; other modules get the parts

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-import trio
-
 from shoal.cluster.events import Event, MessageReceived, Tick
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.network.cluster_bus import Bus, BusLink, let_links_read
 from shoal.node.runtime.network.heartbeat import Heartbeat
-from shoal.node.runtime.process.clock import steady_ms, update_clocks
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.server import Server
 
 LATE_SECONDS = 0.1
@@ -20,11 +18,12 @@ LATE_SECONDS = 0.1
 class ClusterDriver:
     """Runs each cluster event as a turn of its own. Idle until cluster mode starts."""
 
-    def __init__(self, server: Server, finish_turn: Callable[[], None]) -> None:
+    def __init__(self, server: Server, finish_turn: Callable[[], None], system: System = SYSTEM) -> None:
         self.server = server
+        self._system = system
         self._finish_turn = finish_turn
         self._next_tick_ms = 0
-        self._deadline_moved = trio.Event()
+        self._deadline_moved = self._system.Event()
         self._heartbeat: Heartbeat | None = None
         self._links: Mapping[int, BusLink] = {}
         self._unreachable_ids: set[str] = set()
@@ -44,7 +43,7 @@ class ClusterDriver:
         ):
             self._lossy_links.add(event.link)
             return
-        update_clocks(self.server.keyspace)
+        self._system.update_clocks(self.server.keyspace)
         self.server.cluster.step(event)
         self._finish_turn()
 
@@ -83,19 +82,20 @@ class ClusterDriver:
         assert cluster is not None
         self._links = bus.links
         self._heartbeat = Heartbeat(cluster.settings, bus.send_heartbeat, lambda: self.server.host.is_asleep)
-        self._heartbeat.start()
+        if self._system.needs_heartbeat:
+            self._heartbeat.start()
         while True:
             self._next_tick_ms = cluster.machine.next_deadline()
-            seconds = (self._next_tick_ms - steady_ms()) / 1000
+            seconds = (self._next_tick_ms - self._system.steady_ms()) / 1000
             if seconds <= 0:
                 if seconds < -LATE_SECONDS:
-                    await let_links_read()
+                    await let_links_read(self._system)
                 self.cluster_event(Tick())
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
-                await trio.lowlevel.checkpoint()
+                await self._system.checkpoint()
             else:
-                self._deadline_moved = trio.Event()
-                with trio.move_on_after(seconds):
+                self._deadline_moved = self._system.Event()
+                with self._system.move_on_after(seconds):
                     await self._deadline_moved.wait()
 
     def reschedule(self, deadline_ms: int) -> None:

@@ -25,6 +25,7 @@ from shoal.node.runtime.network.cluster_bus import let_links_read
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process import clock
+from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.server import Server
 
 _CHANNEL = 0
@@ -88,7 +89,7 @@ class ControlChannel:
         server = self._server
         if server.loading or server.gates.is_script_suspended:
             return
-        clock.update_clocks(server.keyspace)
+        SYSTEM.update_clocks(server.keyspace)
         server.active_expiry.run(server.keyspace.steady_ms)
         while server.active_expiry.is_behind:
             server.active_expiry.run(server.keyspace.steady_ms)

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.node.runtime.disk.aof_appender import AofAppender
-from shoal.node.runtime.network.dial import dial
-from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import (
     AdvanceMigrations,
@@ -34,13 +33,13 @@ READ_SIZE = 64 * 1024
 class _Connection:
     """The socket of one `PeerLink`. It calls `on_event` after each report to the link."""
 
-    def __init__(self, link: PeerLink, on_event: Callable[[], None]) -> None:
-        self.link, self._on_event = link, on_event
-        self.scope = trio.CancelScope()
+    def __init__(self, link: PeerLink, on_event: Callable[[], None], system: System) -> None:
+        self.link, self._on_event, self._system = link, on_event, system
+        self.scope = self._system.CancelScope()
         self._socket: socket.socket | None = None
         self._unsent: deque[memoryview] = deque()
         """One buffer would be copied whole whenever it grows after a partial send."""
-        self._is_backed_up = trio.Event()
+        self._is_backed_up = self._system.Event()
 
     def send(self, data: bytes) -> None:
         """Send what the socket takes now, and leave the rest to the writing task."""
@@ -68,7 +67,7 @@ class _Connection:
     async def serve(self, sock: socket.socket) -> None:
         """Move bytes until the connection ends."""
         self._socket = sock
-        async with trio.open_nursery() as nursery:
+        async with self._system.open_nursery() as nursery:
             nursery.start_soon(self._write, sock)
             with suppress(OSError):
                 await self._read(sock)
@@ -76,7 +75,7 @@ class _Connection:
 
     async def _read(self, sock: socket.socket) -> None:
         while True:
-            await trio.lowlevel.wait_readable(sock)
+            await self._system.wait_readable(sock)
             with suppress(BlockingIOError):
                 if not (data := sock.recv(READ_SIZE)):
                     return
@@ -87,10 +86,10 @@ class _Connection:
         while True:
             await self._is_backed_up.wait()
             while self._unsent:
-                await trio.lowlevel.wait_writable(sock)
+                await self._system.wait_writable(sock)
                 self._flush(sock)
                 self._on_event()
-            self._is_backed_up = trio.Event()
+            self._is_backed_up = self._system.Event()
 
 
 class MigrationDriver:
@@ -103,13 +102,15 @@ class MigrationDriver:
         nursery: trio.Nursery,
         certificates: Certificates,
         appender: AofAppender,
+        system: System = SYSTEM,
     ) -> None:
+        self._system = system
         assert server.slot_migrations is not None
         self._server, self._migrations = server, server.slot_migrations
         self._finish_turn, self._nursery = finish_turn, nursery
         self._certificates, self._appender = certificates, appender
         self._connections: dict[int, _Connection] = {}
-        self._is_due = trio.Event()
+        self._is_due = self._system.Event()
         nursery.start_soon(self._run)
 
     def perform(self, effect: MigrationEffect) -> None:
@@ -120,7 +121,7 @@ class MigrationDriver:
                 self._nursery.start_soon(self._fsync_aof)
             case OpenPeerLink(link) if link in self._migrations.links.by_id:
                 connection = self._connections[link] = _Connection(
-                    self._migrations.links.by_id[link], self._wake
+                    self._migrations.links.by_id[link], self._wake, self._system
                 )
                 self._nursery.start_soon(self._connect, connection, effect)
             case SendToPeer(link, data) if link in self._connections:
@@ -134,11 +135,11 @@ class MigrationDriver:
     async def _run(self) -> None:
         while True:
             self._finish_turn()  # a step relies on all earlier effects
-            self._is_due = trio.Event()
-            update_clocks(self._server.keyspace)
+            self._is_due = self._system.Event()
+            self._system.update_clocks(self._server.keyspace)
             delay_ms = self._migrations.advance()
             self._finish_turn()
-            with trio.move_on_after(inf if delay_ms is None else delay_ms / 1000):
+            with self._system.move_on_after(inf if delay_ms is None else delay_ms / 1000):
                 await self._is_due.wait()
 
     async def _fsync_aof(self) -> None:
@@ -150,7 +151,7 @@ class MigrationDriver:
         source_ip = self._server.config.bind_source_addr
         with connection.scope:
             try:
-                sock = await dial(
+                sock = await self._system.dial(
                     effect.host, effect.port, self._certificates.for_slot_migration, source_ip=source_ip
                 )
             except (OSError, UnicodeError) as error:

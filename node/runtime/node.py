@@ -25,6 +25,7 @@ from shoal.cluster.effects import (
     Send,
     TopologyChanged,
 )
+from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.view import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
@@ -50,13 +51,13 @@ from shoal.node.runtime.network.sockets import Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsClients
 from shoal.node.runtime.process import systemd
-from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.defragmentation import Defragmenter
 from shoal.node.runtime.process.fatal_errors import GuardedNursery
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.trimming import Trimmer
 from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
@@ -101,9 +102,15 @@ class NodeRuntime:
     nursery: trio.Nursery
 
     def __init__(
-        self, server: Server, log: Log, nodes_file: NodesFile | None, append_only: AppendOnlyFile
+        self,
+        server: Server,
+        log: Log,
+        nodes_file: NodesFile | None,
+        append_only: AppendOnlyFile,
+        system: System = SYSTEM,
     ) -> None:
         self.server = server
+        self.system = system
         self.log = log
         self.nodes_file = nodes_file
         self.append_only = append_only
@@ -113,10 +120,10 @@ class NodeRuntime:
             server, log, self.snapshots, append_only.directory.disk, self._start_task
         )
         self.shutdown = ShutdownSequence(server, log, self.snapshots, self.stop, self._start_task)
-        self.cluster_driver = ClusterDriver(server, self.finish_turn)
+        self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
-        self._cron_wanted = trio.Event()
+        self._cron_wanted = self.system.Event()
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
         self.config_saves: NodesFileSaves | None = None
@@ -156,7 +163,8 @@ class NodeRuntime:
             systemd.report(self.server.config.supervised, systemd.LOADING)
             await load_at_startup(self.server, self.log, self.append_only, saved)
             if self.nodes_file is not None:
-                self._join_cluster(saved, sockets.bus)
+                machine = self._join_cluster(saved, sockets.bus)
+                nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event)
                 self.migration_driver = MigrationDriver(
                     self.server, self.finish_turn, nursery, certificates, self.append_only.appender
                 )
@@ -179,13 +187,15 @@ class NodeRuntime:
         for sock in listening:
             self.nursery.start_soon(http.serve, sock)
 
-    def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> None:
+    def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""
         server = self.server
         settings = apply_config(server.config, ClusterSettings())
-        cluster = server.join_cluster(settings, server.rng, saved, steady_ms())
+        cluster = server.join_cluster(settings, server.rng, saved, self.system.steady_ms())
         assert self.nodes_file is not None
-        saves = NodesFileSaves(cluster, self.nodes_file, self.log, is_saved=saved is not None)
+        saves = NodesFileSaves(
+            cluster, self.nodes_file, self.log, is_saved=saved is not None, clock=self.system.monotonic
+        )
         self.use_nodes_file_saves(saves)
         cluster.data_loaded()
         known = "No cluster configuration found" if saved is None else "Node configuration loaded"
@@ -193,7 +203,7 @@ class NodeRuntime:
         for sock in listening:
             self.nursery.start_soon(accept_forever, sock, self.bus.accept)
         self.nursery.start_soon(self.cluster_driver.run_ticks, self.bus, saves)
-        self.nursery.start_soon(look_up_hostnames, cluster.machine, self.cluster_driver.cluster_event)
+        return cluster.machine
 
     def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
         """Write nodes.conf through `saves`, and make it durable before any data file."""
@@ -306,14 +316,14 @@ class NodeRuntime:
         """Run periodic work ten times a second: expiry, timeouts and save points."""
         after_clients = Trimmer()
         while True:
-            with trio.move_on_after(CRON_SECONDS):
+            with self.system.move_on_after(CRON_SECONDS):
                 await self._cron_wanted.wait()
-            self._cron_wanted = trio.Event()
+            self._cron_wanted = self.system.Event()
             if self.server.cron_is_paused:
                 continue
             self.reactor.turn([])
             while self._has_work_without_clients() and not self.server.cron_is_paused:
-                await trio.lowlevel.checkpoint()
+                await self.system.checkpoint()
                 self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.node.resp.replies import OK, CommandError
-from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.handover import Handover, begin_handover, owns_slots
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
@@ -105,7 +105,7 @@ class ShutdownSequence:
                 is_sigterm = number == signal.SIGTERM
                 options = config.shutdown_on_sigterm if is_sigterm else config.shutdown_on_sigint
                 self.log.warning(f"Received {signal.Signals(number).name} scheduling shutdown...")
-                update_clocks(self.server.keyspace)
+                SYSTEM.update_clocks(self.server.keyspace)
                 if is_sigterm or not self._exit_during_save():
                     self.schedule(Shutdown.with_options(None, options))
                     request_tick()

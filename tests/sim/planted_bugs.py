@@ -33,7 +33,7 @@ from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.writes.replication_stream import ReplicationStream
-from tests.sim.nodes import substitutes
+from tests.sim.nodes.process import Process
 from tests.sim.options import Options
 
 if TYPE_CHECKING:
@@ -277,7 +277,7 @@ def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
 
 
 def _delete_slot(slot: int) -> None:
-    server = substitutes.running.server
+    server = Process.running.server
     if keys := server.keyspace.databases[0].drop_from_slot(slot, 1000):
         server.propagation.record_deletion(0, *sorted(keys))
 

@@ -33,9 +33,9 @@ from tests.sim.clients import BUSY_SLOTS, Clients
 from tests.sim.faults import Faults
 from tests.sim.layout import write_nodes_conf
 from tests.sim.loss_budget import LossBudget
-from tests.sim.nodes import substitutes
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Ending, Node
+from tests.sim.nodes.process import Process
 from tests.sim.operator import Operator
 from tests.sim.options import Options
 from tests.sim.shortcuts import shortcuts
@@ -115,8 +115,6 @@ class World(Cluster):
         with ExitStack() as patches:
             for owner, name, value in (*shortcuts(self.options.tick_ms), *self._observers()):
                 patches.enter_context(patch.object(owner, name, value))
-            substitutes.switch_to(substitutes.BETWEEN_PROCESSES)
-            patches.callback(substitutes.switch_to, None)
             with patch.object(cluster_state, "START_DELAY_MS", 0):  # no node has been replaced yet
                 for node in self.nodes:
                     node.start()
@@ -164,7 +162,7 @@ class World(Cluster):
         install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected
 
         def observe_install(receiver: FullSyncReceiver) -> int:
-            node = substitutes.running.node
+            node = Process.running.node
             for checker in self._checkers:
                 checker.replacing_dataset(node, self.by_host[node.server.replication.primary_link.host])
             return install(receiver)
@@ -172,7 +170,7 @@ class World(Cluster):
         def observe_connected(link: primary_link.PrimaryLink) -> None:
             connected(link)
             for checker in reversed(self._checkers):  # `lineages` forgets the past last
-                checker.synced(substitutes.running.node, self.by_host[link.host])
+                checker.synced(Process.running.node, self.by_host[link.host])
 
         return [
             (FullSyncReceiver, "install", observe_install),

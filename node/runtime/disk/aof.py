@@ -11,7 +11,6 @@ from shoal.node.runtime.disk.aof_appender import AofAppender, Clock, Incremental
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.aof_rewrite import AofRewrite
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.config.portability import data_hint
@@ -219,7 +218,7 @@ class AppendOnlyFile:
         aof.rewrites += 1
         self.server.statistics.snapshots_begun += 1
         self.server.statistics.last_writer_start_us = process.start_us
-        aof.rewriting_since = steady_ms() // 1000
+        aof.rewriting_since = self.directory.disk.system.steady_ms() // 1000
         self.log.notice(f"Background append only file rewriting started by pid {process.pid}")
         if hint := data_hint(self.server.keyspace, as_rdb=self.server.config.aof_use_rdb_preamble):
             self.log.notice(hint)
@@ -281,7 +280,7 @@ class AppendOnlyFile:
 
     def _end(self) -> None:
         aof = self.server.aof
-        aof.last_rewrite_seconds = steady_ms() // 1000 - (aof.rewriting_since or 0)
+        aof.last_rewrite_seconds = self.directory.disk.system.steady_ms() // 1000 - (aof.rewriting_since or 0)
         aof.rewriting_since = None
         self._rewrite = None
 

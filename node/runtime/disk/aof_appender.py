@@ -7,8 +7,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-import trio
-
 from shoal.node.runtime.disk.disk import Disk
 
 if TYPE_CHECKING:
@@ -42,7 +40,7 @@ class IncrementalFile:
         """How much of the next `append` is in the file already, after a short direct write."""
         self.synced_size = size
         self.is_syncing = False
-        self._sync_lock = trio.Lock()
+        self._sync_lock = self._disk.system.Lock()
         self._is_closed = False
 
     def append(self, data: bytes) -> tuple[int, OSError | None]:
@@ -77,7 +75,7 @@ class IncrementalFile:
                 return
             size, self.is_syncing = self.size, True
             try:
-                await trio.to_thread.run_sync(self._disk.sync, self.fd)
+                await self._disk.system.run_in_thread(self._disk.sync, self.fd)
                 self.synced_size = size
             finally:
                 self.is_syncing = False
@@ -256,7 +254,7 @@ class AofAppender:
         covers_all = not self._unwritten and not self._retiring and increment is self.increment
         if first := self.sync_first():
             with suppress(OSError):
-                await trio.to_thread.run_sync(first)
+                await self.disk.system.run_in_thread(first)
         try:
             await increment.sync_in_thread()
         except OSError as error:

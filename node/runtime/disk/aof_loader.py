@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from pathlib import Path
 
@@ -39,7 +38,7 @@ class AofLoader:
 
     def run(self) -> Slices[None]:
         """Load every file in the manifest. Raises LoadingFailed."""
-        started = time.monotonic()
+        started = self._directory.disk.system.monotonic()
         directory, config = self._directory, self._server.config
         try:
             directory.load()
@@ -61,7 +60,7 @@ class AofLoader:
                 f"Unable to obtain the AOF file {error.filename} length. stat: {error.strerror}"
             ) from None
         yield from self._load_files()
-        seconds = time.monotonic() - started
+        seconds = self._directory.disk.system.monotonic() - started
         self._log.notice(f"DB loaded from append only file: {seconds:.3f} seconds")
 
     def _load_files(self) -> Slices[None]:
@@ -89,7 +88,7 @@ class AofLoader:
         return not any(directory.disk.size(directory.path(each.name)) for each in later)
 
     def _load(self, file: ManifestEntry, *, is_last: bool) -> Slices[None]:
-        started = time.monotonic()
+        started = self._directory.disk.system.monotonic()
         self._failed, self._first_failure = 0, ""
         cursor = ReplayCursor(self._server.context, self._server.replay, self._count_errors)
         is_complete, size = yield from self._replay(file.name, cursor)
@@ -100,7 +99,7 @@ class AofLoader:
                 f"{self._failed} commands of {file.name} failed, the first {self._first_failure}"
             )
         kind = "base" if file is self._directory.manifest.base else "incr"
-        seconds = time.monotonic() - started
+        seconds = self._directory.disk.system.monotonic() - started
         self._log.notice(f"DB loaded from {kind} file {file.name}: {seconds:.3f} seconds")
 
     def _replay(self, name: str, cursor: ReplayCursor) -> Slices[tuple[bool, int]]:

@@ -15,12 +15,16 @@ from typing import BinaryIO
 
 from shoal.node.runtime.disk.file_writer import Writer, WriterProcess
 from shoal.node.runtime.disk.file_writer_program import NOT_SUPPORTED, sync_file
+from shoal.node.runtime.system import SYSTEM, System
 
 LARGE_FILE_BYTES = 1024 * 1024
 
 
 class Disk:
     """The real file system. Operations raise OSError."""
+
+    system: System = SYSTEM
+    """The clocks and tasks of the code that uses this disk."""
 
     def replace(
         self,

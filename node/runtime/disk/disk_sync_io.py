@@ -6,8 +6,6 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-import trio
-
 if TYPE_CHECKING:
     from shoal.node.runtime.disk.disk import Disk
     from shoal.node.runtime.disk.rdb_saver import RdbSaver
@@ -95,7 +93,7 @@ class DiskSyncIo:
         part = b""
         opened.readers += 1
         try:
-            part = await trio.to_thread.run_sync(
+            part = await self._disk.system.run_in_thread(
                 self._disk.read_at, opened.file, request.size, request.offset
             )
         except OSError as error:

@@ -6,7 +6,6 @@ afterwards.
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 from pathlib import Path
 
@@ -21,8 +20,8 @@ from shoal.node.runtime.disk.aof_loader import AofLoader, LoadingFailed
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
-from shoal.node.runtime.process.garbage_collector import freeze_existing_objects
 from shoal.node.runtime.process.log import Log
+from shoal.node.runtime.system import System
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import LoadSnapshot
@@ -31,9 +30,10 @@ from shoal.node.server.state.session import Session
 
 async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
     """Load the AOF if it is enabled, otherwise the snapshot. Raises LoadingFailed or RdbError."""
+    system = aof.directory.disk.system
     server.rdb.mark_saved(server.keyspace)  # loaded data counts as saved
     if server.config.appendonly:
-        await _load_in_slices(AofLoader(server, aof.directory, log).run(), server)
+        await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, system)
         try:
             aof.open_at_start()
         except OSError as error:
@@ -41,9 +41,9 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
     else:
         is_replica = starts_as_replica(server.config, saved)
         await _load_in_slices(
-            _load_last_snapshot(server, log, aof.directory.disk, is_replica=is_replica), server
+            _load_last_snapshot(server, log, aof.directory.disk, is_replica=is_replica), server, system
         )
-    freeze_existing_objects()
+    system.freeze_existing_objects()
 
 
 def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: bool) -> Slices[None]:
@@ -55,7 +55,7 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
     path = Path(server.config.dbfilename)
     if not server.config.dbfilename or not disk.exists(path):
         return
-    started = time.monotonic()
+    started = disk.system.monotonic()
     try:
         loader = yield from load_rdb(server, path, keep_expired=is_replica, disk=disk)
     except (RdbError, OSError) as error:
@@ -77,7 +77,7 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
     for name in loader.skipped_modules:
         log.warning(f"RDB: skipping the data of the module type {name}, which no loaded plug-in supports")
     log.notice(f"Done loading RDB, {counts}.")
-    log.notice(f"DB loaded from disk: {time.monotonic() - started:.3f} seconds")
+    log.notice(f"DB loaded from disk: {disk.system.monotonic() - started:.3f} seconds")
 
 
 def starts_as_replica(config: Config, saved: SavedConfig | None) -> bool:
@@ -109,7 +109,7 @@ def load_rdb(
     return loader
 
 
-async def _load_in_slices(loading: Slices[object], server: Server) -> None:
+async def _load_in_slices(loading: Slices[object], server: Server, system: System) -> None:
     """Run a load to its end, letting other tasks run between slices.
 
     The first `loading-process-events-interval-bytes` load without a break. So a client that connects to a
@@ -122,7 +122,7 @@ async def _load_in_slices(loading: Slices[object], server: Server) -> None:
             progress is not None and progress.loaded_bytes < config.loading_process_events_interval_bytes
         )
         if not is_early or config.key_load_delay > 0 or server.suspension.is_suspended:
-            await after_loading(config, keys)
+            await after_loading(config, keys, system)
 
 
 async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Session) -> None:
@@ -132,7 +132,7 @@ async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Ses
     server.keyspace.flush()
     server.keyspace.functions, server.keyspace.module_data = (), {}
     try:
-        await _load_in_slices(AofLoader(server, aof.directory, log).run(), server)
+        await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, aof.directory.disk.system)
     except (LoadingFailed, OSError) as error:
         log.warning(str(error))
         reply = CommandError("ERR Error trying to load the AOF files, check server logs.")
@@ -148,7 +148,7 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
         if request.flush:
             server.keyspace.flush()
             server.keyspace.functions, server.keyspace.module_data = (), {}
-            await _load_in_slices(load_rdb(server, saver.path, keep_expired=False), server)
+            await _load_in_slices(load_rdb(server, saver.path, keep_expired=False), server, saver.disk.system)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)
         server.rdb.changes_saved = server.keyspace.changes

@@ -8,15 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import trio
-
 from shoal.cluster.state.history import Kind
 from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
-from shoal.node.runtime.process.clock import steady_ms, unix_ms
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.portability import data_hint
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED, SAVE_STARTED
@@ -43,7 +40,7 @@ class RdbSaver:
     def __init__(self, server: Server, log: Log, disk: Disk) -> None:
         self.server = server
         self.log = log
-        self._disk = disk
+        self.disk = disk
         self._running: SnapshotFile | None = None
         """The background save in progress."""
         self._limit = CopyLimit(server.context, CopyJob.SAVE)
@@ -70,12 +67,12 @@ class RdbSaver:
             self._reply(waiting, CommandError("ERR Background save already in progress"))
             return None
         server = self.server
-        self.server.rdb.in_progress_since = steady_ms() // 1000
+        self.server.rdb.in_progress_since = self.disk.system.steady_ms() // 1000
         self.target, self._changes_at_start = self.path, server.keyspace.changes
         try:
             self._running = SnapshotFile(
                 self._encoder(snapshot_fields(server.context, server.replication.stream)),
-                self._disk,
+                self.disk,
                 lambda writer_pid: self._temporary(os.getpid() if is_last else writer_pid),
                 incremental_fsync=server.config.rdb_save_incremental_fsync,
             )
@@ -114,10 +111,10 @@ class RdbSaver:
             await save.write(self.server.config)
             if first := self.sync_first():
                 with suppress(OSError):
-                    await trio.to_thread.run_sync(first)
+                    await self.disk.system.run_in_thread(first)
             if self._running is save:
                 save.rename(self.target)
-                await trio.to_thread.run_sync(self._disk.sync_directory, self.target.parent)
+                await self.disk.system.run_in_thread(self.disk.sync_directory, self.target.parent)
             if self._running is save:
                 self._running, reply = None, OK
                 self._succeeded(self._changes_at_start, save.encoder.copied)
@@ -162,7 +159,7 @@ class RdbSaver:
         """Save while blocking the node. Returns False on failure."""
         self.abort()
         server = self.server
-        server.rdb.in_progress_since = steady_ms() // 1000
+        server.rdb.in_progress_since = self.disk.system.steady_ms() // 1000
         changes, auxiliary = (
             server.keyspace.changes,
             snapshot_fields(server.context, server.replication.stream),
@@ -173,7 +170,7 @@ class RdbSaver:
         self._log_portability()
         encoder = self._encoder(auxiliary)
         try:
-            self._disk.replace(self.path, encoder.slices(SLICE_BYTES), temporary=self._temporary(os.getpid()))
+            self.disk.replace(self.path, encoder.slices(SLICE_BYTES), temporary=self._temporary(os.getpid()))
         except OSError as error:
             self._failed(error)
             return False
@@ -193,10 +190,14 @@ class RdbSaver:
 
     def _succeeded(self, changes: int, copied: int) -> None:
         state = self.server.rdb
-        now = steady_ms() // 1000
+        now = self.disk.system.steady_ms() // 1000
         started = now if state.in_progress_since is None else state.in_progress_since
         state.in_progress_since = None
-        state.last_save_time, state.saved_at, self.server.gates.last_save_ok = unix_ms() // 1000, now, True
+        state.last_save_time, state.saved_at, self.server.gates.last_save_ok = (
+            self.disk.system.unix_ms() // 1000,
+            now,
+            True,
+        )
         state.last_save_seconds = now - started
         state.changes_saved = changes
         state.last_save_copied = copied
@@ -208,7 +209,7 @@ class RdbSaver:
         state = self.server.rdb
         state.in_progress_since = None
         self.server.gates.last_save_ok = False
-        self._failed_at = steady_ms() // 1000
+        self._failed_at = self.disk.system.steady_ms() // 1000
         self.log.warning(f"Error saving the DB to {self.path}: {error}")
         self.server.context.record(Kind.DISK, f"cannot save a snapshot: {error.strerror or error}")
 

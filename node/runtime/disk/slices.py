@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from time import perf_counter_ns
 from typing import TypeVar
 
-import trio
-
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
+from shoal.node.runtime.system import System
 from shoal.node.server.config.config import Config
 
 SLICE_BYTES = 64 * 1024
@@ -27,13 +25,13 @@ Slices = Generator[int, None, Result]
 """A load in progress. Each step loads a slice and yields its number of keys or commands."""
 
 
-def background_slice(encoder: SnapshotEncoder, config: Config) -> bytes:
+def background_slice(encoder: SnapshotEncoder, config: Config, system: System) -> bytes:
     """Encode the next slice of a background save. With `rdb-key-save-delay`, it is a single key."""
     if config.rdb_key_save_delay > 0:
         return encoder.step(ONE_KEY)
-    ends_ns = perf_counter_ns() + BACKGROUND_SLICE_NS
+    ends_ns = system.perf_counter_ns() + BACKGROUND_SLICE_NS
     data = encoder.step(STEP_BYTES)
-    while len(data) < SLICE_BYTES and not encoder.done and perf_counter_ns() < ends_ns:
+    while len(data) < SLICE_BYTES and not encoder.done and system.perf_counter_ns() < ends_ns:
         data += encoder.step(STEP_BYTES)
     return data
 
@@ -43,19 +41,21 @@ def bytes_to_load(config: Config) -> int:
     return min(SLICE_BYTES, config.loading_process_events_interval_bytes)
 
 
-async def between_slices(config: Config, has_failed: Callable[[], bool]) -> None:
+async def between_slices(config: Config, has_failed: Callable[[], bool], system: System) -> None:
     """Yield to other tasks, and sleep for `rdb-key-save-delay` unless the save has failed."""
-    await _pause(lambda: 0 if config.rdb_key_save_delay <= 0 or has_failed() else config.rdb_key_save_delay)
+    await _pause(
+        lambda: 0 if config.rdb_key_save_delay <= 0 or has_failed() else config.rdb_key_save_delay, system
+    )
 
 
-async def after_loading(config: Config, keys: int) -> None:
+async def after_loading(config: Config, keys: int, system: System) -> None:
     """Yield to other tasks, and sleep for `key-load-delay` per key."""
-    await _pause(lambda: config.key_load_delay * keys)
+    await _pause(lambda: config.key_load_delay * keys, system)
 
 
-async def _pause(microseconds: Callable[[], int]) -> None:
+async def _pause(microseconds: Callable[[], int], system: System) -> None:
     slept = 0.0
     while (left := microseconds() / 1_000_000 - slept) > 0:
-        await trio.sleep(min(left, DELAY_POLL_SECONDS))
+        await system.sleep(min(left, DELAY_POLL_SECONDS))
         slept += DELAY_POLL_SECONDS
-    await trio.lowlevel.checkpoint()
+    await system.checkpoint()

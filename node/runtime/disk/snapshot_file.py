@@ -58,9 +58,9 @@ class SnapshotFile:
             writer, self._has_started = self.writer, True
             try:
                 while not self.encoder.done:
-                    self._queue(background_slice(self.encoder, config))
+                    self._queue(background_slice(self.encoder, config, self._disk.system))
                     await self._send()
-                    await between_slices(config, writer.has_failed)
+                    await between_slices(config, writer.has_failed, self._disk.system)
                 await writer.durable()
             except OSError:
                 if self._excess is None:

@@ -24,6 +24,7 @@ from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceiv
 from shoal.cluster.reports import LinkBuffer
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.unknown_peers import UnknownPeers
+from shoal.node.runtime.system import SYSTEM, System
 
 if TYPE_CHECKING:
     from shoal.cluster.bus.link_secret import LinkSigner
@@ -53,13 +54,13 @@ class BusHandler(Protocol):
         """Count a link that is dropped because its send buffer is full."""
 
 
-async def let_links_read() -> None:
+async def let_links_read(system: System = SYSTEM) -> None:
     """Return when every task whose socket is readable now has run.
 
     One checkpoint is too few: trio wakes those tasks together with the caller, and runs them in any order.
     """
-    await trio.lowlevel.checkpoint()
-    await trio.lowlevel.checkpoint()
+    await system.checkpoint()
+    await system.checkpoint()
 
 
 class BusLink:

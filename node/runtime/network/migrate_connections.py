@@ -13,11 +13,10 @@ from contextlib import suppress
 
 import trio
 
-from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.network.migrate_exchange import Exchange, TargetFailed, TargetLink
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
-from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.migrate import CONNECT_ERROR
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import MigrateKeys
@@ -31,8 +30,14 @@ class MigrateConnections:
     """The running exchanges, and the idle connections by target address."""
 
     def __init__(
-        self, server: Server, reactor: Reactor, nursery: trio.Nursery, certificates: Certificates
+        self,
+        server: Server,
+        reactor: Reactor,
+        nursery: trio.Nursery,
+        certificates: Certificates,
+        system: System = SYSTEM,
     ) -> None:
+        self._system = system
         self._certificates = certificates
         self.server = server
         self.reactor = reactor
@@ -44,6 +49,7 @@ class MigrateConnections:
         """Send the keys and report the outcome to the server. A failing target never raises here."""
         exchange = Exchange(
             request,
+            self._system.current_time,
             is_cluster=self.server.cluster is not None,
             pads_listpacks=self.server.keyspace.pads_listpacks,
         )
@@ -56,9 +62,9 @@ class MigrateConnections:
 
     def tick(self) -> None:
         """Time out stalled exchanges and close idle connections."""
-        now = trio.current_time()
+        now = self._system.current_time()
         for exchange in [exchange for exchange in self._running if exchange.deadline <= now]:
-            update_clocks(self.server.keyspace)
+            self._system.update_clocks(self.server.keyspace)
             self._end(exchange, exchange.timeout_error())
             self.reactor.finish_turn()
         for links in self._idle.values():
@@ -71,8 +77,8 @@ class MigrateConnections:
     async def _connect_and_start(self, exchange: Exchange) -> None:
         """Start an exchange on a new connection. Runs outside a turn."""
         request = exchange.request
-        sock = await _connect(request, self._certificates)
-        update_clocks(self.server.keyspace)
+        sock = await _connect(request, self._certificates, self._system)
+        self._system.update_clocks(self.server.keyspace)
         if sock is None:
             self._end(exchange, TargetFailed(CONNECT_ERROR))
         else:
@@ -124,7 +130,7 @@ class MigrateConnections:
         if link is not None:
             link.exchange = None
             if failed is None:
-                link.idle_since = trio.current_time()
+                link.idle_since = self._system.current_time()
                 self._idle[link.target].append(link)
                 self._count_idle()
             else:
@@ -140,8 +146,8 @@ class MigrateConnections:
         link.socket.close()
 
 
-async def _connect(request: MigrateKeys, certificates: Certificates) -> socket.socket | None:
+async def _connect(request: MigrateKeys, certificates: Certificates, system: System) -> socket.socket | None:
     """Return a non-blocking socket connected to the target, or None on an error or timeout."""
-    with trio.move_on_after(request.timeout_ms / 1000), suppress(OSError, UnicodeError):
-        return await dial(request.host, request.port, certificates.for_cluster)
+    with system.move_on_after(request.timeout_ms / 1000), suppress(OSError, UnicodeError):
+        return await system.dial(request.host, request.port, certificates.for_cluster)
     return None

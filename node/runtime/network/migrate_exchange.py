@@ -18,12 +18,11 @@ from __future__ import annotations
 
 import socket
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
 import hiredis
-import trio
 
 from shoal.node.dataset.digest import contents_digest
 from shoal.node.persistence.dump_payload import WRONG_CHECKSUM, dump, has_deadlines, restore
@@ -86,13 +85,16 @@ class TargetLink:
 class Exchange:
     """The state of one MIGRATE's conversation with its target."""
 
-    def __init__(self, request: MigrateKeys, *, is_cluster: bool, pads_listpacks: bool) -> None:
+    def __init__(
+        self, request: MigrateKeys, clock: Callable[[], float], *, is_cluster: bool, pads_listpacks: bool
+    ) -> None:
         self.request = request
+        self._clock = clock
         self.is_cluster = is_cluster
         self._pads_listpacks = pads_listpacks
         self.timeout_seconds = request.timeout_ms / 1000
         self.deadline = 0.0
-        """When the exchange times out unless the target makes progress, on trio's clock."""
+        """When the exchange times out unless the target makes progress, on `clock`."""
         self.link: TargetLink | None = None
         self.restored: list[bytes] = []
         """The keys the target has confirmed."""
@@ -167,7 +169,7 @@ class Exchange:
         elif self._present:
             present, self._present = self._present, []
             self._send(self._encode_checks(present))
-        self.deadline = trio.current_time() + self.timeout_seconds
+        self.deadline = self._clock() + self.timeout_seconds
 
     def timeout_error(self) -> TargetFailed:
         return TargetFailed(WRITE_ERROR if self._unsent else READ_ERROR)
@@ -217,7 +219,7 @@ class Exchange:
             yield encode_command((b"DUMP", check.moving.key))
 
     def _send(self, commands: Iterable[bytes]) -> None:
-        self.deadline = trio.current_time() + self.timeout_seconds
+        self.deadline = self._clock() + self.timeout_seconds
         self._unsent = memoryview(b"".join(commands))
         self._send_some()
 

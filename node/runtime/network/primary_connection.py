@@ -11,9 +11,9 @@ from contextlib import suppress
 import trio
 
 from shoal.node.runtime.disk.slices import after_loading
-from shoal.node.runtime.network.dial import dial, limit_retransmission
+from shoal.node.runtime.network.dial import limit_retransmission
 from shoal.node.runtime.network.tls.certificates import Certificates
-from shoal.node.runtime.process.clock import update_clocks
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.config.config import Config
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.server import Server
@@ -34,7 +34,9 @@ class PrimaryConnection:
         finish_turn: Callable[[], None],
         nursery: trio.Nursery,
         certificates: Certificates,
+        system: System = SYSTEM,
     ) -> None:
+        self._system = system
         self._certificates = certificates
         self.server = server
         self._finish_turn = finish_turn
@@ -48,7 +50,7 @@ class PrimaryConnection:
 
     def open(self, effect: OpenPrimaryLink) -> None:
         """Connect in the background."""
-        scope = self._scopes[effect.link] = trio.CancelScope()
+        scope = self._scopes[effect.link] = self._system.CancelScope()
         self.nursery.start_soon(self._run, effect, scope)
 
     def close(self, effect: ClosePrimaryLink) -> None:
@@ -76,7 +78,7 @@ class PrimaryConnection:
         link, reason = effect.link, "the primary closed the connection"
         with scope:
             try:
-                await trio.sleep(effect.delay_ms / 1000)
+                await self._system.sleep(effect.delay_ms / 1000)
                 sock = self._sockets[link] = await self._connect(effect.host, effect.port)
                 self._turn(link, PrimaryLink.opened)
                 await self._read(link, sock)
@@ -95,8 +97,8 @@ class PrimaryConnection:
             raise OSError(errno.EHOSTUNREACH, "partitioned")
         config = self.server.config
         timeout_ms = _network_timeout_ms(config)
-        with trio.fail_after(timeout_ms / 1000):
-            sock = await dial(
+        with self._system.fail_after(timeout_ms / 1000):
+            sock = await self._system.dial(
                 host, port, self._certificates.for_replication, source_ip=config.bind_source_addr
             )
         if config.cluster_enabled:
@@ -105,7 +107,7 @@ class PrimaryConnection:
 
     async def _read(self, link: int, sock: socket.socket) -> None:
         while link in self._scopes:
-            await trio.lowlevel.wait_readable(sock)
+            await self._system.wait_readable(sock)
             try:
                 data = sock.recv(READ_SIZE)
             except BlockingIOError:
@@ -114,7 +116,7 @@ class PrimaryConnection:
                 return
             keys = self._received(link, data)
             if keys:
-                await after_loading(self.server.config, keys)
+                await after_loading(self.server.config, keys, self._system)
 
     def _received(self, link: int, data: bytes) -> int:
         """Pass bytes to the primary link. Return how many snapshot keys they contained."""
@@ -129,7 +131,7 @@ class PrimaryConnection:
 
     def _turn(self, link: int, step: Callable[[PrimaryLink], None]) -> None:
         """Run `step` as one turn, unless the link has been replaced."""
-        update_clocks(self.server.keyspace)
+        self._system.update_clocks(self.server.keyspace)
         primary_link = self.server.replication.link_by_id(link)
         if primary_link is not None:
             step(primary_link)

@@ -32,9 +32,9 @@ from shoal.node.runtime.network import without_epoll
 from shoal.node.runtime.network.connection import READ_SIZE, Connection
 from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE
-from shoal.node.runtime.process.clock import both_ms
-from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD, collect_young
+from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.runtime.process.other_tasks import OtherTasks
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.server import Server
@@ -75,11 +75,18 @@ class Reactor:
     """Owns the client sockets and drives the turns."""
 
     def __init__(
-        self, server: Server, node: EffectPerformer, nursery: trio.Nursery, *, use_epoll: bool = HAS_EPOLL
+        self,
+        server: Server,
+        node: EffectPerformer,
+        nursery: trio.Nursery,
+        system: System = SYSTEM,
+        *,
+        use_epoll: bool = HAS_EPOLL,
     ) -> None:
         self.server = server
         self.node = node
         self.nursery = nursery
+        self._system = system
         self.connections: dict[int, Connection] = {}
         """By file descriptor."""
         self.by_session: dict[int, Connection] = {}
@@ -143,7 +150,7 @@ class Reactor:
         instead of once per client, which saves a tenth of the cost of a small command.
         """
         server = self.server
-        server.begin_turn(*both_ms())
+        server.begin_turn(*self._system.both_ms())
         busy = server.input.busy
         received: list[tuple[Session, bytes]] = []
         for fd, events in ready:
@@ -233,7 +240,7 @@ class Reactor:
             server.client_eviction.enforce()
             self.node.perform_effects()
         if get_count()[0] > END_OF_TURN_THRESHOLD:
-            collect_young()
+            self._system.collect_young()
 
     def _send_replies(self) -> None:
         if self._event_loop is not None:

@@ -7,10 +7,6 @@ Pings, elections and timeouts use the steady clock. It starts at the wall clock'
 from __future__ import annotations
 
 from time import monotonic_ns, time_ns
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from shoal.node.dataset.keyspace import Keyspace
 
 _STARTED_AHEAD_NS = time_ns() - monotonic_ns()
 _wall_ahead_ms = 0
@@ -42,8 +38,3 @@ def both_ms() -> tuple[int, int]:
 def offsets_ns() -> tuple[int, int]:
     """How far the wall clock and the steady clock are ahead of the system's real time and monotonic time."""
     return _wall_ahead_ms * 1_000_000, _STARTED_AHEAD_NS
-
-
-def update_clocks(keyspace: Keyspace) -> None:
-    """Update the server's clocks for work that starts outside the reactor."""
-    keyspace.now_ms, keyspace.steady_ms = both_ms()

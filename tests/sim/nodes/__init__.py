@@ -2,7 +2,7 @@
 
 - `cluster` forms a cluster and runs it. Start there.
 - `node` is a machine, and `process` is the real `NodeRuntime` on it.
-- `substitutes` lists what is replaced in the runtime. `tasks` stands in for trio.
+- `system` gives the runtime its clocks and connections. `tasks` stands in for trio.
 - `network` has the connections and their faults. `streams` and `bus` connect a process to them.
 - `storage` is the disk.
 - `client` sends commands, and `tool` runs `shoal` against the nodes.

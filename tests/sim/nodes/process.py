@@ -14,23 +14,21 @@ from shoal.node import builtin_commands
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.loading import load_at_startup
-from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.node import NodeRuntime
-from shoal.node.runtime.process.clock import update_clocks
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import ServerEffect
 from shoal.node.server.state.session import Session
-from tests.sim.nodes import substitutes
 from tests.sim.nodes.bus import Bus
 from tests.sim.nodes.network import Socket
 from tests.sim.nodes.storage import FaultyNodesFile, MemoryDisk, Storage
 from tests.sim.nodes.streams import Poller, Stream
+from tests.sim.nodes.system import SimulatedSystem
 from tests.sim.nodes.tasks import Nursery, Task
 
 if TYPE_CHECKING:
@@ -47,6 +45,8 @@ class Process:
     """All code of the node runs inside `run`."""
 
     runtime: _Runtime
+    running: Process | None = None
+    """The process whose code runs now. Checkers and planted bugs read it."""
 
     def __init__(self, node: Node, config: Config, rng: Random) -> None:
         builtin_commands.load()
@@ -56,13 +56,14 @@ class Process:
         self._is_turn_scheduled = False
         self.poller = Poller(self.run, self._serve)
         self.disk = MemoryDisk(node.storage, self._before_disk_change)
+        self.system = self.disk.system = SimulatedSystem(node, self.poller)
         self.server = Server(
             config, rng, lambda: node.clock_ns(), now_ms=self.scheduler.now, run_id=rng.randbytes(20).hex()
         )
 
     def start(self) -> None:
         async def main() -> None:
-            update_clocks(self.server.keyspace)
+            self.system.update_clocks(self.server.keyspace)
             self.runtime = _Runtime(self)
             await self.runtime.start()
 
@@ -84,7 +85,7 @@ class Process:
         if self.is_paused:
             self._postponed.append(action)
             return
-        previous = substitutes.switch_to(self)
+        previous, Process.running = Process.running, self
         try:
             action()
         except Killed:
@@ -92,7 +93,7 @@ class Process:
         except CannotPersist:
             self.node.exit()
         finally:
-            substitutes.switch_to(previous)
+            Process.running = previous
 
     def later(self, delay_ms: int, action: Callable[[], object]) -> None:
         self.scheduler.after(delay_ms, partial(self.run, action))
@@ -136,7 +137,7 @@ class _Log(Log):
 
 class _Reactor(Reactor):
     def __init__(self, process: Process, runtime: _Runtime) -> None:
-        super().__init__(process.server, runtime, runtime.nursery, use_epoll=False)
+        super().__init__(process.server, runtime, runtime.nursery, process.system, use_epoll=False)
         self._process, self.epoll = process, process.poller
 
     def send(self, session: Session) -> bool:
@@ -153,14 +154,18 @@ class _Runtime(NodeRuntime):
 
     def __init__(self, process: Process) -> None:
         node, server, log = process.node, process.server, _Log(process.node)
-        append_only = AppendOnlyFile(server, log, process.disk, substitutes.seconds)
-        super().__init__(server, log, FaultyNodesFile(node.nodes_conf, process.disk), append_only)
+        append_only = AppendOnlyFile(server, log, process.disk, process.system.monotonic)
+        super().__init__(
+            server, log, FaultyNodesFile(node.nodes_conf, process.disk), append_only, process.system
+        )
         self._process = process
         self.nursery = Nursery(process.later)
         self.reactor = _Reactor(process, self)
         self.bus = Bus(node.network, node.host, process.run, self.cluster_driver.cluster_event)
-        self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS)
-        self.primary_connection = PrimaryConnection(server, self.finish_turn, self.nursery, _NO_TLS)
+        self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS, self.system)
+        self.primary_connection = PrimaryConnection(
+            server, self.finish_turn, self.nursery, _NO_TLS, self.system
+        )
         append_only.run_with(self.nursery.start_soon)
         server.config.on_change(["appendonly"], append_only.apply_config)
 
@@ -170,16 +175,12 @@ class _Runtime(NodeRuntime):
         await load_at_startup(server, self.log, self.append_only, saved)
         self._join_cluster(saved, [])
         self.migration_driver = MigrationDriver(
-            server, self.finish_turn, self.nursery, _NO_TLS, self.append_only.appender
+            server, self.finish_turn, self.nursery, _NO_TLS, self.append_only.appender, self.system
         )
         server.end_loading()
         self.nursery.start_soon(self._run_cron)
         self._process.node.listen()
         self.finish_turn()
-
-    def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
-        saves._clock = substitutes.seconds
-        super().use_nodes_file_saves(saves)
 
     def _perform(self, effect: ServerEffect) -> None:
         self._process.step(effect)

@@ -1,0 +1,62 @@
+"""What a node needs from its machine, apart from files: clocks, tasks and outbound connections."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import trio
+
+from shoal.node.runtime.network.dial import dial
+from shoal.node.runtime.process import clock, garbage_collector
+
+if TYPE_CHECKING:
+    from shoal.node.dataset.keyspace import Keyspace
+
+
+class System:
+    """The real machine. The simulator passes in a subclass, so code that it runs must use nothing else.
+
+    The members are plain functions, so a call through this class costs no more than a direct one.
+    """
+
+    # --- clocks ------------------------------------------------------------------------------------
+
+    both_ms = staticmethod(clock.both_ms)
+    steady_ms = staticmethod(clock.steady_ms)
+    unix_ms = staticmethod(clock.unix_ms)
+    monotonic = staticmethod(time.monotonic)
+    perf_counter_ns = staticmethod(time.perf_counter_ns)
+
+    def update_clocks(self, keyspace: Keyspace) -> None:
+        """Update the server's clocks for work that starts outside the reactor."""
+        keyspace.now_ms, keyspace.steady_ms = self.both_ms()
+
+    # --- tasks -------------------------------------------------------------------------------------
+
+    CancelScope = trio.CancelScope
+    Event = trio.Event
+    Lock = trio.Lock
+    checkpoint = staticmethod(trio.lowlevel.checkpoint)
+    current_time = staticmethod(trio.current_time)
+    fail_after = staticmethod(trio.fail_after)
+    move_on_after = staticmethod(trio.move_on_after)
+    open_nursery = staticmethod(trio.open_nursery)
+    run_in_thread = staticmethod(trio.to_thread.run_sync)
+    sleep = staticmethod(trio.sleep)
+
+    # --- the network -------------------------------------------------------------------------------
+
+    dial = staticmethod(dial)
+    wait_readable = staticmethod(trio.lowlevel.wait_readable)
+    wait_writable = staticmethod(trio.lowlevel.wait_writable)
+
+    # --- the process -------------------------------------------------------------------------------
+
+    needs_heartbeat = True
+    """Whether commands take time, so that a thread must cover for a long one."""
+    collect_young = staticmethod(garbage_collector.collect_young)
+    freeze_existing_objects = staticmethod(garbage_collector.freeze_existing_objects)
+
+
+SYSTEM = System()

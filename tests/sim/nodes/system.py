@@ -1,0 +1,65 @@
+"""The clocks, tasks and connections of one simulated process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from shoal.node.runtime.system import System
+from tests.sim.nodes import tasks
+from tests.sim.nodes.streams import Poller, Stream
+
+if TYPE_CHECKING:
+    from tests.sim.nodes.node import Node
+
+UNIX_START_MS = 1_700_000_000_000
+
+
+class SimulatedSystem(System):
+    CancelScope = move_on_after = tasks.CancelScope
+    Event = tasks.Event
+    Lock = tasks.Lock
+    open_nursery = tasks.Nursery
+    checkpoint = staticmethod(tasks.checkpoint)
+    fail_after = staticmethod(tasks.fail_after)
+    sleep = staticmethod(tasks.sleep)
+    wait_readable = staticmethod(Stream.wait_readable)
+    needs_heartbeat = False
+
+    def __init__(self, node: Node, poller: Poller) -> None:
+        self._node, self._poller, self._scheduler = node, poller, node.network.scheduler
+
+    def steady_ms(self) -> int:
+        return self._scheduler.now
+
+    def unix_ms(self) -> int:
+        return UNIX_START_MS + self._scheduler.now + self._node.clock_skew_ms
+
+    def both_ms(self) -> tuple[int, int]:
+        return self.unix_ms(), self._scheduler.now
+
+    def monotonic(self) -> float:
+        return self._scheduler.now / 1000
+
+    current_time = monotonic
+
+    def perf_counter_ns(self) -> int:
+        return self._scheduler.now * 1_000_000
+
+    async def run_in_thread(self, function: Callable[..., Any], *args: object) -> Any:
+        """The runtime's threads only wait for the disk."""
+        await tasks.sleep(self._node.storage.latency_ms / 1000)
+        return function(*args)
+
+    async def dial(self, host: str, port: int, tls: None, *, source_ip: str = "") -> Stream:
+        stream = Stream(self._node.network.connect(self._node.host, (host, port)), self._poller)
+        await stream.wait_connected()
+        return stream
+
+    async def wait_writable(self, stream: Stream) -> None:
+        """A simulated send buffer never fills."""
+
+    def collect_young(self) -> None:
+        """All nodes share one interpreter."""
+
+    freeze_existing_objects = collect_young
