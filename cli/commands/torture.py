@@ -17,7 +17,7 @@ from shoal.cli.commands.up import find_server
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.tasks import first_of
-from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, FaultKind
+from shoal.cli.torture.options import OVERLAPPING_FAULTS, SINGLE_FAULTS, SYNC_FAULTS
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
 from shoal.cli.torture.results import Incident, Round
@@ -29,8 +29,15 @@ def read_settings(options: Namespace) -> Settings:
         raise CliError("--durable and --wait need replicas; leave out --replicas 0")
     if options.linearizable_reads and not options.durable:
         raise CliError("--linearizable-reads needs --durable")
-    faults = options.faults or list(FaultKind if options.durable else SINGLE_FAULTS)
+    can_stall_syncs = bool(options.maxmemory and options.replicas)
+    faults = options.faults or [
+        *SINGLE_FAULTS,
+        *(OVERLAPPING_FAULTS if options.durable else ()),
+        *(SYNC_FAULTS if can_stall_syncs else ()),
+    ]
     for kind in faults:
+        if kind in SYNC_FAULTS and not can_stall_syncs:
+            raise CliError(f"the fault {kind} needs --maxmemory and replicas")
         if kind in OVERLAPPING_FAULTS and not options.durable:
             raise CliError(f"the fault {kind} needs --durable")
     return Settings(
@@ -47,6 +54,7 @@ def read_settings(options: Namespace) -> Settings:
         clients=options.clients,
         rate=options.rate,
         wait=options.wait,
+        maxmemory=(options.maxmemory or 0) << 20,
     )
 
 

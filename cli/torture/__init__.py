@@ -4,6 +4,7 @@
 - rounds.py: runs one round. Start here.
 - plan.py, faults.py: choose the faults and inject them.
 - testbed.py, proxies.py, clients.py: the processes, the network between them and their load.
+- filler.py, full_nodes.py: keep the nodes at `maxmemory`.
 - convergence.py: waits for the cluster to recover, and reads its data.
 - results.py, report.py: judge a round and print it.
 """

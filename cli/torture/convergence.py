@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
@@ -11,7 +12,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.client import Client, Links, open_links
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.agreement import views_agree
-from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.discovery import expect_text, read_node
 from shoal.cli.topology.readiness import is_serving, read_state, sees_whole_cluster
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.torture.history import list_values
@@ -48,7 +49,10 @@ async def read_final_lists(testbed: Testbed, final: dict[bytes, list[bytes] | No
                 for key, values in zip(keys, await _read_lists(links[node.address], keys), strict=True):
                     if values != final[key]:
                         raise CliError(f"{name} differs from its shard's primary in {key.decode()}")
-                if node.keys != (expected := sum(bool(final[key]) for key in keys)):
+                expected = sum(bool(final[key]) for key in keys)
+                if testbed.settings.maxmemory:
+                    expected += await _count_expiring(links[primary.address])
+                if node.keys != expected:
                     raise CliError(f"{name} holds {node.keys} keys instead of {expected}")
 
     await _retry(testbed, attempt)
@@ -91,6 +95,12 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
     if not {node.line.primary_id for node in view.replicas} <= {node.id for node in view.primaries}:
         raise CliError("a replica follows another replica")
     return view
+
+
+async def _count_expiring(link: Client) -> int:
+    """The filler keys are those with an expiry."""
+    found = re.search(r"expires=(\d+)", expect_text(await link.call("INFO", "keyspace")))
+    return int(found[1]) if found else 0
 
 
 def _owned_keys(primary: LiveNode, keys: Sequence[bytes]) -> list[bytes]:

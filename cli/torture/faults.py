@@ -6,6 +6,7 @@ import signal
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import redirect_stderr
 from functools import partial
+from math import inf
 
 import trio
 
@@ -16,7 +17,7 @@ from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.slot_plans import Move
 from shoal.cli.topology.views import LiveNode, Topology
-from shoal.cli.torture.options import OVERLAPPING_FAULTS, FaultKind
+from shoal.cli.torture.options import OVERLAPPING_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.overlapping_faults import empty_primary, empty_replica, lagging_replica, stale_replica
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.proxies import Direction
@@ -26,6 +27,8 @@ Injection = tuple[str, Callable[[], Awaitable[None]]]
 """The description of a fault, and a function that returns when the fault has ended."""
 
 _RESHARD_SLOTS = 8
+_SLOW_READ_SECONDS = 0.05
+"""A slow sync runs at about a megabyte per second."""
 _ELECTION_TIMEOUTS = 3
 """An overlapping fault lasts at least this many node timeouts, so that the wrong node has time to win."""
 
@@ -43,6 +46,8 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
     node, *replicas = shard
     if fault.kind in OVERLAPPING_FAULTS:
         return _prepare_overlap(testbed, node, replicas, fault)
+    if fault.kind in SYNC_FAULTS:
+        return _prepare_sync(testbed, node, replicas, fault)
     victim = f"primary {node.name}"
     if fault.hits_replica and replicas:
         node = replicas[fault.choice % len(replicas)]
@@ -75,6 +80,24 @@ def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], faul
         description, inject = f"empty primary {primary.name}, pause its replicas", empty_primary
     seconds = max(fault.seconds, _ELECTION_TIMEOUTS * testbed.settings.node_timeout_ms / 1000)
     return description, partial(inject, testbed, primary, [chosen, *replicas], seconds)
+
+
+def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
+    if not replicas:
+        raise CliError(f"{primary.name} has lost its replicas to other shards")
+    replica, is_slow = replicas[fault.choice % len(replicas)], fault.kind is FaultKind.SLOW_SYNC
+
+    async def inject() -> None:
+        await testbed.kill(replica)
+        replica.delete_data()
+        testbed.network.delay_bulk(
+            (primary.source_ip, replica.source_ip), _SLOW_READ_SECONDS if is_slow else inf
+        )
+        await testbed.start([replica])
+        await trio.sleep(fault.seconds)
+        testbed.network.heal()
+
+    return f"{'slow' if is_slow else 'stalled'} full sync from {primary.name} to {replica.name}", inject
 
 
 async def _kill(testbed: Testbed, node: Node, seconds: float) -> None:

@@ -12,6 +12,7 @@ _SUMMARY = "test a throwaway cluster under faults; exit status 1 if it breaks a 
 _EXAMPLES = """examples:
   shoal torture
   shoal torture --durable --rounds 10
+  shoal torture --maxmemory 32
   shoal torture --server redis-server --faults cut --wait
   shoal torture --seed 7 -- --appendonly no        extra directives for every node"""
 
@@ -26,6 +27,8 @@ class FaultKind(StrEnum):
     STALE_REPLICA = "stale-replica"
     EMPTY_REPLICA = "empty-replica"
     EMPTY_PRIMARY = "empty-primary"
+    SLOW_SYNC = "slow-sync"
+    STALLED_SYNC = "stalled-sync"
 
 
 OVERLAPPING_FAULTS = (
@@ -35,7 +38,9 @@ OVERLAPPING_FAULTS = (
     FaultKind.EMPTY_PRIMARY,
 )
 """Only durable mode promises to survive these."""
-SINGLE_FAULTS = tuple(kind for kind in FaultKind if kind not in OVERLAPPING_FAULTS)
+SYNC_FAULTS = (FaultKind.SLOW_SYNC, FaultKind.STALLED_SYNC)
+"""These need a dataset that does not fit into the buffers of a connection."""
+SINGLE_FAULTS = tuple(kind for kind in FaultKind if kind not in (*OVERLAPPING_FAULTS, *SYNC_FAULTS))
 
 
 def add_torture_command(
@@ -65,7 +70,14 @@ def add_torture_command(
         type=_fault_kinds,
         metavar="LIST",
         help=f"kinds of faults (default {', '.join(SINGLE_FAULTS)}; "
-        f"with --durable also {', '.join(OVERLAPPING_FAULTS)})",
+        f"with --durable also {', '.join(OVERLAPPING_FAULTS)}; "
+        f"with --maxmemory also {', '.join(SYNC_FAULTS)})",
+    )
+    add(
+        "--maxmemory",
+        type=positive,
+        metavar="MB",
+        help="keep the primaries full at this many megabytes, and check how many keys they evict",
     )
     for name, parse, default, text in (
         ("--rounds", positive, 1, "how many rounds, each with a new cluster"),

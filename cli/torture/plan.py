@@ -30,6 +30,8 @@ class Settings:
     clients: int
     rate: int
     wait: bool
+    maxmemory: int
+    """In bytes. 0 means that the nodes are not full."""
 
     @property
     def tags(self) -> list[bytes]:

@@ -21,6 +21,8 @@ Direction = tuple[str, str]
 """The source addresses of the sending node and the receiving node."""
 
 _RECEIVE_BYTES = 65536
+_BULK_BYTES = 16384
+"""A ping or a handshake is smaller."""
 
 
 class Network:
@@ -30,12 +32,18 @@ class Network:
         self._nursery = nursery
         self._listeners: dict[int, trio.socket.SocketType] = {}
         self._cut: set[Direction] = set()
+        self._bulk_delays: dict[Direction, float] = {}
         self._healed = trio.Event()
 
     def cut(self, directions: Iterable[Direction]) -> None:
         self._cut.update(directions)
 
+    def delay_bulk(self, direction: Direction, seconds: float) -> None:
+        """Hold back each large read for this long, as a slow receiver does."""
+        self._bulk_delays[direction] = seconds
+
     def heal(self) -> None:
+        self._bulk_delays.clear()
         self._cut.clear()
         self._healed.set()
         self._healed = trio.Event()
@@ -79,6 +87,9 @@ class Network:
                 data = await source.socket.recv(_RECEIVE_BYTES)
             except OSError:
                 data = b""
+            if len(data) >= _BULK_BYTES and direction in self._bulk_delays:
+                with trio.move_on_after(self._bulk_delays[direction]):
+                    await self._healed.wait()
             while direction in self._cut:  # the end of the connection is held back too
                 await self._healed.wait()
             if not data:

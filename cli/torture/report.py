@@ -62,6 +62,8 @@ def print_counts(counts: Mapping[str, int], availability: float, printer: Printe
         printer.line(f"{kind:<14}{outcomes}")
     if confirmed := counts["confirmed_writes"]:
         printer.line(f"WAIT          {confirmed:,} confirmed, {counts['lost_confirmed']:,} of them lost")
+    if "evicted_keys" in counts:
+        printer.line(f"filler keys   {counts['filler_keys']:,} written, {counts['evicted_keys']:,} evicted")
     printer.line(f"availability  {availability:.1%}")
     found = [f"{title}: {counts[anomaly]:,}" for anomaly, title in _TITLES.items() if counts[anomaly]]
     printer.line(f"findings      {', '.join(found) or 'none'}")

@@ -9,12 +9,18 @@ from functools import cached_property
 from itertools import pairwise
 
 from shoal.cli.torture.checkers import Anomaly, Finding
+from shoal.cli.torture.filler import MAX_EVICTED_SHARE
 from shoal.cli.torture.history import History, Outcome
 from shoal.cli.torture.options import FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cluster.slots import key_slot
 
+FILLER_BYTES = 4096
 _SHORTEST_OUTAGE = 0.25
+_BATCH_SHARE = 0.01
+"""Eviction works in batches, so it may be ahead of the writes by this share of `maxmemory`."""
+_BYTES_PER_OPERATION = 64
+"""The most that an operation adds to the lists, on average."""
 
 
 @dataclass(slots=True, eq=False)
@@ -30,6 +36,21 @@ class Incident:
     """The node that replaced the shard's primary."""
 
 
+@dataclass(frozen=True, slots=True)
+class Evictions:
+    """What happened on full nodes from the start of one fault to the start of the next."""
+
+    description: str
+    evicted_keys: int
+    written_keys: int
+    """Filler keys, including those that a reshard moved."""
+    operations: int
+
+    def is_excessive(self, maxmemory: int) -> bool:
+        written = self.written_keys * FILLER_BYTES + self.operations * _BYTES_PER_OPERATION
+        return self.evicted_keys * FILLER_BYTES > MAX_EVICTED_SHARE * written + _BATCH_SHARE * maxmemory
+
+
 @dataclass
 class Round:
     settings: Settings
@@ -42,6 +63,7 @@ class Round:
     incidents: list[Incident] = field(default_factory=list)
     final: dict[bytes, list[bytes] | None] = field(default_factory=dict)
     findings: list[Finding] = field(default_factory=list)
+    evictions: list[Evictions] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     """What went wrong outside the history, such as a crash or a replica with different data."""
 
@@ -66,6 +88,11 @@ class Round:
         if violations := Counter(each.anomaly for each in self.findings if self.is_violation(each)):
             listed = ", ".join(f"{count:,} {anomaly}" for anomaly, count in violations.items())
             reasons.append(f"the history breaks a guarantee ({listed})")
+        reasons += [
+            f"{each.evicted_keys:,} keys were evicted for {each.written_keys:,} written ({each.description})"
+            for each in self.evictions
+            if each.is_excessive(self.settings.maxmemory)
+        ]
         return reasons
 
     @cached_property
@@ -78,6 +105,9 @@ class Round:
         for finding in self.findings:
             counts[finding.anomaly] += 1
             counts["lost_confirmed"] += finding.anomaly is Anomaly.LOST and finding.operations[0].is_confirmed
+        if self.settings.maxmemory:
+            counts["filler_keys"] = sum(each.written_keys for each in self.evictions)
+            counts["evicted_keys"] = sum(each.evicted_keys for each in self.evictions)
         return counts | {"faults": len(self.incidents)}
 
     def incident_of(self, finding: Finding) -> Incident | None:

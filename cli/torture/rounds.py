@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -15,9 +16,10 @@ from shoal.cli.torture.checkers import check
 from shoal.cli.torture.clients import Clock, running_clients
 from shoal.cli.torture.convergence import read_final_lists, wait_for_recovery
 from shoal.cli.torture.faults import owner_of, prepare
+from shoal.cli.torture.full_nodes import FullNodes
 from shoal.cli.torture.options import FaultKind
-from shoal.cli.torture.plan import Settings, plan_faults
-from shoal.cli.torture.results import Incident, Round
+from shoal.cli.torture.plan import Fault, Settings, plan_faults
+from shoal.cli.torture.results import Evictions, Incident, Round
 from shoal.cli.torture.testbed import Testbed, open_testbed
 
 _STALL_PROBE_SECONDS = 0.1
@@ -37,7 +39,10 @@ async def run_round(
         try:
             testbed = await stack.enter_async_context(open_testbed(settings, directory))
             await testbed.form()
-            await wait_for_recovery(testbed)
+            view = await wait_for_recovery(testbed)
+            full_nodes = FullNodes(testbed, view, seed) if settings.maxmemory else None
+            if full_nodes is not None:
+                await full_nodes.fill()
         except CliError as problem:
             await stack.aclose()  # or the testbed's nursery would wrap the error in a group
             raise StartError(str(problem), problem.details) from problem
@@ -50,7 +55,13 @@ async def run_round(
         async with running_clients(testbed, result.history, seed, clock):
             with _recording_problems(result):
                 await first_of(
-                    lambda: _inject_faults(testbed, result, clock, announce), lambda: _measure_stalls(result)
+                    lambda: _inject_faults(testbed, result, clock, announce, full_nodes),
+                    lambda: _measure_stalls(result),
+                    *(
+                        partial(full_nodes.keep_writing, tag)
+                        for tag in settings.tags
+                        if full_nodes is not None
+                    ),
                 )
         result.seconds = clock()
         result.final = dict.fromkeys(result.history.used_keys())
@@ -61,7 +72,11 @@ async def run_round(
 
 
 async def _inject_faults(
-    testbed: Testbed, result: Round, clock: Clock, announce: Callable[[Incident], None]
+    testbed: Testbed,
+    result: Round,
+    clock: Clock,
+    announce: Callable[[Incident], None],
+    full_nodes: FullNodes | None,
 ) -> None:
     """Each fault starts in a recovered cluster, because no server keeps its data if all copies fail."""
     await trio.sleep(_CALM_SECONDS)
@@ -71,13 +86,34 @@ async def _inject_faults(
         incident = Incident(fault.kind, description, began=clock())
         result.incidents.append(incident)
         announce(incident)
-        await inject()
-        incident.ended = clock()
-        owner = owner_of(await wait_for_recovery(testbed), fault.slot)
-        incident.recovered = clock()
-        if fault.kind is not FaultKind.RESHARD and owner.id != owner_of(before, fault.slot).id:
-            incident.promoted = testbed.by_port[owner.address.port].name
-        await trio.sleep(_CALM_SECONDS + max(0, number * result.settings.interval - clock()))
+        async with _counting_evictions(full_nodes, result, fault, description):
+            await inject()
+            incident.ended = clock()
+            after = await wait_for_recovery(testbed)
+            incident.recovered = clock()
+            owner = owner_of(after, fault.slot)
+            if fault.kind is not FaultKind.RESHARD and owner.id != owner_of(before, fault.slot).id:
+                incident.promoted = testbed.by_port[owner.address.port].name
+            if full_nodes is not None:
+                full_nodes.view = after
+            await trio.sleep(_CALM_SECONDS + max(0, number * result.settings.interval - clock()))
+
+
+@asynccontextmanager
+async def _counting_evictions(
+    full_nodes: FullNodes | None, result: Round, fault: Fault, description: str
+) -> AsyncIterator[None]:
+    if full_nodes is None:
+        yield
+        return
+    written, operations = full_nodes.written_keys, len(result.history.operations)
+    evicted = await full_nodes.count_evicted()
+    moved = await full_nodes.count_keys(fault.slot) if fault.kind is FaultKind.RESHARD else 0
+    yield
+    evicted = await full_nodes.count_evicted() - evicted
+    written = full_nodes.written_keys - written + moved
+    operations = len(result.history.operations) - operations
+    result.evictions.append(Evictions(description, evicted, written, operations))
 
 
 async def _measure_stalls(result: Round) -> None:

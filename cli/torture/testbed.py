@@ -162,6 +162,8 @@ def _prepare(node: Node, settings: Settings) -> None:
         directives["cluster-durable-replicas"] = "1"
     if settings.linearizable_reads:
         directives["cluster-durable-linearizable-reads"] = "yes"
+    if settings.maxmemory:
+        directives |= {"maxmemory": str(settings.maxmemory), "maxmemory-policy": "volatile-lru"}
     node.home.mkdir()
     write_settings(node.home / SETTINGS_FILE, directives)
 

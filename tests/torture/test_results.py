@@ -8,10 +8,10 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.commands.torture import read_settings
 from shoal.cli.errors import CliError
 from shoal.cli.torture.checkers import Anomaly, check
-from shoal.cli.torture.options import SINGLE_FAULTS, FaultKind
+from shoal.cli.torture.options import SINGLE_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import plan_faults
 from shoal.cli.torture.report import describe_round
-from shoal.cli.torture.results import Incident, Round
+from shoal.cli.torture.results import Evictions, Incident, Round
 from shoal.cli.torture.workload import Request
 from shoal.cluster.slots import key_slot
 
@@ -28,6 +28,13 @@ def round_with_writes(times, *arguments):
     return result
 
 
+@pytest.mark.parametrize(("evicted", "fails"), [(1200, False), (1250, True)])
+def test_a_round_fails_if_much_more_is_evicted_than_written(evicted, fails):
+    result = round_with_writes([1], "--maxmemory", "8")
+    result.evictions.append(Evictions("a stalled sync", evicted, written_keys=1000, operations=0))
+    assert result.failures() == ["1,250 keys were evicted for 1,000 written (a stalled sync)"] * fails
+
+
 def test_the_seed_selects_the_faults():
     plan = plan_faults(settings_of(), 1)
     assert plan == plan_faults(settings_of(), 1) != plan_faults(settings_of(), 2)
@@ -37,7 +44,12 @@ def test_the_seed_selects_the_faults():
 
 
 def test_a_durable_round_has_the_overlapping_faults_too():
-    assert {fault.kind for fault in plan_faults(settings_of("--durable"), 1)} == set(FaultKind)
+    assert {fault.kind for fault in plan_faults(settings_of("--durable"), 1)} == set(FaultKind) - set(
+        SYNC_FAULTS
+    )
+    assert {fault.kind for fault in plan_faults(settings_of("--durable", "--maxmemory", "8"), 1)} == set(
+        FaultKind
+    )
 
 
 @pytest.mark.parametrize("option", ["--linearizable-reads", "--faults=kill,empty-primary"])

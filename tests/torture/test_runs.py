@@ -55,6 +55,15 @@ def test_a_round_with_every_fault_passes_and_leaves_no_files(tmp_path, server):
     assert list(tmp_path.iterdir()) == []
 
 
+def test_full_nodes_evict_no_more_than_is_written_during_a_stalled_sync(tmp_path):
+    status, output = torture(
+        tmp_path, f"{SHORT} --seconds 2 --maxmemory 2 --faults stalled-sync,reshard --json"
+    )
+    report = json.loads(output)
+    assert (status, report["errors"]) == (0, []), output
+    assert 0 < report["counts"]["evicted_keys"] <= 1.2 * report["counts"]["filler_keys"]
+
+
 def test_a_broken_server_fails_and_its_logs_are_kept(tmp_path):
     prepends = "--rename-command RPUSH UNUSED --rename-command LPUSH RPUSH"
     status, output = torture(tmp_path, f"{REDIS} {SHORT} --seconds 2 --replicas 0 --faults cut -- {prepends}")
