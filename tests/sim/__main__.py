@@ -27,6 +27,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--start", type=int, default=0, help="the first of them")
     parser.add_argument("--seconds", type=int, default=DEFAULT_SECONDS, help="simulated seconds of faults")
     parser.add_argument("--durable", action="store_true", help="use durable mode for all seeds, not a share")
+    parser.add_argument("--full", action="store_true", help="run all seeds at maxmemory, not a share")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
     parser.add_argument("--trace", type=int, default=60, help="how many last lines of it; 0 prints all")
@@ -82,7 +83,9 @@ def find_bugs(pool: Executor, settings: Settings) -> int:
 
 def main() -> int:
     arguments = parse_arguments()
-    settings = Settings(arguments.seconds, arguments.durable, arguments.plant, arguments.focus)
+    settings = Settings(
+        arguments.seconds, arguments.durable, arguments.plant, arguments.focus, arguments.full
+    )
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)
         print(*result.trace[-arguments.trace :], result.problem or "all invariants held", sep="\n")

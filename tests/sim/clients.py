@@ -31,6 +31,7 @@ CLIENTS = 2
 BURST_SIZE, DURABLE_BURST_SIZE = 18, 40
 MAX_REDIRECTS = 2
 WAIT_SHARE = 0.15
+FILLER_WRITES = 4
 
 
 class Clients:
@@ -108,6 +109,8 @@ class Clients:
             commands.append(("WAIT", self._rng.randint(1, 2), 4 * world.options.max_delay_ms))
         elif world.has_faults:
             commands.append(self._other_command(TAG_OF[requests[0].slot]))
+        if world.has_faults and world.full_nodes is not None:
+            commands += world.full_nodes.writes(TAG_OF[each.slot] for each in requests[:FILLER_WRITES])
 
         def finish(replies: list[Any]) -> None:
             del self._busy[connection]

@@ -7,9 +7,11 @@ from random import Random
 from typing import Any
 
 from shoal.cluster.machine import CRON_MS
+from tests.sim.filler import full_directives
 
 DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
+FULL_SHARE = 0.25
 MIN_TIMEOUT_MS, MAX_TIMEOUT_MS = 500, 60_000
 TICKS_PER_TIMEOUT = 4
 
@@ -58,12 +60,19 @@ class Options:
     directives: dict[str, Any]
 
     @property
+    def is_full(self) -> bool:
+        """Whether the nodes are at `maxmemory`, and their send buffers can fill."""
+        return "maxmemory" in self.directives
+
+    @property
     def tick_ms(self) -> int:
         """The interval of the nodes' periodic work. At ten ticks a second, a long run would mostly idle."""
         return max(CRON_MS, self.node_timeout_ms // TICKS_PER_TIMEOUT)
 
 
-def draw_options(seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = False) -> Options:
+def draw_options(
+    seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = False, full: bool = False
+) -> Options:
     """Each run has only some kinds of fault, so that rare combinations occur often in some runs."""
     rng = Random(f"options {seed}")
     copies = rng.choice([1, 1, 1, 1, 1, 2]) * (rng.random() < DURABLE_SHARE or durable)
@@ -93,7 +102,8 @@ def draw_options(seed: int, seconds: int = DEFAULT_SECONDS, *, durable: bool = F
         operations=tuple(operations) * has_operator,
         directives=_draw_directives(rng, timeout_ms, copies)
         | _draw_persistence(rng, timeout_ms)
-        | {"cluster_durable_linearizable_reads": bool(copies) and rng.random() < 0.4},
+        | {"cluster_durable_linearizable_reads": bool(copies) and rng.random() < 0.4}
+        | (full_directives(rng) if rng.random() < FULL_SHARE or full else {}),
     )
 
 

@@ -31,8 +31,11 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.held_replies import HeldReplies
+from shoal.node.server.eviction import Eviction
 from shoal.node.server.replication.marker_log import MarkerLog
+from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replication_stream import ReplicationStream
+from tests.sim.filler import MAXMEMORY
 from tests.sim.nodes.process import Process
 from tests.sim.options import Options
 
@@ -354,3 +357,23 @@ def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
 def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(MarkerLog, "keeping", Keeping.AOF)
     patch.setattr(completeness, "REFRESH_MS", 60_000)
+
+
+# Full nodes
+
+
+@bug("evicts", fault="pause", maxmemory=MAXMEMORY)
+def evict_to_make_room_for_replication(patch: MonkeyPatch) -> None:
+    genuine = Eviction.make_room
+
+    def make_room(eviction):
+        server = Process.running.server
+        server.keyspace.max_data_bytes = MAXMEMORY // 2 if server.replication.stream.attached else MAXMEMORY
+        genuine(eviction)
+
+    patch.setattr(Eviction, "make_room", make_room)
+
+
+@bug("but other data", fault="pause", maxmemory=MAXMEMORY)
+def evict_without_telling_the_replicas(patch: MonkeyPatch) -> None:
+    patch.setattr(Propagation, "record_deletion", _do_nothing)

@@ -52,10 +52,12 @@ class Settings:
     durable: bool = False
     bug: str = ""
     is_focused: bool = False
+    full: bool = False
 
     def command(self, seed: int) -> str:
         flags = (
             " --durable" * self.durable
+            + " --full" * self.full
             + f" --plant {self.bug}" * bool(self.bug)
             + " --focus" * self.is_focused
         )
@@ -63,7 +65,7 @@ class Settings:
 
     def run(self, seed: int, *, keeps_trace: bool = False) -> Result:
         started, problem = time.process_time(), ""
-        options = draw_options(seed, self.seconds, durable=self.durable)
+        options = draw_options(seed, self.seconds, durable=self.durable, full=self.full)
         if self.is_focused:
             options = BUGS[self.bug].focus(options)
         world = World(seed, options)
@@ -100,7 +102,7 @@ def find_bug(settings: Settings) -> str:
     """
     bug = BUGS[settings.bug]
     for seed in range(MAX_SEEDS):
-        options = draw_options(seed, settings.seconds, durable=settings.durable)
+        options = draw_options(seed, settings.seconds, durable=settings.durable, full=settings.full)
         if bug.is_likely_with(bug.focus(options) if settings.is_focused else options):
             problem = settings.run(seed).problem
             if re.search(bug.violation, problem.partition("#")[2]):

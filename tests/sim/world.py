@@ -29,8 +29,9 @@ from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replica
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.writes import WritesSurvive
-from tests.sim.clients import BUSY_SLOTS, Clients
+from tests.sim.clients import BUSY_SLOTS, TAG_OF, Clients
 from tests.sim.faults import Faults
+from tests.sim.filler import FullNodes
 from tests.sim.layout import write_nodes_conf
 from tests.sim.loss_budget import LossBudget
 from tests.sim.nodes.cluster import Cluster
@@ -61,6 +62,7 @@ class World(Cluster):
         self.spare = self._add_machine("10.0.9.0") if options.has_spare else None
         self.by_host = {node.host: node for node in self.nodes}
         write_nodes_conf(self.shards, BUSY_SLOTS[: SLOTS_OF_SMALL_SHARD * options.has_small_shard], self.rng)
+        self.full_nodes = FullNodes(self, Random(f"{seed} filler")) if options.is_full else None
         self.clients = Clients(self, Random(f"{seed} clients"))
         self.operator = Operator(self, Random(f"{seed} operator"))
         self.faults = Faults(self, Random(f"{seed} faults"))
@@ -119,12 +121,24 @@ class World(Cluster):
                 for node in self.nodes:
                     node.start()
             self._converge(self._problems)
+            if self.full_nodes is not None:
+                self._fill(self.full_nodes)
             self._run_with_faults()
             self._converge(self._repair_and_list_problems)
             self.writes.check_history(self.clients.finish())
             self._converge(lambda: list(unfinished(self)))
             check_replicas(self, all_types=True)
             check_structures(self.nodes)
+            if self.full_nodes is not None:
+                self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
+
+    def _fill(self, full_nodes: FullNodes) -> None:
+        for primary, *_ in self.shards:
+            if tags := [tag for slot, tag in TAG_OF.items() if self.owner_of(slot) is primary]:
+                full_nodes.fill(primary, tags)
+        self._converge(self._problems)
+        for node in self.nodes:
+            node.after_turn = full_nodes.check
 
     def _run_with_faults(self) -> None:
         end_ms, self.has_faults = self.scheduler.now + self.options.duration_ms, True

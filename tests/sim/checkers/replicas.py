@@ -15,12 +15,16 @@ if TYPE_CHECKING:
 
 
 def check_replicas(world: World, *, all_types: bool = False) -> None:
-    """Compare the lists. A digest of all types is too slow to repeat during a run."""
-    contents = _digest if all_types else appends_of
+    """Compare the lists and the filler. A digest of all types is too slow to repeat during a run."""
+    contents = _digest if all_types else _lists_and_filler
     for node in world.nodes:
         primary = world.source_of(node)
         if primary and is_in_sync(node, primary) and contents(node) != contents(primary):
             raise Violation(f"{node} has the offset of its primary {primary}, but other data")
+
+
+def _lists_and_filler(node: Node) -> tuple[object, ...]:
+    return appends_of(node), {key for key, _ in database_of(node).items() if b"filler" in key}
 
 
 def _digest(node: Node) -> bytes:

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
+from random import Random
 
 from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.server.state.effects import AdvanceMigrations
 from tests.sim.checkers import Violation
+from tests.sim.filler import FullNodes, full_directives
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
-from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 SLOTS = (0, 1)
@@ -30,6 +33,8 @@ class Layout:
 
     replicas: tuple[int, ...]
     slot_counts: tuple[int, ...] = ()
+    is_full: bool = False
+    """Whether both shards are at `maxmemory`, so that the target must evict to import."""
 
 
 LAYOUTS = (
@@ -39,6 +44,7 @@ LAYOUTS = (
     Layout((1, 1, 0, 0), (2, SLOT_COUNT - 4, 1, 1)),  # the source loses its last slots
     Layout((2, 2, 0)),
     Layout((1, 1, 0, 0, 0)),  # a majority can vote without hearing from either side
+    Layout((1, 1, 0), is_full=True),
 )
 
 
@@ -54,7 +60,9 @@ class Trial:
             appendonly=True,
             cluster_migration_barrier=9,
             repl_timeout=20,  # ends a sync whose primary lost power before `run_until` gives up
+            **(full_directives(Random(seed)) if layout.is_full else {}),
         )
+        self.full_nodes = FullNodes(self.cluster, Random(seed)) if layout.is_full else None
         self.source, self.target = self.cluster.shards[:2]
         self._fault, self._at_step = fault, at_step
         self.steps: list[tuple[Node, object]] = []
@@ -66,11 +74,13 @@ class Trial:
     def run(self) -> None:
         """Raises Violation."""
         cluster = self.cluster
-        workload = Workload(cluster, SLOTS)
+        if self.full_nodes is not None:
+            self._fill(self.full_nodes)
+        workload = Workload(cluster, SLOTS, has_expiry=self.full_nodes is None)
         started_ms = cluster.scheduler.now
         for node in (*self.source, *self.target):
             node.fsync_aof()
-            node.before_step, node.after_turn = self._before_step, self._check_one_shard_serves
+            node.before_step, node.after_turn = self._before_step, self._after_turn
         self._migrate()
         if not self._fault and cluster.scheduler.now - started_ms > BUSY_MS:
             raise Violation("the migration waited for a timer")
@@ -84,6 +94,13 @@ class Trial:
             raise Violation("stuck: the second attempt failed too")
         if not self._fault and workload.errors - {"MOVED"}:
             raise Violation(f"clients got {workload.errors} without a fault")
+
+    def _fill(self, full_nodes: FullNodes) -> None:
+        """Half of the source's keys move."""
+        first_of_target = next(iter(self.target[0].view.myself.slots()))
+        for node, slots in ((self.source[0], (*SLOTS, 2, 3)), (self.target[0], (first_of_target,))):
+            full_nodes.fill(node, [tag_of(slot).strip("{}").encode() for slot in slots])
+            self.cluster.ask(node, "WAIT", 1, 0)
 
     def _has_moved(self) -> bool:
         return self.cluster.owner_of(SLOTS[0]).view.myself.is_in_shard_of(self.target[0].view.myself)
@@ -116,6 +133,11 @@ class Trial:
                 FAULTS[self._fault](self, node)
 
     # --- checks ------------------------------------------------------------------------------------
+
+    def _after_turn(self, node: Node) -> None:
+        self._check_one_shard_serves(node)
+        if self.full_nodes is not None:
+            self.full_nodes.check(node)
 
     def _check_one_shard_serves(self, changed: Node) -> None:
         if (
@@ -181,6 +203,17 @@ class Trial:
     def isolate(self, node: Node) -> None:
         self._cut([node], self.cluster.nodes)
 
+    def stall_receivers(self, node: Node) -> None:
+        """The target and all replicas stop reading for a while."""
+        for receiver in (*self.source[1:], *self.target):
+            self._later(0, receiver.pause)
+            self._later(NODE_TIMEOUT_MS // 2, receiver.resume)
+
+    def slow_network(self, node: Node) -> None:
+        network = self.cluster.network
+        self._later(OUTAGE_MS, partial(setattr, network, "max_delay_ms", network.max_delay_ms))
+        network.max_delay_ms = NODE_TIMEOUT_MS // 10
+
     def separate_shards(self, node: Node) -> None:
         self._cut(self.source, self.target)
 
@@ -240,6 +273,8 @@ FAULTS = {
     **KILLS,
     "restart-both": Trial.restart_both,
     "isolate": Trial.isolate,
+    "stalled-receivers": Trial.stall_receivers,
+    "slow-network": Trial.slow_network,
     "separate-shards": Trial.separate_shards,
     "reset-connections": Trial.reset_connections,
     "lagging-replicas": Trial.crash_ahead_of_replicas,

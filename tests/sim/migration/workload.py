@@ -36,7 +36,8 @@ class Write:
 class Workload:
     """Appends unique tokens to one list per slot, so that a lost or repeated write shows."""
 
-    def __init__(self, cluster: Cluster, slots: Sequence[int]) -> None:
+    def __init__(self, cluster: Cluster, slots: Sequence[int], *, has_expiry: bool = True) -> None:
+        """On a full node, a key with an expiry could be evicted."""
         self._cluster, self._slots = cluster, slots
         self._tokens = count()
         self._clients: dict[tuple[int, Node], Client] = {}
@@ -45,6 +46,7 @@ class Workload:
         self.errors: set[str] = set()
         owner = cluster.owner_of(slots[0])
         samples = [command for slot in slots for command in sample_data(tag_of(slot))]
+        samples = [command for command in samples if has_expiry or "EX" not in command]
         self._keys = [command[1] for command in samples]
         lists = [("RPUSH", f"{tag_of(slot)}list", f"first of {slot}") for slot in slots]
         cluster.ask_all(owner, [*samples, *lists, ("WAIT", len(owner.view.myself.replicas), 0)])

@@ -39,6 +39,8 @@ class Socket:
         self.on_close: Callable[[], None] = _ignore
         self.is_open = True
         self.is_refused = False
+        self.stream: Any = None
+        """The `Stream` around this end, if it belongs to a node."""
         self._has_vanished = False
         self._in_transit: deque[object] = deque()
         self._arrived = 0
@@ -114,6 +116,8 @@ class Network:
         self.max_delay_ms = 4
         self.split_share = 0.0
         """The share of a node's sends that arrive in two parts."""
+        self.send_buffer_bytes: int | None = None
+        """How much a node may send ahead of the node that reads it. None means any amount."""
         self.encodes_bus = False
         """Whether bus messages pass through their wire format, which is slow."""
         self._cuts: list[set[Path]] = []

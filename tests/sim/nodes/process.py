@@ -117,7 +117,7 @@ class Process:
             self.runtime.reactor.turn(ready)
 
     def end_turn(self) -> None:
-        has_work = self.server.wants_turn or (self.poller.readable and self.poller.poll())
+        has_work = self.server.wants_turn or self.poller.poll()
         if has_work and not self._is_turn_scheduled:
             self._is_turn_scheduled = True
             self.later(1, self._serve)

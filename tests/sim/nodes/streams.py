@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 from socket import AF_INET
 
-from shoal.node.runtime.network.without_epoll import READABLE
+from shoal.node.runtime.network.without_epoll import READABLE, WRITABLE
 from tests.sim.nodes.network import Socket
 from tests.sim.nodes.tasks import Task, suspend
 
@@ -19,21 +20,32 @@ class Poller:
         self.descriptors = count(3)
         self.masks: dict[int, int] = {}
         self.readable: dict[int, None] = {}
+        self.full: set[int] = set()
+        self.awaiting_room: dict[int, None] = {}
+        self.received_bytes = 0
 
     def register(self, fd: int, mask: int) -> None:
         self.masks[fd] = mask
+        self.awaiting_room.pop(fd, None)
+        if mask & WRITABLE:
+            self.awaiting_room[fd] = None
 
     modify = register
 
     def unregister(self, fd: int) -> None:
         del self.masks[fd]
+        self.awaiting_room.pop(fd, None)
 
     def poll(self) -> list[tuple[int, int]]:
-        return [(fd, READABLE) for fd in self.readable if self.masks.get(fd, 0) & READABLE]
+        ready = {fd: READABLE for fd in self.readable if self.masks.get(fd, 0) & READABLE}
+        for fd in self.awaiting_room:
+            if fd not in self.full:
+                ready[fd] = ready.get(fd, 0) | WRITABLE
+        return list(ready.items())
 
 
 class Stream:
-    """A non-blocking socket whose send buffer never fills."""
+    """A non-blocking socket whose send buffer fills only with `Network.send_buffer_bytes`."""
 
     family = AF_INET
 
@@ -41,7 +53,10 @@ class Stream:
         self._socket, self._poller, self._fd = socket, poller, next(poller.descriptors)
         self._input = bytearray()
         self._reader: Task | None = None
+        self._writer: Task | None = None
+        self._unread_bytes = 0
         self._is_connected = False
+        socket.stream = self
         socket.on_open, socket.on_data, socket.on_close = self._opened, self._received, self._received
 
     def __enter__(self) -> Stream:
@@ -66,6 +81,13 @@ class Stream:
         socket, network, split = self._socket, self._socket.network, 0
         if not socket.is_open:
             raise BrokenPipeError
+        if network.send_buffer_bytes is not None and socket.peer.stream is not None:
+            if self._fd in self._poller.full:
+                raise BlockingIOError
+            data = data[: network.send_buffer_bytes - self._unread_bytes]
+            self._unread_bytes += len(data)
+            if self._unread_bytes >= network.send_buffer_bytes:
+                self._poller.full.add(self._fd)
         if len(data) > 1 and network.rng.random() < network.split_share:
             split = network.rng.randrange(1, len(data))
             socket.send(bytes(data[:split]))
@@ -76,6 +98,10 @@ class Stream:
     def recv(self, size: int) -> bytes:
         data = bytes(self._input[:size])
         del self._input[:size]
+        self._poller.received_bytes += len(data)
+        network, sender = self._socket.network, self._socket.peer.stream
+        if data and sender is not None and sender._unread_bytes:
+            network.scheduler.after(network.delay_ms(), partial(sender._make_room, len(data)))
         if self._socket.is_open and not self._input:
             self._poller.readable.pop(self._fd, None)
             if not data:
@@ -103,6 +129,18 @@ class Stream:
     async def wait_readable(self) -> None:
         await self._wait(lambda: self._input)
 
+    async def wait_writable(self) -> None:
+        self._writer = Task.current
+        while self._fd in self._poller.full:
+            await suspend()
+        self._writer = None
+
+    def _make_room(self, size: int) -> None:
+        self._unread_bytes = max(self._unread_bytes - size, 0)
+        if self._fd in self._poller.full:
+            self._poller.full.remove(self._fd)
+            self._poller.run(self._poller.on_ready if self._writer is None else self._writer.resume)
+
     async def _wait(self, condition: Callable[[], object]) -> None:
         self._reader = Task.current
         if condition() or not self._socket.is_open:
@@ -119,6 +157,8 @@ class Stream:
     def _received(self, data: bytes = b"") -> None:
         self._input += data
         self._poller.readable[self._fd] = None
+        if not self._socket.is_open:
+            self._make_room(self._unread_bytes)  # so that the next send fails
         self._notify()
 
     def _notify(self) -> None:

@@ -24,6 +24,7 @@ class SimulatedSystem(System):
     fail_after = staticmethod(tasks.fail_after)
     sleep = staticmethod(tasks.sleep)
     wait_readable = staticmethod(Stream.wait_readable)
+    wait_writable = staticmethod(Stream.wait_writable)
     needs_heartbeat = False
 
     def __init__(self, node: Node, poller: Poller) -> None:
@@ -55,9 +56,6 @@ class SimulatedSystem(System):
         stream = Stream(self._node.network.connect(self._node.host, (host, port)), self._poller)
         await stream.wait_connected()
         return stream
-
-    async def wait_writable(self, stream: Stream) -> None:
-        """A simulated send buffer never fills."""
 
     def collect_young(self) -> None:
         """All nodes share one interpreter."""
