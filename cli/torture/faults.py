@@ -26,7 +26,7 @@ from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 Injection = tuple[str, Callable[[], Awaitable[None]]]
 """The description of a fault, and a function that returns when the fault has ended."""
 
-_RESHARD_SLOTS = 8
+RESHARD_SLOTS = 8
 _SLOW_READ_SECONDS = 0.05
 """A slow sync runs at about a megabyte per second."""
 _ELECTION_TIMEOUTS = 3
@@ -123,7 +123,7 @@ def _prepare_reshard(testbed: Testbed, view: Topology, source: LiveNode, fault: 
         (node for node in view.primaries if node is not source), key=lambda node: node.line.ranges
     )
     target = targets[fault.choice % len(targets)]
-    slots = tuple(slot for slot in source.slots if 0 <= slot - fault.slot < _RESHARD_SLOTS)
+    slots = tuple(slot for slot in source.slots if 0 <= slot - fault.slot < RESHARD_SLOTS)
     route = " to ".join(testbed.by_port[node.address.port].name for node in (source, target))
     move = Move(source.id, target.id, slots)
     return f"move {len(slots)} slots from {route}", partial(_reshard, testbed, move)

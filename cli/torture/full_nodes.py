@@ -15,14 +15,17 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.views import Topology
-from shoal.cli.torture.faults import owner_of
+from shoal.cli.torture.faults import RESHARD_SLOTS, owner_of
 from shoal.cli.torture.filler import Filler
 from shoal.cli.torture.results import FILLER_BYTES
 from shoal.cli.torture.testbed import NO_LOGIN, Testbed
+from shoal.cli.torture.workload import spread_tags
 from shoal.cluster.slots import key_slot
 
-_BATCH_KEYS = 64
-_TRICKLE_KEYS, _TRICKLE_SECONDS = 4, 0.2
+_BATCH_KEYS = 32
+_RESIDENT_TAGS = 512
+"""Enough to leave some in each shard that are not near a client's slot."""
+_TRICKLE_KEYS, _TRICKLE_SECONDS = 2, 0.2
 """The writes to each hash tag during the faults."""
 
 
@@ -32,6 +35,8 @@ class FullNodes:
     def __init__(self, testbed: Testbed, view: Topology, seed: int) -> None:
         self._testbed, self.view = testbed, view
         self._filler = Filler(Random(seed), FILLER_BYTES)
+        moving = {key_slot(tag) + offset for tag in testbed.settings.tags for offset in range(RESHARD_SLOTS)}
+        self._resident_tags = [tag for tag in spread_tags(_RESIDENT_TAGS) if key_slot(tag) not in moving]
         self._evicted_by_run: dict[str, int] = {}
         self.written_keys = 0
         """Includes the writes that were refused or got no reply."""
@@ -44,7 +49,7 @@ class FullNodes:
             tags_of.setdefault(owner_of(self.view, key_slot(tag)).id, []).append(tag)
 
         async def fill_shard(tags: Sequence[bytes]) -> None:
-            for _ in range(0, settings.maxmemory // FILLER_BYTES, _BATCH_KEYS):
+            for _ in range(0, settings.maxmemory // FILLER_BYTES, 2 * _BATCH_KEYS):
                 await self._write(list(islice(cycle(tags), _BATCH_KEYS)))
 
         await for_each(list(tags_of.values()), fill_shard)
@@ -56,11 +61,16 @@ class FullNodes:
                 await self._write([tag] * _TRICKLE_KEYS)
 
     async def _write(self, tags: Sequence[bytes]) -> None:
-        """All tags are in one shard."""
-        node = self._testbed.by_port[owner_of(self.view, key_slot(tags[0])).address.port]
-        async with connected(node.address, NO_LOGIN) as link:
-            self.written_keys += len(tags)
-            await link.call_many([self._filler.command(tag) for tag in tags])
+        """Write a key for each of these tags of one shard, and as many to a slot that never moves.
+
+        A node cannot evict the keys that it is importing. So a slot that fills its source would not fit.
+        """
+        owner = owner_of(self.view, key_slot(tags[0]))
+        resident = next(tag for tag in self._resident_tags if owner_of(self.view, key_slot(tag)) is owner)
+        commands = [self._filler.command(each) for tag in tags for each in (tag, resident)]
+        async with connected(self._testbed.by_port[owner.address.port].address, NO_LOGIN) as link:
+            self.written_keys += len(commands)
+            await link.call_many(commands)
 
     async def count_evicted(self) -> int:
         """The keys that all processes have evicted. One that was killed counts up to the call before that."""
