@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from random import Random
-from typing import Any
 
 from shoal.cli.torture.filler import MAX_EVICTED_SHARE, Filler
 from tests.sim.checkers import Violation
@@ -21,11 +20,8 @@ SEND_BUFFER_BYTES = 4 * VALUE_BYTES
 """Much less than a full sync, so that a slow receiver holds up its sender."""
 SLACK_KEYS = 6
 """Eviction frees whole keys, and a transaction may pass the limit."""
-POLICIES = ("volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl")
-
-
-def full_directives(rng: Random) -> dict[str, Any]:
-    return {"maxmemory": MAXMEMORY, "maxmemory_policy": rng.choice(POLICIES)}
+FULL_DIRECTIVES = {"maxmemory": MAXMEMORY, "maxmemory_policy": "volatile-ttl"}
+"""The other policies draw samples, which depend on Python's hash seed. A run could not be repeated."""
 
 
 class FullNodes:
@@ -60,7 +56,7 @@ class FullNodes:
         evicted_before, held_before = self._before.get(process, (evicted, held))
         self._before[process] = evicted, held
         if not node.server.is_primary or process not in self._baselines:
-            self._baselines[process] = evicted, received
+            self._baselines[process] = evicted + max(held - KEYS, 0), received  # its files may hold too much
         if evicted <= evicted_before:
             return
         self.evicted += evicted - evicted_before

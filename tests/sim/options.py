@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from shoal.cluster.machine import CRON_MS
-from tests.sim.filler import full_directives
+from tests.sim.filler import FULL_DIRECTIVES
 
 DEFAULT_SECONDS = 10
 DURABLE_SHARE = 0.3
@@ -103,7 +103,7 @@ def draw_options(
         directives=_draw_directives(rng, timeout_ms, copies)
         | _draw_persistence(rng, timeout_ms)
         | {"cluster_durable_linearizable_reads": bool(copies) and rng.random() < 0.4}
-        | (full_directives(rng) if rng.random() < FULL_SHARE or full else {}),
+        | (FULL_DIRECTIVES if rng.random() < FULL_SHARE or full else {}),
     )
 
 

@@ -15,7 +15,7 @@ from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.server.state.effects import AdvanceMigrations
 from tests.sim.checkers import Violation
-from tests.sim.filler import FullNodes, full_directives
+from tests.sim.filler import FULL_DIRECTIVES, FullNodes
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
@@ -60,7 +60,7 @@ class Trial:
             appendonly=True,
             cluster_migration_barrier=9,
             repl_timeout=20,  # ends a sync whose primary lost power before `run_until` gives up
-            **(full_directives(Random(seed)) if layout.is_full else {}),
+            **(FULL_DIRECTIVES if layout.is_full else {}),
         )
         self.full_nodes = FullNodes(self.cluster, Random(seed)) if layout.is_full else None
         self.source, self.target = self.cluster.shards[:2]
