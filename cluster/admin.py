@@ -40,6 +40,8 @@ from shoal.cluster.state.view import Node
 BUS_PORT_OFFSET = 10000
 _OK = AnswerAdmin()
 
+RESTARTED_EMPTY = "This master came back without its data and waits for a replica that has them to take over"
+
 
 def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
     """Execute a request and return its reply. A refused request changes nothing."""
@@ -51,10 +53,8 @@ def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
 
 
 def _execute(context: Context, request: AdminRequest) -> str:
-    if context.view.awaiting_failover and isinstance(request, AddSlots | DelSlots | SetSlot):
-        raise AdminError(
-            "This master came back without its data and waits for a replica that has them to take over"
-        )
+    if context.view.spares_replicas and isinstance(request, AddSlots | DelSlots | SetSlot):
+        raise AdminError(RESTARTED_EMPTY)
     match request:
         case SetSlotMigrating() | SetSlotImporting() | SetSlotStable() | SetSlotNode():
             setslot.set_slot(context, request)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from hiredis import ReplyError
 
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 
@@ -89,3 +90,13 @@ def test_such_a_replica_does_not_hold_up_its_primary_if_it_has_no_keys():
     assert cluster.ask_all(cluster.nodes[0], [("FLUSHALL",), ("WAIT", 1, 0)]) == ["OK", 1]
     restart(cluster.nodes[0])
     assert settled_key_counts(cluster) == {0}
+
+
+def test_an_empty_source_does_not_tell_a_reshard_that_its_slot_has_no_keys_left():
+    cluster = cluster_with_keys((1, 0), cluster_replica_no_failover=True)
+    source, _, target = cluster.nodes
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", 0, "MIGRATING", target.id)
+    restart(source)
+    with pytest.raises(ReplyError, match="came back without its data"):
+        cluster.ask(source, "CLUSTER", "GETKEYSINSLOT", 0, 10)

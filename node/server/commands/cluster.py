@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster import reports
+from shoal.cluster.admin import RESTARTED_EMPTY
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.view import Node
 from shoal.node.commands.help import help_command
@@ -260,6 +261,8 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     number, limit = require_integer(slot), require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
+    if cluster.view.spares_replicas and cluster.view.slot_owner[number] is cluster.view.myself:
+        raise CommandError(f"ERR {RESTARTED_EMPTY}")  # a tool would take the slot for moved, and give it away
     if cluster.hidden_slots >> number & 1:
         return []
     _cursor, keys = session.keyspace.databases[0].scan_slot(number, 0, limit)
