@@ -376,4 +376,4 @@ def evict_to_make_room_for_replication(patch: MonkeyPatch) -> None:
 
 @bug("but other data", fault="pause", maxmemory=MAXMEMORY)
 def evict_without_telling_the_replicas(patch: MonkeyPatch) -> None:
-    patch.setattr(Propagation, "record_deletion", _do_nothing)
+    patch.setattr(Propagation, "record_deletions", _do_nothing)
