@@ -130,7 +130,8 @@ async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Ses
     reply: Reply = OK
     aof.flush()
     server.keyspace.flush()
-    server.keyspace.functions, server.keyspace.module_data = (), {}
+    server.keyspace.functions = ()
+    server.keyspace.set_module_data({})
     try:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, aof.directory.disk.system)
     except (LoadingFailed, OSError) as error:
@@ -147,7 +148,8 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
             raise OSError("it could not be written")
         if request.flush:
             server.keyspace.flush()
-            server.keyspace.functions, server.keyspace.module_data = (), {}
+            server.keyspace.functions = ()
+            server.keyspace.set_module_data({})
             await _load_in_slices(load_rdb(server, saver.path, keep_expired=False), server, saver.disk.system)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)
