@@ -115,7 +115,10 @@ class Eviction:
 
     @property
     def _may_evict(self) -> bool:
-        """Nothing is evicted during a pause. By default, a replica leaves eviction to its primary."""
-        if self._gates.pause.until_ms:
+        """Nothing is evicted during a pause. By default, a replica leaves eviction to its primary.
+
+        Loading must end first, or the rest of an AOF would build a part of an evicted value again.
+        """
+        if self._gates.pause.until_ms or self._gates.loading:
             return False
         return self._gates.is_primary or not self._context.config.replica_ignore_maxmemory

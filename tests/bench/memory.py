@@ -1,7 +1,8 @@
 """`python -m tests.bench.memory`: the memory for a million elements of each data type.
 
-The targets apply to the growth of `used_memory`. Resident memory is shown as a cross-check. The servers are
-standalone, because Redis 7.0 needs more memory per key in cluster mode.
+The targets apply to the growth of `used_memory`. Shoal counts that figure itself, so it is checked against
+its allocators' report. Resident memory is a further cross-check. The servers are standalone, because
+Redis 7.0 needs more memory per key in cluster mode.
 """
 
 from __future__ import annotations
@@ -14,9 +15,11 @@ import psutil
 
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import PROGRAMS, Server, connected, info, send_all, started
+from tests.processes.nodes import ask
 
 MILLION = 1_000_000
 ELEMENTS_PER_COMMAND = 10
+MAX_ERROR_PERCENT = 10
 
 
 @dataclass(frozen=True)
@@ -81,15 +84,20 @@ def main() -> int:
     options = parse_options(parser)
     elements = int(MILLION * options.scale)
     used_table, resident_rows = Table("Bytes per element", options.servers, ".1f"), {}
+    errors = {}
     for case in options.cases:
         dataset, used, resident = DATASETS[case], {}, {}
         commands = list(dataset.commands(elements))
         for name in options.servers:
             with started(PROGRAMS[name].command) as server:
                 used_before, resident_before = memory(server)
+                allocated_before = allocated(server) if name == "shoal" else 0
                 with connected(server.port) as connection:
                     send_all(connection, commands)
                 used_after, resident_after = memory(server)
+                if name == "shoal":
+                    ratio = (used_after - used_before) / (allocated(server) - allocated_before)
+                    errors[dataset.title] = {name: 100 * abs(ratio - 1)}
             used[name] = (used_after - used_before) / elements
             resident[name] = (resident_after - resident_before) / elements
         used_table.add(dataset.title, used, at_most=dataset.target)
@@ -97,7 +105,14 @@ def main() -> int:
     resident_table = Table("Resident bytes per element", options.servers, ".1f")
     for title, resident in resident_rows.items():
         resident_table.add(title, resident)
-    return exit_status(used_table)
+    error_table = Table("Error of the count, in percent", ["shoal"], ".1f", reference=None)
+    for title, error in errors.items():
+        error_table.add_absolute(title, error, at_most=MAX_ERROR_PERCENT)
+    return exit_status(used_table, error_table)
+
+
+def allocated(server: Server) -> int:
+    return int(ask(server.port, "MEMORY", "MALLOC-STATS").split()[-1])
 
 
 def memory(server: Server) -> tuple[int, int]:

@@ -288,6 +288,17 @@ def test_nothing_is_evicted_while_clients_are_paused(world: World, client: Clien
     assert len(world.server.keyspace) < 10
 
 
+def test_nothing_is_evicted_while_data_is_loading(world: World, client: Client) -> None:
+    fill(client, 10)
+    limit(world, "allkeys-lru", -5_000)
+    world.server.begin_loading()
+    world.pass_time(1)
+    assert len(world.server.keyspace) == 10
+    world.server.end_loading()
+    world.pass_time(1)
+    assert len(world.server.keyspace) < 10
+
+
 def test_a_large_eviction_takes_several_turns(world: World, client: Client) -> None:
     fill(client, 1500)
     world.timer.step_us = 600
