@@ -116,9 +116,10 @@ def translate(targets: dict[str, Path], processes: int) -> None:
     root = "src" if HAS_LINKS else assemble_package()
     options = {"build_dir": "build/c", "include_path": [root], "compiler_directives": DIRECTIVES}
     jobs = {}
+    sources = module_sources()
     with ProcessPoolExecutor(processes) as pool:
         for name in targets:
-            extension = Extension(name, [f"{root}/{name.replace('.', '/')}.pyx"])
+            extension = Extension(name, [f"{root}/shoal/node/{sources[name]}"])
             jobs[name] = pool.submit(cythonize, extension, **options, force=True, quiet=True)
     for name, job in jobs.items():
         if not job.exception():
@@ -147,8 +148,12 @@ def extensions() -> list[Extension]:
         return []
     # Python's own flags include debug information, which makes the build slower and much larger.
     flags = [*C_FLAGS, "-g0", *shlex.split(os.environ.get("CFLAGS", ""))]  # the user's flags win
-    modules = build_record.modules(NODE)
-    return [Extension(name, [f"{stem}.pyx"], extra_compile_args=flags) for name, stem in modules.items()]
+    sources = module_sources()
+    return [Extension(name, [f"{NODE}/{path}"], extra_compile_args=flags) for name, path in sources.items()]
+
+
+def module_sources() -> dict[str, str]:
+    return {build_record.module_name(stem): path for stem, path in build_record.module_sources(NODE).items()}
 
 
 def layout() -> dict[str, object]:

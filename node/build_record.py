@@ -18,7 +18,11 @@ FAILED = "the build failed: "
 
 
 def sources(root: str) -> list[str]:
-    """The Cython files under `root`, which is the directory of `shoal.node`."""
+    """The files that compiled code is made from. `root` is the directory of `shoal.node`."""
+    return sorted({*_cython_files(root), *module_sources(root).values()})
+
+
+def _cython_files(root: str) -> list[str]:
     packages = [f"{layer}/native" for layer in os.listdir(root) if os.path.isdir(f"{root}/{layer}/native")]
     return sorted(
         f"{package}/{name}"
@@ -28,10 +32,24 @@ def sources(root: str) -> list[str]:
     )
 
 
-def modules(root: str) -> dict[str, str]:
-    """The name of each compiled module, and its path without a suffix."""
-    stems = [source.removesuffix(".pyx") for source in sources(root) if source.endswith(".pyx")]
-    return {f"shoal.node.{stem.replace('/', '.')}": f"{root}/{stem}" for stem in stems}
+def module_sources(root: str) -> dict[str, str]:
+    """The source of each compiled module, by the module's path without a suffix. Both are below `root`.
+
+    A header such as `native/hll_loops.pxd` has the C types for `algorithms/hll_loops.py`. That module is
+    compiled into `native` too, so that it never shadows its source.
+    """
+    found = {}
+    for file in _cython_files(root):
+        stem = file.rpartition(".")[0]
+        if file.endswith(".pyx"):
+            found[stem] = file
+        elif stem.endswith("_loops"):
+            found[stem] = stem.replace("/native/", "/algorithms/") + ".py"
+    return found
+
+
+def module_name(stem: str) -> str:
+    return f"shoal.node.{stem.replace('/', '.')}"
 
 
 def checksums(root: str) -> str:
@@ -54,10 +72,10 @@ def why_unusable(root: str = os.path.dirname(__file__)) -> str | None:
             return record
         if record != checksums(root):
             return "the source has changed since the compiled modules were built"
-        for name, stem in modules(root).items():
+        for stem in module_sources(root):
             # This links the library without running the module, whose imports depend on our answer.
-            loader = ExtensionFileLoader(name, stem + SUFFIX)
-            loader.create_module(ModuleSpec(name, loader, origin=loader.path))
+            loader = ExtensionFileLoader(module_name(stem), f"{root}/{stem}{SUFFIX}")
+            loader.create_module(ModuleSpec(loader.name, loader, origin=loader.path))
     except (ImportError, OSError) as error:
         return f"a compiled module cannot be loaded: {error}"
     return None

@@ -1,4 +1,4 @@
-"""The real `setup.py` builds a miniature project with two compiled modules. Any bad build falls back."""
+"""The real `setup.py` builds a miniature project with three compiled modules. Any bad build falls back."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ pytestmark = [
 ]
 
 NATIVE = "node/resp/native"
+LOOPS, LOOP_TYPES = "node/resp/algorithms/byte_loops.py", f"{NATIVE}/byte_loops.pxd"
 COPIED = (
     "setup.py",
     "pyproject.toml",
@@ -31,11 +32,13 @@ COPIED = (
     "node/implementation.py",
 )
 WRITTEN = {
-    **{f"{package}/__init__.py": "" for package in (*PRODUCT, "node/resp", NATIVE)},
+    **{f"{package}/__init__.py": "" for package in (*PRODUCT, "node/resp", "node/resp/algorithms", NATIVE)},
     "src/shoal/__init__.py": '__version__ = "1"\n',
     f"{NATIVE}/constants.pxd": "cdef enum:\n    ANSWER = 42\n",
     f"{NATIVE}/first.pyx": "from shoal.node.resp.native cimport constants\nanswer = constants.ANSWER\n",
     f"{NATIVE}/second.pyx": "",
+    LOOPS: "def twice(byte):\n    return 2 * byte\n",
+    LOOP_TYPES: "cpdef unsigned char twice(int byte)\n",
 }
 REPORT = """
 from shoal.node import implementation
@@ -105,6 +108,12 @@ def test_an_editable_install_is_compiled_unless_the_user_asks_for_pure_python(ed
     assert outcome(editable / "src", SHOAL_PURE="1") == "None"
 
 
+def test_loops_are_compiled_with_their_types_and_do_not_shadow_their_source(editable: Path) -> None:
+    for package, expected in (("native", "144"), ("algorithms", "400")):
+        program = f"from shoal.node.resp.{package}.byte_loops import twice; print(twice(200))"
+        assert python(editable / "src", "-S", "-c", program) == expected
+
+
 def test_a_wheel_from_an_sdist_is_compiled(built: Path, tmp_path: Path) -> None:
     shutil.rmtree(built / "dist")
     with tarfile.open(build(built, "sdist")) as sdist:
@@ -159,6 +168,8 @@ def overwrite(path: Path) -> None:
     ("damage", "name", "reason"),
     [
         (overwrite, f"{NATIVE}/constants.pxd", "has changed"),
+        (overwrite, LOOPS, "has changed"),
+        (overwrite, LOOP_TYPES, "has changed"),
         (overwrite, f"{NATIVE}/third.pyx", "has changed"),
         (overwrite, f"{NATIVE}/second{SUFFIX}", "cannot be loaded"),
         (Path.unlink, f"{NATIVE}/second{SUFFIX}", "cannot be loaded"),

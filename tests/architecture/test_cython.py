@@ -70,7 +70,8 @@ def test_a_planted_upward_cimport_is_found(graph: ImportGraph) -> None:
 
 def test_the_build_tracks_every_source_of_compiled_code() -> None:
     tracked = {ROOT / "node" / name for name in build_record.sources(str(ROOT / "node"))}
-    assert {*cython_files(), *files("*.pxi", PRODUCT), *files("*.h", PRODUCT)} == tracked
+    loops = files("*_loops.py", PRODUCT)
+    assert {*cython_files(), *files("*.pxi", PRODUCT), *files("*.h", PRODUCT), *loops} == tracked
 
 
 def test_imports_and_definitions_are_read() -> None:

@@ -7,7 +7,7 @@ from shoal.node.commands.counts import parse_random_count, require_signed_count
 from shoal.node.commands.options import SCAN_ARGS, SYNTAX_ERROR, ScanOptions, parse_cursor, parse_scan_options
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, token
-from shoal.node.dataset.algorithms.glob import compile_glob
+from shoal.node.dataset.algorithms.glob import select_matching
 from shoal.node.dataset.algorithms.numbers import format_float
 from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.structures.table import Table
@@ -207,5 +207,5 @@ def _scan(
     """Scan one batch. Returns the next cursor and the keys that match the pattern."""
     position, keys = table.scan(position, options.count)
     if options.pattern is not None:
-        keys = list(filter(compile_glob(options.pattern), keys))
+        keys = select_matching(options.pattern, keys)
     return position, keys

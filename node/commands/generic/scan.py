@@ -6,7 +6,7 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.options import SCAN_ARGS, ScanOptions, parse_cursor, parse_scan_options
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag
-from shoal.node.dataset.algorithms.glob import compile_glob
+from shoal.node.dataset.algorithms.glob import select_matching
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.values import type_name
 from shoal.node.resp.replies import Reply
@@ -36,7 +36,9 @@ def scan(call: Call, cursor: bytes, *args: bytes) -> Reply:
 def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[bytes]:
     """The keys that match, are of the type asked for and have not expired."""
     if options.pattern is not None:
-        keys = list(filter(compile_glob(options.pattern), keys))
+        keys = select_matching(options.pattern, keys)
+    if options.type is None and not db.may_have_expired_keys():
+        return keys
     chosen = []
     for key in keys:
         value = db.peek(key)
@@ -59,7 +61,7 @@ def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[
 )
 def keys(call: Call, pattern: bytes) -> Reply:
     every = call.db.visible_keys()
-    found = list(every if pattern == b"*" else filter(compile_glob(pattern), every))
+    found = list(every) if pattern == b"*" else select_matching(pattern, every)
     if not call.db.may_have_expired_keys():
         return found
     return [key for key in found if call.db.peek(key) is not None]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from operator import itemgetter
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
@@ -29,6 +30,8 @@ from shoal.node.resp.replies import CommandError, Reply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
 _STORE = KeyUse.OW | KeyUse.UPDATE
+_BATCH = 256
+"""Scores are tested this many at a time, so that ANY can stop early in a large cell."""
 _COMPLEXITY = "O(N+log(M)) for N members in the cells around the area and M in the sorted set."
 _UNITS_SINCE = ("7.0.0", "Accepts units in upper case.")
 _ANY_SINCE = ("6.2.0", "Accepts `ANY` with `COUNT`.")
@@ -96,14 +99,8 @@ class Search:
         return Area(self.center, (self.radius or 0.0) * self.unit)
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
-    """A member inside the area."""
-
-    member: bytes
-    score: float
-    place: Place
-    meters: float
+Found = tuple[bytes, float, float]
+"""A member inside the area, its score, and its distance in meters."""
 
 
 # --- commands --------------------------------------------------------------------------------------
@@ -394,7 +391,7 @@ def _run_search(call: Call, search: Search, value: SortedSet | None) -> Reply:
     found = [] if value is None else _find_matches(search, value)
     if search.destination is not None:
         return _store(call, search, search.destination, found)
-    return [_format_match(search, one) for one in found]
+    return [_format_match(search, *one) for one in found]
 
 
 def _find_matches(search: Search, value: SortedSet) -> list[Found]:
@@ -402,45 +399,41 @@ def _find_matches(search: Search, value: SortedSet) -> list[Found]:
     order = search.order or (b"ASC" if search.count and not search.any else None)
     found = _inside(search.area, value, search.count if search.any else 0)
     if order is not None:
-        found.sort(key=lambda one: one.meters, reverse=order == b"DESC")
-    return found[: search.count] if search.count else found
+        found.sort(key=itemgetter(0), reverse=order == b"DESC")
+    chosen = found[: search.count] if search.count else found
+    return [(*value.at(range(rank, rank + 1))[0], meters) for meters, rank in chosen]
 
 
-def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
-    """The members inside the area, cell by cell; no more than `limit`, if it is not 0."""
-    found: list[Found] = []
-    cells = area.cells()
-    for at, cell in enumerate(cells):
-        if at > 1 and cell == cells[at - 1]:
-            continue  # an area that wraps around the earth has the same cell on both sides
-        first, stop = cell.scores
-        ranks = value.ranks_of_scores(ScoreRange(float(first), float(stop), high_open=True))
-        for member, score in value.at(ranks):
-            place = place_of(score)
-            meters = area.distance_inside(place)
-            if meters is not None:
-                found.append(Found(member, score, place, meters))
+def _inside(area: Area, value: SortedSet, limit: int) -> list[tuple[float, int]]:
+    """The distances and ranks of the members inside the area, cell by cell. A `limit` of 0 means all."""
+    found: list[tuple[float, int]] = []
+    shape = area.shape()
+    for first, stop in shape.score_ranges():
+        ranks = value.ranks_of_scores(ScoreRange(first, stop, False, True))
+        for start in ranks[::_BATCH]:
+            found += shape.matches(value.scores_at(range(start, min(start + _BATCH, ranks.stop))), start)
             if limit and len(found) >= limit:
-                return found
+                return found[:limit]
     return found
 
 
-def _format_match(search: Search, one: Found) -> Reply:
-    parts: list[Reply] = [one.member]
+def _format_match(search: Search, member: bytes, score: float, meters: float) -> Reply:
+    parts: list[Reply] = [member]
     if search.with_distance:
-        parts.append(show_distance(one.meters / search.unit))
+        parts.append(show_distance(meters / search.unit))
     if search.with_score:
-        parts.append(int(one.score))
+        parts.append(int(score))
     if search.with_place:
-        parts.append(show_place(one.place))
-    return parts if len(parts) > 1 else one.member
+        parts.append(show_place(place_of(score)))
+    return parts if len(parts) > 1 else member
 
 
 def _store(call: Call, search: Search, destination: bytes, found: list[Found]) -> int:
     """Store the matches with geohashes or distances as scores. An empty result deletes the key."""
     if found:
         scores = {
-            one.member: one.meters / search.unit if search.store_distance else one.score for one in found
+            member: meters / search.unit if search.store_distance else score
+            for member, score, meters in found
         }
         call.db.set(destination, SortedSet.of(scores))
         event = "geosearchstore" if search.name == "geosearchstore" else "georadiusstore"

@@ -10,7 +10,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, all_keys, key_arg, key_at, one_key
 from shoal.node.commands.string.write_back import write_back
 from shoal.node.dataset.types import hyperloglog
-from shoal.node.dataset.types.hyperloglog_sparse import REGISTERS, CorruptSketchError, describe
+from shoal.node.dataset.types.hyperloglog import REGISTERS, CorruptSketchError
 from shoal.node.dataset.types.values import StringValue
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 
@@ -65,8 +65,11 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
     _require_sketch(value)
     cardinality = hyperloglog.known_cardinality(value)
     if cardinality is None:
-        cardinality = hyperloglog.estimate(_ranks(value))
         sketch = bytearray(value)
+        try:
+            cardinality = hyperloglog.count(sketch)
+        except CorruptSketchError:
+            raise CommandError(CORRUPT) from None
         hyperloglog.note_cardinality(sketch, cardinality)
         write_back(call.db, keys[0], sketch)
         call.db.changed(keys[0], None)
@@ -94,8 +97,7 @@ def pfmerge(call: Call, destination: bytes, *sources: bytes) -> Reply:
     if any_dense:
         hyperloglog.set_ranks(sketch, ranks)
     else:
-        places = ((register, rank) for register, rank in enumerate(ranks) if rank)
-        hyperloglog.raise_registers(sketch, places, call.encoding_limits.hll_sparse_max_bytes)
+        hyperloglog.raise_all(sketch, ranks, call.encoding_limits.hll_sparse_max_bytes)
     hyperloglog.invalidate(sketch)
     write_back(call.db, destination, sketch)
     call.db.changed(destination, "pfadd")
@@ -108,17 +110,13 @@ def _union(call: Call, keys: tuple[bytes, ...]) -> tuple[bytearray, bool]:
     for key in keys:
         value = call.db.view_string(key)
         if value is not None:
-            _require_sketch(value)
-            any_dense = any_dense or not hyperloglog.is_sparse(value)
-            ranks = hyperloglog.greatest(ranks, _ranks(value))
+            sketch = _mutable_sketch(value)
+            any_dense = any_dense or not hyperloglog.is_sparse(sketch)
+            try:
+                hyperloglog.merge_into(ranks, sketch)
+            except CorruptSketchError:
+                raise CommandError(CORRUPT) from None
     return ranks, any_dense
-
-
-def _ranks(sketch: StringValue) -> bytearray:
-    try:
-        return hyperloglog.ranks_of(sketch)
-    except CorruptSketchError:
-        raise CommandError(CORRUPT) from None
 
 
 def _require_sketch(value: StringValue) -> None:
@@ -129,7 +127,7 @@ def _require_sketch(value: StringValue) -> None:
 def _mutable_sketch(value: StringValue) -> bytearray:
     """Return the sketch as a `bytearray`. Raises CommandError if the string is not a sketch."""
     _require_sketch(value)
-    return value if isinstance(value, bytearray) else bytearray(value)
+    return hyperloglog.as_bytearray(value)
 
 
 # --- debugging -------------------------------------------------------------------------------------
@@ -177,7 +175,7 @@ def _registers(call: Call, key: bytes, sketch: bytearray) -> Reply:
 def _runs(call: Call, key: bytes, sketch: bytearray) -> Reply:
     if not hyperloglog.is_sparse(sketch):
         raise CommandError("ERR HLL encoding is not sparse")
-    return describe(sketch, hyperloglog.HEADER_SIZE)
+    return hyperloglog.describe(sketch)
 
 
 def _encoding(call: Call, key: bytes, sketch: bytearray) -> Reply:

@@ -3,7 +3,8 @@
 - `numbers.py`: parsing and formatting numbers. Nearly every command uses it.
 - `glob.py`: the patterns of KEYS, SCAN and ACL rules.
 - `bits.py`, `common_subsequence.py`, `geohash.py`: for the bitmap commands, LCS and the GEO commands.
-- `murmur.py`, `grisu.py`: the hash of HyperLogLog, and the float format of DEBUG DIGEST.
+- `grisu.py`: the float format of DEBUG DIGEST.
+- `hll_loops.py`, `geo_loops.py`, `glob_loops.py`: inner loops, which are also compiled into `native`.
 
-May import only `node.resp`.
+May import only `node.resp` and those compiled loops.
 """

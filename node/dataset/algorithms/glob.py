@@ -7,22 +7,27 @@ the next byte. These quirks are kept for compatibility:
 - The empty string matches only the empty pattern, not even `*`.
 - A pattern with more than 1000 non-empty pieces after stars matches nothing.
 
-Each piece between two stars is matched at its first possible position, without backtracking. This finds a
-match whenever one exists and bounds the cost by the pattern's length times the text's. A short pattern
-becomes a regular expression with atomic groups. Compiling one takes a few microseconds per byte, so long
-patterns use the bit-parallel Shift-And algorithm instead.
+Nothing backtracks. A short pattern becomes the automaton of `glob_loops.py`. In a long one, each piece
+between two stars is matched at its first possible position, with the bit-parallel Shift-And algorithm. This
+finds a match whenever one exists, and bounds the cost by the pattern's length times the text's.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native import glob_loops
+else:
+    from shoal.node.dataset.algorithms import glob_loops
 
 CACHED_PATTERNS = 256
 MAX_NESTED_STARS = 1000
-MAX_REGEX_SIZE = 200
-"""Patterns that match more bytes than this, not counting stars, use Shift-And."""
 
 ByteSet = int
 """The bytes that match at one position: bit N for byte N."""
@@ -38,34 +43,30 @@ def glob_match(pattern: bytes, text: bytes) -> bool:
     return compile_glob(pattern)(text)
 
 
-@lru_cache(CACHED_PATTERNS)
-def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
-    """Return a predicate that matches texts against the pattern.
+def select_matching(pattern: bytes, texts: Iterable[bytes]) -> list[bytes]:
+    matcher = _matcher(pattern)
+    return matcher.select(texts) if isinstance(matcher, glob_loops.Automaton) else [*filter(matcher, texts)]
 
-    The matcher is built lazily, for the first text that is long enough to match. Until then, a huge pattern
-    only costs one pass over it.
-    """
-    if not _SPECIAL.search(pattern):
+
+def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
+    """Return a predicate that matches texts against the pattern."""
+    matcher = _matcher(pattern)
+    return matcher.matches if isinstance(matcher, glob_loops.Automaton) else matcher
+
+
+@lru_cache(CACHED_PATTERNS)
+def _matcher(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
+    special = _SPECIAL.search(pattern)
+    if special is None:
         return pattern.__eq__
-    pieces = _split_at_stars(pattern)
+    prefix, pieces = pattern[: special.start()], _split_at_stars(pattern[special.start() :])
     if sum(map(bool, pieces[1:])) > MAX_NESTED_STARS:
         return _matches_nothing
     size = sum(map(len, pieces))
-    min_length = max(size, 1)
-    full_match: Callable[[bytes], object] | None = None
-
-    def matches(text: bytes) -> bool:
-        nonlocal full_match
-        if len(text) < min_length:
-            return False
-        if full_match is None:
-            if size <= MAX_REGEX_SIZE:
-                full_match = re.compile(_to_regex(pieces), re.DOTALL).fullmatch
-            else:
-                full_match = _shift_and_matcher(pieces)
-        return bool(full_match(text))
-
-    return matches
+    if size <= glob_loops.MAX_POSITIONS:
+        return _automaton(prefix, pieces)
+    full_match, start = _shift_and_matcher(pieces), len(prefix)
+    return lambda text: len(text) >= start + size and text.startswith(prefix) and full_match(text[start:])
 
 
 def _matches_nothing(text: bytes) -> bool:
@@ -122,36 +123,24 @@ def _read_class(pattern: bytes, position: int) -> tuple[ByteSet, int]:
     return members ^ _ANY if negated else members, position
 
 
-# --- short patterns: a regular expression -------------------------------------------------------------
+# --- short patterns: an automaton --------------------------------------------------------------------
 
 
-def _to_regex(pieces: list[Piece]) -> bytes:
-    first, *others = [b"".join(map(_byte_regex, piece)) for piece in pieces]
-    if not others:
-        return first
-    *inner, last = others
-    return first + b"".join([b"(?>.*?%b)" % piece for piece in inner if piece]) + b".*" + last
+def _automaton(prefix: bytes, pieces: list[Piece]) -> glob_loops.Automaton:
+    accepting, stars, position = [0] * 256, 0, 0
+    for number, piece in enumerate(pieces):
+        if number:
+            stars |= 1 << position
+        for members in piece:
+            position += 1
+            for byte in _bytes_in(members):
+                accepting[byte] |= 1 << position
+    return glob_loops.Automaton(prefix, accepting, stars, position)
 
 
-@lru_cache(CACHED_PATTERNS)
-def _byte_regex(members: ByteSet) -> bytes:
-    if members == _ANY:
-        return b"."
-    negated = members.bit_count() > 128
-    ranges = b"".join(b"\\x%02x-\\x%02x" % ends for ends in _ranges(members ^ _ANY if negated else members))
-    return b"[%b%b]" % (b"^" if negated else b"", ranges) if ranges else b"(?!)"
-
-
-def _ranges(members: ByteSet) -> Iterator[tuple[int, int]]:
-    """The first and the last byte of every run of bytes in a set."""
-    start = 0
-    while members >> start:
-        rest = members >> start
-        start += (rest & -rest).bit_length() - 1
-        rest = members >> start
-        size = (~rest & rest + 1).bit_length() - 1
-        yield start, start + size - 1
-        start += size
+@lru_cache(2 * CACHED_PATTERNS)
+def _bytes_in(members: ByteSet) -> bytes:
+    return bytes(byte for byte in range(256) if members >> byte & 1)
 
 
 # --- long patterns: Shift-And ------------------------------------------------------------------------

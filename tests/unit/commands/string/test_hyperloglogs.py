@@ -28,7 +28,7 @@ def test_dense_registers_do_not_overlap() -> None:
     sketch = hyperloglog.empty()
     hyperloglog.make_dense(sketch)
     ranks = bytes((7 * register + register // 64) % 52 for register in range(16384))
-    hyperloglog.raise_registers(sketch, enumerate(ranks), 3000)
+    hyperloglog.raise_all(sketch, bytearray(ranks), 3000)
     assert hyperloglog.ranks_of(sketch) == ranks
 
 
@@ -58,4 +58,31 @@ def test_the_self_test_passes(client: Client) -> None:
 def test_merging_takes_the_maximum_of_each_register() -> None:
     rng = Random(4)
     ranks = [bytes(rng.randrange(64) for _ in range(hyperloglog.REGISTERS)) for _ in range(2)]
-    assert hyperloglog.greatest(*ranks) == bytes(map(max, *ranks))
+    merged, sketch = bytearray(ranks[0]), hyperloglog.empty()
+    hyperloglog.set_ranks(sketch, bytearray(ranks[1]))
+    hyperloglog.merge_into(merged, sketch)
+    assert merged == bytes(map(max, *ranks))
+
+
+@pytest.mark.parametrize(
+    "runs", [b"", b"\x7f", b"\x7f\xfe", b"\x7f\xff\x83", b"\x7f\xfe\x83", b"\x7f\xff" * 9, b"\xff" * 5000]
+)
+def test_runs_that_do_not_add_up_are_refused(runs: bytes) -> None:
+    sketch = hyperloglog.empty()[: hyperloglog.HEADER_SIZE] + runs
+    hyperloglog.invalidate(sketch)
+    for read in (hyperloglog.count, hyperloglog.ranks_of, hyperloglog.make_dense):
+        with pytest.raises(hyperloglog.CorruptSketchError):
+            read(sketch)
+
+
+def test_dense_registers_of_the_wrong_size_are_refused() -> None:
+    sketch = bytearray(b"HYLL" + bytes(100))
+    with pytest.raises(hyperloglog.CorruptSketchError):
+        hyperloglog.count(sketch)
+    with pytest.raises(hyperloglog.CorruptSketchError):
+        hyperloglog.add(sketch, [b"a"], 3000)
+
+
+@pytest.mark.parametrize("rank", [50, 51, 63])
+def test_the_estimate_of_saturated_registers_fits_in_a_reply(rank: int) -> None:
+    assert hyperloglog.estimate(bytearray([rank]) * hyperloglog.REGISTERS) == 2**63 - 1

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from shoal.node.dataset.algorithms import glob
-from shoal.node.dataset.algorithms.glob import glob_match
+from shoal.node.dataset.algorithms.glob import glob_match, select_matching
 from tests.differential.executor import RealServer, real_redis
 from tests.peers import REDIS8_SERVER, needs
 
@@ -59,16 +59,16 @@ def test_it_agrees_with_the_reference(pattern: bytes, text: bytes) -> None:
 
 
 @pytest.fixture(scope="class")  # ends with the test; Hypothesis rejects function scope
-def no_regexes() -> Iterator[None]:
+def no_automata() -> Iterator[None]:
     """Use the matcher for long patterns on every pattern."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(glob, "MAX_REGEX_SIZE", -1)
-        glob.compile_glob.cache_clear()
+        patch.setattr(glob.glob_loops, "MAX_POSITIONS", -1)
+        glob._matcher.cache_clear()
         yield
-    glob.compile_glob.cache_clear()
+    glob._matcher.cache_clear()
 
 
-@pytest.mark.usefixtures("no_regexes")
+@pytest.mark.usefixtures("no_automata")
 @settings(max_examples=1000)
 @given(PATTERNS, TEXTS)
 def test_long_patterns_are_matched_by_the_same_rules(pattern: bytes, text: bytes) -> None:
@@ -178,3 +178,11 @@ def test_redis_gives_up_on_more_than_a_thousand_stars(stars: int, found: bool) -
     assert glob_match(b"*?" * stars, text) is found
     assert glob_match(b"*?" * stars + b"*", text) is found
     assert glob_match(b"*" * 5000, text)
+
+
+@pytest.mark.parametrize("positions", [62, 63, 64, 65])
+@pytest.mark.parametrize("end", [b"", b"*"])
+def test_patterns_around_the_size_of_a_machine_word(positions: int, end: bytes) -> None:
+    pattern = b"user:" + b"?" * (positions - 1) + b"z" + end
+    texts = [b"user:" + b"a" * size + tail for size in range(58, 68) for tail in (b"z", b"zy")]
+    assert select_matching(pattern, texts) == [text for text in texts if reference_match(pattern, text)] != []

@@ -1,0 +1,329 @@
+# cython: annotation_typing=False
+"""The hash and the registers of a HyperLogLog. `types/hyperloglog.py` explains the sketch and its header.
+
+Dense registers have six bits each, from the lowest bit on. Sparse ones are runs of equal ranks:
+
+    00nnnnnn            n+1 empty registers (ZERO, up to 64)
+    01nnnnnn nnnnnnnn   n+1 empty registers (XZERO, up to 16384)
+    1rrrrrnn            n+1 registers of rank r+1 (VAL, up to 4, rank up to 32)
+
+The same ranks have several sparse encodings, and GET and DUMP expose the bytes. So an update takes the same
+steps as in Redis: split the register's run, then merge equal neighbors among five runs, starting with the
+previous one.
+
+A client can store any bytes as a sketch. In the compiled module, `data` and `out` are C pointers, so each
+function checks their sizes itself.
+"""
+
+import math
+
+_REGISTERS = 16384
+_HEADER_SIZE = 16
+_DENSE_SIZE = 16 + 12288
+_ENCODING_AT = 4
+_RANK_MAX, _RANK_MAX_SPARSE = 51, 32
+_XZERO, _VAL = 0x40, 0x80
+_ZERO_MAX, _VAL_MAX = 64, 4
+_RUNS_TO_JOIN = 5
+_NO_ROOM = -1
+_SEED = 0xADC83B19
+_MULTIPLIER = 0xC6A4A7935BD1E995
+_UINT64_MAX = 0xFFFFFFFFFFFFFFFF
+_INT64_MAX = 0x7FFFFFFFFFFFFFFF
+_ALPHA = 0.721347520444481703680  # 1 / (2 ln 2)
+
+
+class CorruptSketchError(Exception):
+    """The sketch does not have exactly 16,384 registers."""
+
+
+def murmur_hash_64a(text: bytes, seed: int) -> int:
+    """Austin Appleby's MurmurHash2, 64-bit version, which is in the public domain."""
+    data, size = text, len(text)
+    state = seed ^ (size * _MULTIPLIER & _UINT64_MAX)
+    word = 0
+    for at in range(size):
+        byte = data[at]
+        word |= byte << (at & 7) * 8
+        if at & 7 == 7:
+            word = word * _MULTIPLIER & _UINT64_MAX
+            word = (word ^ word >> 47) * _MULTIPLIER & _UINT64_MAX
+            state = (state ^ word) * _MULTIPLIER & _UINT64_MAX
+            word = 0
+    if size & 7:
+        state = (state ^ word) * _MULTIPLIER & _UINT64_MAX
+    state = (state ^ state >> 47) * _MULTIPLIER & _UINT64_MAX
+    return state ^ state >> 47
+
+
+def is_sketch(sketch: bytearray) -> bool:
+    """Whether the header and size are valid. Sparse registers may still turn out to be corrupt."""
+    if len(sketch) < _HEADER_SIZE or not sketch.startswith(b"HYLL"):
+        return False
+    return sketch[_ENCODING_AT] == 1 or (sketch[_ENCODING_AT] == 0 and len(sketch) == _DENSE_SIZE)
+
+
+def _is_dense(sketch: bytearray) -> bool:
+    if sketch[_ENCODING_AT]:
+        return False
+    if len(sketch) != _DENSE_SIZE:
+        raise CorruptSketchError
+    return True
+
+
+# --- one register ------------------------------------------------------------------------------------
+
+
+def add(sketch: bytearray, element: bytes, sparse_max_bytes: int) -> bool:
+    """Returns whether the sketch has changed. A corrupt one raises before it changes."""
+    hashed = murmur_hash_64a(element, _SEED)
+    rest, rank = hashed >> 14, 1
+    while rank < _RANK_MAX and not rest & 1:
+        rest >>= 1
+        rank += 1
+    return _raise(sketch, _HEADER_SIZE, 0, hashed & (_REGISTERS - 1), rank, sparse_max_bytes)
+
+
+def _raise(sketch: bytearray, at: int, first: int, register: int, rank: int, max_bytes: int) -> bool:
+    """Raise a register to at least this rank. A sketch becomes dense if it exceeds the sparse limits.
+
+    The search in a sparse sketch starts with the run at byte `at`, which begins with register `first`.
+    """
+    if not _is_dense(sketch):
+        if rank <= _RANK_MAX_SPARSE:
+            raised = _raise_sparse(sketch, at, first, register, rank, max_bytes)
+            if raised != _NO_ROOM:
+                return raised == 1
+        ranks = bytearray(_REGISTERS)
+        merge_into(ranks, sketch)
+        set_ranks(sketch, ranks)
+    at, shift = _HEADER_SIZE + register * 6 // 8, register * 6 % 8
+    pair = sketch[at] | (sketch[at + 1] << 8 if shift > 2 else 0)
+    if pair >> shift & 63 >= rank:
+        return False
+    pair = pair & ~(63 << shift) | rank << shift
+    sketch[at] = pair & 255
+    if shift > 2:
+        sketch[at + 1] = pair >> 8
+    return True
+
+
+def _raise_sparse(sketch: bytearray, at: int, first: int, register: int, rank: int, max_bytes: int) -> int:
+    """Returns 1 if the register has changed, 0 if not, or `_NO_ROOM`."""
+    data, size = sketch, len(sketch)
+    previous, span = at, 0
+    while at < size:
+        span = _span_at(data, at, size)
+        if register < first + span:
+            break
+        first += span
+        previous = at
+        at += _size_of(data[at])
+    else:
+        raise CorruptSketchError
+    old_rank, old_size = _rank_of(data[at]), min(_size_of(data[at]), size - at)
+    if old_rank >= rank:
+        return 0
+    split = bytearray()
+    _append_run(split, old_rank, register - first)
+    _append_run(split, rank, 1)
+    _append_run(split, old_rank, first + span - 1 - register)
+    growth = len(split) - old_size
+    if growth > 0 and size + growth > max_bytes:
+        return _NO_ROOM
+    sketch[at : at + old_size] = split
+    _join(sketch, previous)
+    return 1
+
+
+def _join(sketch: bytearray, at: int) -> None:
+    """Merge neighbors of equal rank among the five runs from `at`."""
+    for _ in range(_RUNS_TO_JOIN):
+        if at + 1 >= len(sketch):
+            return
+        run, following = sketch[at], sketch[at + 1]
+        span = (run & 3) + (following & 3) + 2
+        if run & _VAL and run >> 2 == following >> 2 and span <= _VAL_MAX:
+            sketch[at] = run & ~3 | span - 1
+            del sketch[at + 1]
+        else:
+            at += _size_of(run)
+
+
+# --- runs --------------------------------------------------------------------------------------------
+
+
+def _size_of(run: int) -> int:
+    """In bytes. `run` is the first of them."""
+    return 2 if run & (_VAL | _XZERO) == _XZERO else 1
+
+
+def _rank_of(run: int) -> int:
+    return (run >> 2 & 31) + 1 if run & _VAL else 0
+
+
+def _span_at(data: bytearray, at: int, size: int) -> int:
+    """How many registers a run stands for. An XZERO cut off by the end of the sketch lacks its low byte."""
+    run = data[at]
+    if run & _VAL:
+        return (run & 3) + 1
+    if run & _XZERO:
+        return ((run & 63) << 8 | (data[at + 1] if at + 1 < size else 0)) + 1
+    return run + 1
+
+
+def _append_run(runs: bytearray, rank: int, span: int) -> None:
+    """Use the shortest form."""
+    if span > _ZERO_MAX:
+        runs.append(_XZERO | span - 1 >> 8)
+        runs.append(span - 1 & 255)
+    elif span:
+        runs.append(_VAL | rank - 1 << 2 | span - 1 if rank else span - 1)
+
+
+def describe(sketch: bytearray) -> bytes:
+    """The runs as text: `z:n` and `Z:n` for ZERO and XZERO, `v:rank,n` for VAL."""
+    words, at = [], _HEADER_SIZE
+    while at < len(sketch):
+        rank, span, size = _rank_of(sketch[at]), _span_at(sketch, at, len(sketch)), _size_of(sketch[at])
+        words.append(f"v:{rank},{span}" if rank else f"Z:{span}" if size == 2 else f"z:{span}")
+        at += size
+    return " ".join(words).encode()
+
+
+# --- all registers: `ranks` has a byte for each ------------------------------------------------------
+
+
+def merge_into(ranks: bytearray, sketch: bytearray) -> None:
+    """Raise each of the ranks to that of the sketch's register."""
+    _require_all(ranks)
+    data, size, out = sketch, len(sketch), ranks
+    if _is_dense(sketch):
+        for group in range(_REGISTERS // 4):
+            at = _HEADER_SIZE + 3 * group
+            if not (data[at] or data[at + 1] or data[at + 2]):
+                continue
+            first, bits = 4 * group, data[at] | data[at + 1] << 8 | data[at + 2] << 16
+            out[first] = max(out[first], bits & 63)
+            out[first + 1] = max(out[first + 1], bits >> 6 & 63)
+            out[first + 2] = max(out[first + 2], bits >> 12 & 63)
+            out[first + 3] = max(out[first + 3], bits >> 18)
+        return
+    at, first = _HEADER_SIZE, 0
+    while at < size:
+        rank, span = _rank_of(data[at]), _span_at(data, at, size)
+        if first + span > _REGISTERS:
+            raise CorruptSketchError
+        if rank:
+            for register in range(first, first + span):
+                out[register] = max(out[register], rank)
+        first += span
+        at += _size_of(data[at])
+    if first != _REGISTERS:
+        raise CorruptSketchError
+
+
+def raise_all(sketch: bytearray, ranks: bytearray, sparse_max_bytes: int) -> None:
+    """Raise the registers one by one, which keeps a sparse sketch sparse if it can."""
+    own = bytearray(_REGISTERS)
+    merge_into(own, sketch)
+    at, first = _HEADER_SIZE, 0
+    for register in range(_REGISTERS):
+        if ranks[register] <= own[register]:
+            continue
+        # Skip the runs that are done, but stay on one that no join can extend to this register.
+        while not _is_dense(sketch) and (following := at + _size_of(sketch[at])) < len(sketch):
+            end = first + _span_at(sketch, at, len(sketch))
+            if end + max(_span_at(sketch, following, len(sketch)), _VAL_MAX) > register:
+                break
+            at, first = following, end
+        _raise(sketch, at, first, register, ranks[register], sparse_max_bytes)
+
+
+def set_ranks(sketch: bytearray, ranks: bytearray) -> None:
+    """Give a sketch dense registers with these ranks."""
+    _require_all(ranks)
+    packed = bytearray(_DENSE_SIZE - _HEADER_SIZE)
+    data, out = ranks, packed
+    for group in range(_REGISTERS // 4):
+        at, first = 3 * group, 4 * group
+        bits = data[first] | data[first + 1] << 6 | data[first + 2] << 12 | data[first + 3] << 18
+        if bits:
+            out[at], out[at + 1], out[at + 2] = bits & 255, bits >> 8 & 255, bits >> 16 & 255
+    sketch[_HEADER_SIZE:] = packed
+    sketch[_ENCODING_AT] = 0
+
+
+def _require_all(ranks: bytearray) -> None:
+    if len(ranks) != _REGISTERS:
+        raise ValueError("there must be one rank for each register")
+
+
+# --- counting ----------------------------------------------------------------------------------------
+
+
+def count(sketch: bytearray) -> int:
+    """Estimate the cardinality of a sketch."""
+    if _is_dense(sketch):
+        ranks = bytearray(_REGISTERS)
+        merge_into(ranks, sketch)
+        return estimate(ranks)
+    data, size = sketch, len(sketch)
+    histogram = [0] * 64
+    at, registers = _HEADER_SIZE, 0
+    while at < size and registers <= _REGISTERS:
+        span = _span_at(data, at, size)
+        histogram[_rank_of(data[at])] += span
+        registers += span
+        at += _size_of(data[at])
+    if registers != _REGISTERS:
+        raise CorruptSketchError
+    return _from_histogram(histogram)
+
+
+def estimate(ranks: bytearray) -> int:
+    """Estimate the cardinality from the ranks."""
+    _require_all(ranks)
+    data = ranks
+    histogram = [0] * 64
+    for register in range(_REGISTERS):
+        histogram[data[register] & 63] += 1
+    return _from_histogram(histogram)
+
+
+def _from_histogram(histogram: list[int]) -> int:
+    size = float(_REGISTERS)
+    total = size * _tau((size - histogram[_RANK_MAX]) / size)
+    for rank in range(_RANK_MAX - 1, 0, -1):
+        total = (total + histogram[rank]) * 0.5
+    total += size * _sigma(histogram[0] / size)
+    if total == 0:  # only forged registers are all saturated
+        return _INT64_MAX
+    cardinality = _ALPHA * size * size / total + 0.5
+    return int(cardinality) if cardinality < 2.0**63 else _INT64_MAX
+
+
+def _sigma(share: float) -> float:
+    """The correction term for empty registers."""
+    if share == 1:
+        return math.inf
+    weight, total, before = 1.0, share, -1.0
+    while total != before:
+        share *= share
+        before = total
+        total += share * weight
+        weight += weight
+    return total
+
+
+def _tau(share: float) -> float:
+    """The correction term for saturated registers."""
+    if share in (0, 1):
+        return 0.0
+    weight, total, before = 1.0, 1 - share, -1.0
+    while total != before:
+        share = math.sqrt(share)
+        before = total
+        weight *= 0.5
+        total -= (1 - share) * (1 - share) * weight
+    return total / 3
