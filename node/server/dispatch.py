@@ -12,7 +12,7 @@ from __future__ import annotations
 from binascii import crc_hqx
 from collections import deque
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from shoal.cluster.slots import BRACE
 from shoal.node.resp.parser import Arguments
@@ -26,6 +26,7 @@ from shoal.node.server.state.command_entry import (
     NO_CALLS,
     RUN_INSIDE_MULTI,
     SERVED,
+    SERVED_IF_READONLY,
     UNKNOWN,
     WRITES,
     CommandEntry,
@@ -37,6 +38,7 @@ from shoal.node.server.state.session import Session
 if TYPE_CHECKING:
     from shoal.node.server.native.dispatch import NativeDispatcher
     from shoal.node.server.native.scripts import NativeScripts
+    from shoal.node.server.native.transactions import NativeTransactions
 
 COMPILED_TRIES = 3
 """After this many failed offers to the compiled handlers in a row, the rest of a pipeline runs in Python."""
@@ -46,6 +48,14 @@ SPOKE_HTTP = (
     "possible attack: it speaks HTTP, as a browser does that a web page makes talk to us, and the body of its"
     " request would be read as commands"
 )
+
+
+class Compiled(NamedTuple):
+    """The compiled code that takes commands which Python has parsed."""
+
+    dispatcher: NativeDispatcher
+    scripts: NativeScripts
+    transactions: NativeTransactions
 
 
 class Dispatcher:
@@ -59,8 +69,7 @@ class Dispatcher:
         runner: CommandRunner,
         client_limits: ClientLimits,
         suspension: Suspension,
-        native: NativeDispatcher | None,
-        native_scripts: NativeScripts | None,
+        compiled: Compiled | None,
     ) -> None:
         self._context, self._keyspace, self._gates = context, context.keyspace, context.gates
         self.table, self.entries = table, table.entries
@@ -69,7 +78,7 @@ class Dispatcher:
         self._tracking, self._pubsub = runner.replies.tracking, runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
-        self._native, self._native_scripts, self._tries = native, native_scripts, COMPILED_TRIES
+        self._compiled, self._tries = compiled, COMPILED_TRIES
         self._share_began_ns = 0
         runner.plug_ins.guard(table.all_entries)
 
@@ -114,9 +123,12 @@ class Dispatcher:
                 is_plain = session.plain and is_open[entry.gate] and entry.min_args <= count <= entry.max_args
                 if served is not None and is_plain and (at := entry.key_position):
                     slot = entry.slot(argv) if at < 0 or BRACE in argv[at] else crc_hqx(argv[at], 0) & 16383
-                    is_plain = served[slot] >= entry.needs_slot
+                    is_plain = served[slot] >= entry.needs_slot or (
+                        served[slot] == SERVED_IF_READONLY and session.readonly and not entry.is_write
+                    )
                 if not is_plain or (entry.may_grow and keyspace.data_bytes > keyspace.max_data_bytes):
-                    self._take_slow_path(session, argv)
+                    if not (entry.is_compiled and self._offer_checked(session, argv, waiting, budget)):
+                        self._take_slow_path(session, entry, argv)
                 elif not (entry.is_compiled and waiting and self._offer(session, argv, waiting, budget)):
                     size = run_plain(session, entry, argv, slot)
                     if size and entry.is_light and session.out_bytes <= budget:
@@ -131,42 +143,69 @@ class Dispatcher:
         return stopped
 
     def _offer(self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int) -> bool:
-        """`_run_compiled`, unless this pipeline has used up its tries."""
-        has_run = self._tries > 0 and self._run_compiled(session, argv, waiting, budget)
-        # Scripts always use up a try, because one that is handed over to Python gains nothing.
-        self._tries = COMPILED_TRIES if has_run and not self.entries[argv[0]].script_at else self._tries - 1
-        return has_run
+        """Offer a command of the fast path, which has a successor, to the compiled handlers.
 
-    def _run_compiled(
+        Switching costs as much as a Python handler, so it takes two such commands in a row, or MULTI.
+        """
+        if self.entries.get(waiting[0][0], UNKNOWN).is_compiled or self.entries[argv[0]].spec.name == "MULTI":
+            return self._try_compiled(session, argv, waiting, budget)
+        self._tries -= 1
+        return False
+
+    def _offer_checked(
         self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int
     ) -> bool:
-        """Offer `argv` and the commands after it to the compiled handlers. Returns whether any ran.
+        """Offer a command that would take the slow path. Compiled code makes some of its checks."""
+        is_promising = session.restricted or self._gates.is_out_of_memory
+        return (
+            is_promising and session.may_run_compiled and self._try_compiled(session, argv, waiting, budget)
+        )
 
-        Switching costs as much as a Python handler, so it takes two such commands in a row.
-        """
-        if self._native is None or not self.entries.get(waiting[0][0], UNKNOWN).is_compiled:
+    def _try_compiled(
+        self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int
+    ) -> bool:
+        """Offer `argv` and the commands after it, unless the tries are used up. Returns whether any ran."""
+        if self._compiled is None or self._tries <= 0:
             return False
+        self._leave_python()
+        waiting.appendleft(argv)
+        entry, room = self.entries[argv[0]], budget - session.out_bytes
+        if entry.script_at:
+            has_run = self._compiled.scripts.run_leading(session, waiting, room, self._share_began_ns) > 0
+        elif entry.spec.name == "MULTI":
+            has_run = self._compiled.transactions.run_leading(session, waiting, room)
+        else:
+            has_run = self._compiled.dispatcher.run_leading(session, waiting, room) > 0
+        if not has_run:
+            waiting.popleft()
+        # Scripts always use up a try, because one that is handed over to Python gains nothing.
+        self._tries = COMPILED_TRIES if has_run and not entry.script_at else self._tries - 1
+        return has_run
+
+    def _leave_python(self) -> None:
+        """End the batches of the fast path, because compiled code runs next."""
         self._timer.flush()
         self._timer.shared_by = None
         self._propagation.flush()
-        waiting.appendleft(argv)
-        room = budget - session.out_bytes
-        if self._native_scripts is not None and self.entries[argv[0]].script_at:
-            has_run = self._native_scripts.run_leading(session, waiting, room, self._share_began_ns) > 0
-        else:
-            has_run = self._native.run_leading(session, waiting, room) > 0
-        if not has_run:
-            waiting.popleft()
-        return has_run
 
-    def _take_slow_path(self, session: Session, argv: Arguments) -> None:
-        if not (session.only_queues and self._queue_fast(session, argv)):
+    def _take_slow_path(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        if entry.spec.name == "EXEC":
+            is_done = len(argv) == 1 and self._exec_compiled(session)
+        else:
+            is_done = session.only_queues and self._queue_fast(session, entry, argv)
+        if not is_done:
             self.execute_checked(session, argv)
         self._timer.shared_by = None
 
-    def _queue_fast(self, session: Session, argv: Arguments) -> bool:
+    def _exec_compiled(self, session: Session) -> bool:
+        """Offer the commands that a client has queued to the compiled handlers. Returns whether they ran."""
+        if self._compiled is None or session.transaction is None or not session.is_ordinary:
+            return False
+        self._leave_python()
+        return self._compiled.transactions.run_queued(session)
+
+    def _queue_fast(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
         """Queue a command inside MULTI. Returns False if it needs the gate checks."""
-        entry = self.entries.get(argv[0], UNKNOWN)
         if (
             not self._gates.open_for[WRITES]
             or self._keyspace.is_over_limit

@@ -56,7 +56,8 @@ class Replay:
         """Run and remove leading commands that have a compiled handler. Returns their size in RESP."""
         if self._native is None or session.transaction is not None:
             return 0
-        if not self._table.entries.get(waiting[0][0], UNKNOWN).is_compiled:
+        entry = self._table.entries.get(waiting[0][0], UNKNOWN)
+        if not entry.is_compiled or entry.spec.name == "MULTI":
             return 0
         with Replaying(self._keyspace):
             return self._native.run_leading(session, waiting, sys.maxsize)

@@ -22,7 +22,7 @@ from shoal.cluster.effects import Level
 from shoal.node.commands.spec import Flag
 from shoal.node.persistence.errors import RdbError
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, FramedBulkStrings, Reply
 from shoal.node.resp.writer import BULK_HEADERS, INTEGERS, SHORT, encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.replies import Replies
@@ -32,7 +32,7 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
-from shoal.node.server.state.transaction import keys_of
+from shoal.node.server.state.transaction import BegunTransaction, Transaction, keys_of
 from shoal.node.server.writes.failed_writes import INTERNAL_ERROR, PlugInCalls, is_fatal
 from shoal.node.server.writes.propagation import Propagation
 
@@ -253,6 +253,20 @@ class CommandRunner:
                 self._pubsub.send_held()
         if self.ready_keys:
             self.serve_blocked()
+
+    def finish_transaction(self, session: Session, entry: CommandEntry, begun: BegunTransaction) -> None:
+        """Run the rest of a transaction as EXEC, which is `entry`, and `finish` it as a whole."""
+        db, argv = session.db, [b"EXEC"]
+        self.propagation.operations += [(db.index, write) for write in begun.writes]
+        self._metered += [(db, ran, arguments, None, ns, 0, False) for ran, arguments, ns in begun.metered]
+        session.transaction = Transaction(begun.rest)
+        self._tracking.running = self._pubsub.running = session
+        reply = self.run(session, entry, argv)
+        self._tracking.running = self._pubsub.running = None
+        if isinstance(reply, list):
+            parts = [begun.replies, *[encode(each, session.resp) for each in reply]]
+            reply = FramedBulkStrings(begun.done + len(reply), parts)  # it is only sent, never decoded
+        self.finish(session, entry, argv, reply)
 
     def finish_blocked(self, session: Session, reply: Reply) -> None:
         """Unblock a client and `finish` its command. The caller decides when its next commands run."""

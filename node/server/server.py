@@ -38,7 +38,7 @@ from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.config.config import Config
-from shoal.node.server.dispatch import Dispatcher
+from shoal.node.server.dispatch import Compiled, Dispatcher
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.extensions import add_subscribers
 from shoal.node.server.gate_checks import GateChecks
@@ -72,6 +72,7 @@ if IS_COMPILED:
     from shoal.node.server.native.client_input import NativeInput
     from shoal.node.server.native.dispatch import NativeDispatcher
     from shoal.node.server.native.scripts import NativeScripts
+    from shoal.node.server.native.transactions import NativeTransactions
 
 if TYPE_CHECKING:
     from shoal.node.server.durable.durable_mode import DurableMode
@@ -140,7 +141,7 @@ class Server:
     def _create_command_sources(self, context: ServerContext) -> None:
         """The primary and the AOF, then scripts, then clients."""
         table, runner = self.table, self.runner
-        native = NativeDispatcher(context, table, runner) if IS_COMPILED else None
+        native = NativeDispatcher(context, table, runner, self.acl) if IS_COMPILED else None
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
         self.replay = Replay(
             self.keyspace, table, runner, self.suspension, partial(ReplaySession, self), native
@@ -167,8 +168,11 @@ class Server:
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
+        compiled = None
+        if native and native_scripts:
+            compiled = Compiled(native, native_scripts, NativeTransactions(context, native, table, runner))
         self.dispatcher = Dispatcher(
-            context, table, checks, runner, self.client_limits, self.suspension, native, native_scripts
+            context, table, checks, runner, self.client_limits, self.suspension, compiled
         )
         self.input = ClientInput(
             context,
@@ -178,9 +182,7 @@ class Server:
             self.command_logs,
             self.scripts,
         )
-        self.native_input = (
-            NativeInput(context, native, native_scripts, self.input) if native and native_scripts else None
-        )
+        self.native_input = NativeInput(context, *compiled, self.input) if compiled else None
         first = self.native_input or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 

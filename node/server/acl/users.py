@@ -40,6 +40,8 @@ class User:
         self.selectors = [Selector(all_channels=rules.all_channels)]
         self.is_limited = True
         """Whether anything is forbidden. Cached because every session reads it."""
+        self.compiled: object = None
+        """The compiled dispatcher's copy of the selectors. Every change of the rules drops it."""
 
     @property
     def root(self) -> Selector:
@@ -69,7 +71,7 @@ class User:
             except RuleError as error:
                 error.rule = rule
                 raise
-        user._update_is_limited()
+        user._rules_changed()
         return user
 
     def copy_from(self, other: User) -> None:
@@ -77,10 +79,11 @@ class User:
         self.enabled, self.needs_no_password = other.enabled, other.needs_no_password
         self.sanitizes, self.passwords = other.sanitizes, dict(other.passwords)
         self.selectors = [selector.copy() for selector in other.selectors]
-        self._update_is_limited()
+        self._rules_changed()
 
-    def _update_is_limited(self) -> None:
+    def _rules_changed(self) -> None:
         self.is_limited = not any(selector.is_unlimited for selector in self.selectors)
+        self.compiled = None
 
     @property
     def flags(self) -> list[bytes]:

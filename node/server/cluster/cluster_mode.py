@@ -158,6 +158,9 @@ class ClusterMode:
         effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
         if was_durable != (self.machine.terms is not None):
             self.on_durable_mode_changed()
+        if self.view.myself.is_replica and any(isinstance(effect, TopologyChanged) for effect in effects):
+            # The stream may open a slot and delete its keys within one turn. Reads must get ASK at once.
+            self._served_slots.update(self.view, self._context.gates.paused_slots)
         return effects
 
     def _is_dropped(self, event: Event) -> bool:

@@ -2,8 +2,9 @@ cimport cython
 
 from shoal.node.resp.native.buffer cimport Slice
 from shoal.node.server.native.commands cimport Command
-from shoal.node.server.native.dispatch cimport NativeDispatcher
-from shoal.node.server.native.scripts cimport RAISED, NativeScripts, Pipeline, ScriptOutcome
+from shoal.node.server.native.dispatch cimport RAISED, NativeDispatcher, Pipeline, Progress
+from shoal.node.server.native.scripts cimport NativeScripts
+from shoal.node.server.native.transactions cimport NativeTransactions
 
 
 @cython.final
@@ -13,6 +14,7 @@ cdef class NativeInput:
 
     cdef object _context, _input
     cdef NativeScripts _scripts
+    cdef NativeTransactions _transactions
     cdef list _passed_on
     cdef bint _has_begun
     cdef object _steady_ms
@@ -26,7 +28,7 @@ cdef class NativeInput:
     cdef int _begin(self) except -1
     cdef bint _may_run(self, session, Py_ssize_t size) except -1
     cdef int _run(self, session, Slice data) except -1
-    cdef ScriptOutcome _run_scripts(self, session, Pipeline* pipeline) except RAISED
+    cdef Progress _run_unbatched(self, session, Pipeline* pipeline) except RAISED
     cdef int _fill_batch(self, const char* at, const char* end, int limit) except -1
     cdef Command _first_command(self, Slice data)
     cdef int _pass_on(self, session, Slice data) except -1

@@ -8,14 +8,16 @@ cimport cython
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 from shoal.node.resp.native.parser cimport parse_bulk, parse_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, Batch
-from shoal.node.server.native.scripts cimport FINISHED, HANDED_OVER, NOT_STARTED
+from shoal.node.server.native.commands cimport HANDLER, SCRIPT
+from shoal.node.server.native.dispatch cimport (
+    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, NOT_STARTED, Batch,
+)
 
 from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
 from shoal.node.server.state.session import Session
 
-cdef Attribute PLAIN = attribute(Session, "plain")
+cdef Attribute MAY_RUN_COMPILED = attribute(Session, "may_run_compiled")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
 cdef Attribute CLOSING = attribute(Session, "closing")
@@ -37,10 +39,15 @@ cdef class NativeInput:
     """Stands in front of a `ClientInput`. After `feed`, call `end` before any other code uses the server."""
 
     def __cinit__(
-        self, context, NativeDispatcher dispatcher not None, NativeScripts scripts not None, python_input
+        self,
+        context,
+        NativeDispatcher dispatcher not None,
+        NativeScripts scripts not None,
+        NativeTransactions transactions not None,
+        python_input,
     ):
         self._context, self.dispatcher, self._input = context, dispatcher, python_input
-        self._scripts, self._passed_on = scripts, []
+        self._scripts, self._transactions, self._passed_on = scripts, transactions, []
 
     def receive(self, session, bytes data not None):
         if session.parser.lacking:  # part of a large argument, which `feed` would copy
@@ -71,7 +78,7 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""
-        if self._first_command(data) is None or not load(session, PLAIN):
+        if self._first_command(data) is None or not load(session, MAY_RUN_COMPILED):
             return self._pass_on(session, data)
         if self._passed_on:
             self.end()  # clients run in the order of their reads
@@ -103,7 +110,7 @@ cdef class NativeInput:
     cdef bint _may_run(self, session, Py_ssize_t size) except -1:
         return (
             size <= self._max_read_bytes
-            and load(session, PLAIN)
+            and load(session, MAY_RUN_COMPILED)
             and load(load(session, PARSER), AT_BOUNDARY)
             and load(session, BLOCKED) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))
@@ -126,7 +133,7 @@ cdef class NativeInput:
                 at, left = last.data + last.size, left - done
             if not added and left:
                 pipeline = Pipeline(Slice(at, end - at), left)
-                outcome = self._run_scripts(session, &pipeline)
+                outcome = self._run_unbatched(session, &pipeline)
                 at, left = pipeline.unread.data, pipeline.left
                 if outcome != FINISHED:
                     break
@@ -145,11 +152,17 @@ cdef class NativeInput:
             self.used_python = True
             self._input.postpone(session, to_bytes(Slice(at, end - at)))
 
-    cdef ScriptOutcome _run_scripts(self, session, Pipeline* pipeline) except RAISED:
+    cdef Progress _run_unbatched(self, session, Pipeline* pipeline) except RAISED:
+        """Run the leading scripts, or one transaction."""
         command = self._first_command(pipeline.unread)
-        if command is None or not command.runs_script:
+        if command is None or command.kind == HANDLER:
             return NOT_STARTED
-        outcome = self._scripts.run(session, pipeline)
+        if command.kind == SCRIPT:
+            outcome = self._scripts.run(session, pipeline)
+        else:
+            outcome = self._transactions.run(session, command, pipeline)
+            if outcome == HANDED_OVER:
+                self.dispatcher.is_share_over |= load(session, OUT_BYTES) > self._credit_bytes
         if outcome == HANDED_OVER:
             self._begin()
         if outcome == HANDED_OVER or self._scripts.written_bytes > MAX_SCRIPT_WRITE_BYTES:

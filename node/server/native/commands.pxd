@@ -8,8 +8,17 @@ cdef enum:
     # The bits of the flag word
     READS_OPEN = 1
     WRITES_OPEN = 2
+    REMOVALS_OPEN = 4  # writes that add no data
 
     HISTOGRAM_BUCKETS = 64
+
+cdef enum Kind:
+    HANDLER  # only such a command joins a batch
+    SCRIPT
+    MULTI
+    EXEC
+    WATCH
+    UNWATCH
 
 
 @cython.final
@@ -17,12 +26,14 @@ cdef class Command:
     cdef object entry
     cdef bytes name
     cdef HandlerFunction run
-    cdef bint runs_script  # if so, it has no handler and no gate, and never joins a batch
-    cdef int gate  # READS_OPEN or WRITES_OPEN
+    cdef Kind kind
+    cdef int index  # in `Commands.all`
+    cdef int gate  # a bit of the flag word
     cdef Py_ssize_t min_args, max_args
     cdef bint has_keys
     cdef int first_key  # its position in argv
     cdef int key_step  # the distance to each further key, or 0
+    cdef int access  # the ACL permissions on its keys that are enough for any arguments
     cdef bint is_quick  # if so, consecutive calls are timed together
     cdef bint may_grow
     cdef bint is_counted
@@ -32,6 +43,7 @@ cdef class Command:
 
 @cython.final
 cdef class Commands:
+    cdef list all
     cdef list _buckets
     cdef list _counted
 

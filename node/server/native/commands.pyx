@@ -6,9 +6,14 @@ from shoal.node.commands.native.call cimport Handler
 from shoal.node.resp.native.buffer cimport slice_of
 
 from shoal.node.commands.native.handlers import HANDLERS
+from shoal.node.server.acl.permissions import needed_access
+from shoal.node.server.acl.selectors import Access
 from shoal.node.server.state.command_entry import NO_SINGLE_KEY, WRITES
 
-SCRIPT_COMMANDS = ("EVAL", "EVALSHA", "FCALL")
+cdef dict KINDS = {
+    "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
+    "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH,
+}
 
 cdef enum:
     BUCKETS = 256
@@ -18,13 +23,19 @@ cdef enum:
 cdef class Command:
     """A `CommandEntry` in C types, with the statistics that have not been added to it yet."""
 
-    def __cinit__(self, bytes name not None, entry, Handler handler):
-        self.name, self.entry, self.runs_script = name, entry, handler is None
-        if self.runs_script:
-            return
-        self.run = handler.run
-        self.gate = WRITES_OPEN if entry.gate == WRITES else READS_OPEN
+    def __cinit__(self, bytes name not None, entry, Handler handler, int index):
+        self.name, self.entry, self.index = name, entry, index
+        self.kind = KINDS.get(entry.spec.name, HANDLER)
         self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
+        self.gate = READS_OPEN if entry.gate != WRITES else WRITES_OPEN if self.may_grow else REMOVALS_OPEN
+        for spec in entry.spec.keys:
+            self.access |= needed_access(spec.use) if spec.used_as is None else Access.BOTH
+        if entry.spec.channels is not None:
+            raise ValueError(f"the ACL rules for the channels of {entry.spec.name} would not be checked")
+        if self.kind == SCRIPT or self.kind == EXEC:  # their arguments decide where their keys are
+            return
+        if self.kind == HANDLER:
+            self.run = handler.run
         self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
         self.first_key = entry.key_position
         if entry.key_position == NO_SINGLE_KEY:
@@ -42,13 +53,15 @@ cdef class Commands:
 
     def __cinit__(self, table):
         self._buckets = [()] * BUCKETS
-        self._counted = []
-        for declared, handler in (HANDLERS | dict.fromkeys(SCRIPT_COMMANDS)).items():
+        self._counted, self.all = [], []
+        for declared, handler in (HANDLERS | dict.fromkeys(KINDS)).items():
             name = declared.lower().encode()
             entry = table.entries.get(name)
             if entry is not None and entry.spec.name == declared:
-                entry.is_compiled = True
-                self._buckets[_bucket_of(slice_of(name))] += (Command(name, entry, handler),)
+                command = Command(name, entry, handler, len(self.all))
+                entry.is_compiled = command.kind in (HANDLER, SCRIPT, MULTI)
+                self.all.append(command)
+                self._buckets[_bucket_of(slice_of(name))] += (command,)
 
     cdef Command find(self, Slice name):
         if name.size >= 3:

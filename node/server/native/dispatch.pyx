@@ -15,12 +15,14 @@ counters. The calls nest like this:
 cimport cython
 
 from shoal.node.commands.native.call cimport DECLINED
+from shoal.node.dataset.native cimport key_entry
 from shoal.node.dataset.native.hash_index cimport prefetch_memory
+from shoal.node.dataset.native.key_table cimport Place, locate
 from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport append, contents, release, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_bulk
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport READS_OPEN, WRITES_OPEN
+from shoal.node.server.native.commands cimport HANDLER, READS_OPEN, REMOVALS_OPEN, WRITES_OPEN
 from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
 
 from shoal.node.resp.writer import encode
@@ -30,11 +32,15 @@ from shoal.node.server.state.session import Session
 
 cdef Attribute DB = attribute(Session, "db")
 cdef Attribute RESP = attribute(Session, "resp")
+cdef Attribute USER = attribute(Session, "_user")
+cdef Attribute RESTRICTED = attribute(Session, "restricted")
+cdef Attribute READONLY = attribute(Session, "_readonly")
 cdef Attribute LAST_ENTRY = attribute(Session, "last_entry")
 cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 
-cdef char SERVED = command_entry.SERVED
+cdef char SERVED = command_entry.SERVED, SERVED_IF_READONLY = command_entry.SERVED_IF_READONLY
+cdef int ANY_SLOT = command_entry.ANY_SLOT
 cdef int64_t SHARE_NS = command_timing.SHARE_NS
 cdef int64_t MIN_SHARED_TIMING_NS = command_timing.MIN_SHARED_TIMING_NS
 
@@ -43,10 +49,10 @@ cdef int64_t MIN_SHARED_TIMING_NS = command_timing.MIN_SHARED_TIMING_NS
 cdef class NativeDispatcher:
     """The compiled counterpart of the fast path in `server/dispatch.py`."""
 
-    def __cinit__(self, context, table, runner):
+    def __cinit__(self, context, table, runner, acl):
         self._keyspace, self._gates, self._outgoing = context.keyspace, context.gates, context.outgoing
         self._runner, self._timer, self._propagation = runner, runner.timer, runner.propagation
-        self.commands = Commands(table)
+        self.commands, self._acl = Commands(table), acl
         self._call, self._meter = NativeCall(), <Meter?>runner.timer.meter
         self._writers = []
 
@@ -56,7 +62,7 @@ cdef class NativeDispatcher:
     # --- commands that Python has parsed -----------------------------------------------------------
 
     def run_leading(self, session, waiting, Py_ssize_t room):
-        """Run and remove the leading commands of a plain client, or of a replay outside MULTI.
+        """Run and remove the leading commands of an ordinary client, or of a replay outside MULTI.
 
         Stops once the replies exceed `room` bytes or the client's share of the turn is over. Returns the
         size of the commands in RESP.
@@ -104,6 +110,8 @@ cdef class NativeDispatcher:
         """Replayed commands have passed the gates before."""
         reads, writes = (True, True) if is_replay else self._gates.open_for
         self._open = (READS_OPEN if reads else 0) | (WRITES_OPEN if writes else 0)
+        if writes or self._gates.is_open_for_removals:
+            self._open |= REMOVALS_OPEN
         self._is_metered, self._is_replay = self._meter.is_on and not is_replay, is_replay
         self._served = None if is_replay else self._gates.served
         self._slow_after_ns, self._clock_ns = self._timer.slow_after_ns, self._timer.clock_ns
@@ -118,29 +126,53 @@ cdef class NativeDispatcher:
             self._leave_database()
             self._call.begin(session)
         self._session, self._room, self._call.resp = session, room, load(session, RESP)
+        self._permissions = self._permissions_of(load(session, USER)) if load(session, RESTRICTED) else None
         self._timed_from_ns = self._now_ns()
         self._share_ends_ns = self._timed_from_ns + SHARE_NS
         self.is_share_over, self._recorded_bytes = False, self._writes.size
 
-    cdef bint add(self, Command command, Py_ssize_t argc, Slice encoded) noexcept:
-        """Add a command whose arguments follow those of the batch. Returns False if it cannot join."""
-        cdef const Slice* argv = self.batch.arguments + self.batch.arguments_used
-        cdef int slot = 0, position = command.first_key + command.key_step
-        if self.batch.count == MAX_BATCH_COMMANDS or encoded.size > MAX_REQUEST_BYTES:
-            return False
+    cdef Permissions _permissions_of(self, user):
+        permissions = user.compiled
+        if permissions is None:
+            permissions = user.compiled = Permissions(user, self._acl.catalog, self.commands.all)
+        return <Permissions?>permissions
+
+    cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
+        """Check the gate, the arity, the slot and the ACL rules. Returns the slot, NO_SLOT or REFUSED."""
+        cdef int slot = NO_SLOT
+        cdef Py_ssize_t position, span = 0
         if not self._open & command.gate or not command.min_args <= argc <= command.max_args:
-            return False
+            return REFUSED
         if command.has_keys:
-            slot = slot_of(argv[command.first_key])
+            argv += command.first_key
+            slot, span = slot_of(argv[0]), argc - command.first_key if command.key_step else 1
             if self._served is not None:
                 if (<char*>self._served)[slot] != SERVED:
-                    return False
+                    if command.gate != READS_OPEN or not self._is_copy_readable(slot):
+                        return REFUSED
                 if self._meter.rows is not NULL:
                     prefetch_memory(self._meter.rows + slot)
-                while command.key_step and position < argc:
+                position = command.key_step
+                while 0 < position < span:
                     if slot_of(argv[position]) != slot:
-                        return False
+                        return REFUSED
                     position += command.key_step
+        if self._permissions is None or self._permissions.allows(command, argv, span, command.key_step or 1):
+            return slot
+        return REFUSED
+
+    cdef bint _is_copy_readable(self, int slot) except -1:
+        """Whether this is a replica of the slot's owner, and the client has sent READONLY."""
+        return (<char*>self._served)[slot] == SERVED_IF_READONLY and load(self._session, READONLY)
+
+    cdef bint add(self, Command command, Py_ssize_t argc, Slice encoded) except -1:
+        """Add a command whose arguments follow those of the batch. Returns False if it cannot join."""
+        cdef const Slice* argv = self.batch.arguments + self.batch.arguments_used
+        if self.batch.count == MAX_BATCH_COMMANDS or encoded.size > MAX_REQUEST_BYTES:
+            return False
+        cdef int slot = self.check(command, argv, argc) if command.kind == HANDLER else REFUSED
+        if slot == REFUSED:
+            return False
         cdef Request* request = &self.batch.requests[self.batch.count]
         request.command, request.argv, request.argc, request.slot = <void*>command, argv, argc, slot
         request.encoded = encoded
@@ -157,7 +189,7 @@ cdef class NativeDispatcher:
         cdef void* command
         cdef bint is_repeated, times_each = self._slow_after_ns < MIN_SHARED_TIMING_NS
         if count > 1:
-            self._prefetch()
+            self.prefetch(requests, count)
         self.batch.count = self.batch.arguments_used = 0
         while done < count and not self.is_share_over and self._has_room(&requests[done]):
             if not self._run(&requests[done], &self._writes):
@@ -173,18 +205,19 @@ cdef class NativeDispatcher:
             self._time(&requests[done - 1], done - timed)
         return done
 
-    cdef void _prefetch(self) noexcept:
+    cdef void prefetch(self, const Request* requests, int count) noexcept:
+        """Prefetch the first keys of up to a batch of requests."""
         cdef Slice[MAX_BATCH_COMMANDS] keys
         cdef int[MAX_BATCH_COMMANDS] slots
-        cdef int index, count = 0
+        cdef int index, found = 0
         cdef const Request* request
-        for index in range(self.batch.count):
-            request = &self.batch.requests[index]
-            if (<Command>request.command).has_keys:
-                keys[count] = request.argv[(<Command>request.command).first_key]
-                slots[count] = request.slot
-                count += 1
-        self._call.prefetch(keys, slots, count)
+        for index in range(count):
+            request = requests + index
+            if request.command is not NULL and (<Command>request.command).has_keys:
+                keys[found] = request.argv[(<Command>request.command).first_key]
+                slots[found] = request.slot
+                found += 1
+        self._call.prefetch(keys, slots, found)
 
     cdef void prefetch_keys(self, const Slice* keys, int count) noexcept:
         """Prefetch up to a batch of keys for the next clients. They probably use the last one's database."""
@@ -235,7 +268,7 @@ cdef class NativeDispatcher:
         if self._is_metered and self._last_command.has_keys:
             self._charge(last + 1 - calls, calls, elapsed_ns // calls)
         if elapsed_ns >= self._slow_after_ns:
-            argv = _arguments(last)
+            argv = arguments_of(last)
             self._timer.record_slow(self._session, self._last_command.entry, argv, elapsed_ns // 1000)
 
     cdef int64_t _count(self, Command command, int calls) except? -1:
@@ -262,7 +295,18 @@ cdef class NativeDispatcher:
     # --- scripts -----------------------------------------------------------------------------------
 
     cdef bint is_fully_open(self) noexcept:
-        return self._open == READS_OPEN | WRITES_OPEN and not self._call.is_over_limit()
+        return self._open & WRITES_OPEN and not self._call.is_over_limit()
+
+    cdef bint allows_script(self, Command command, list argv, int first, Py_ssize_t count) except -1:
+        """Check the ACL rules for a script's command and its declared keys."""
+        cdef Py_ssize_t index
+        if self._permissions is None:
+            return True
+        if count > MAX_BATCH_ARGUMENTS:
+            return False
+        for index in range(count):
+            self.batch.arguments[index] = slice_of(<bytes?>argv[first + index])
+        return self._permissions.allows(command, self.batch.arguments, count, 1)
 
     cdef int64_t started_ns(self) noexcept:
         """When the client's current command began."""
@@ -295,7 +339,7 @@ cdef class NativeDispatcher:
         cdef int64_t elapsed_ns = self._now_ns() - began_ns
         self.commands.count(command, 1, elapsed_ns)
         if elapsed_ns >= self._slow_after_ns:
-            self._timer.record_slow(session, command.entry, _arguments(request), elapsed_ns // 1000)
+            self._timer.record_slow(session, command.entry, arguments_of(request), elapsed_ns // 1000)
         return True
 
     cdef int64_t finish_script(self, Command command, list argv, Slice reply, Slice writes) except? -1:
@@ -307,6 +351,71 @@ cdef class NativeDispatcher:
         if elapsed_ns >= self._slow_after_ns:
             self._timer.record_slow(self._session, command.entry, argv, elapsed_ns // 1000)
         return elapsed_ns
+
+    # --- transactions ------------------------------------------------------------------------------
+
+    cdef bint is_over_limit(self) noexcept:
+        return self._call.is_over_limit()
+
+    cdef bint is_clustered(self) noexcept:
+        return self._served is not None
+
+    cdef bint is_due(self, Slice key) noexcept:
+        """Whether the key has expired, and still has to be deleted."""
+        cdef Place place
+        locate(&self._call.store.table, key, slot_of(key), &place)
+        return place.entry is not NULL and key_entry.is_due(place.entry, self._call.now_ms)
+
+    cdef int check_entry(self, entry, const Request* request) except -2:
+        """`check` for a command without a compiled handler, whose arity is right."""
+        cdef int slot
+        if not self._gates.open_for[entry.gate]:
+            return REFUSED
+        if self._permissions is not None:
+            if self._acl.denial(load(self._session, USER), entry.spec, arguments_of(request)) is not None:
+                return REFUSED
+        if self._served is None or (slot := entry.slot(arguments_of(request))) == ANY_SLOT:
+            return NO_SLOT
+        if self._served[slot] == SERVED or (not entry.is_write and self._is_copy_readable(slot)):
+            return slot
+        return REFUSED
+
+    cdef Buffer* replies(self) noexcept:
+        """What the client has been answered since `begin_client`."""
+        return &self._call.reply
+
+    cdef int finish_own(self, const Request* request) except -1:
+        """Count a command without a handler, whose reply is in `replies`."""
+        self._time(request, 1)
+        self.is_share_over |= self._call.reply.size > self._room
+
+    cdef bint run_queued(self, Request* request, Buffer* writes) except -1:
+        """Run a command of a transaction, unless it declines. `finish_transaction` meters it."""
+        if not self._run(request, writes):
+            return False
+        request.nanoseconds = self._count(<Command>request.command, 1)
+        if request.nanoseconds >= self._slow_after_ns:
+            entry = self._last_command.entry
+            self._timer.record_slow(self._session, entry, arguments_of(request), request.nanoseconds // 1000)
+        return True
+
+    cdef int finish_transaction(
+        self, Command command, Request* queued, int count, Py_ssize_t reply_bytes, Slice writes
+    ) except -1:
+        """Take the writes, and count EXEC. The commands with keys share the size of its reply."""
+        cdef int index, sharing = 0
+        append(&self._writes, writes)
+        self._count(command, 1)
+        self.is_share_over |= self._call.reply.size > self._room
+        if not self._is_metered:
+            return 0
+        for index in range(count):
+            sharing += (<Command>queued[index].command).has_keys
+        cdef Py_ssize_t remainder = reply_bytes % max(sharing, 1)
+        for index in range(count):
+            if (<Command>queued[index].command).has_keys:
+                queued[index].reply_bytes, remainder = reply_bytes // sharing + remainder, 0
+                self._charge(queued + index, 1, queued[index].nanoseconds)
 
     # --- what follows ------------------------------------------------------------------------------
 
@@ -326,7 +435,7 @@ cdef class NativeDispatcher:
         cdef Buffer* reply = &self._call.reply
         cdef list out
         session, self._session = self._session, None
-        if session is None:  # a script was handed over
+        if session is None:  # a script or a transaction was handed over
             return 0
         if self._last_command is not None:
             store(session, LAST_ENTRY, self._last_command.entry)
@@ -368,10 +477,6 @@ cdef class NativeDispatcher:
         trim(&self._writes)
         trim(&self._call.reply)
         trim(&self._call.propagated)
-
-
-cdef list _arguments(const Request* request):
-    return [to_bytes(request.argv[index]) for index in range(request.argc)]
 
 
 cdef list _keys(const Request* request):

@@ -3,19 +3,8 @@ from libc.stdint cimport int64_t
 
 from shoal.node.resp.native.buffer cimport Buffer, Slice
 from shoal.node.server.native.commands cimport Command
-from shoal.node.server.native.dispatch cimport NativeDispatcher
+from shoal.node.server.native.dispatch cimport RAISED, NativeDispatcher, Pipeline, Progress
 from shoal.node.server.native.meter cimport Meter
-
-cdef enum ScriptOutcome:
-    RAISED = -1
-    NOT_STARTED
-    FINISHED
-    HANDED_OVER  # Python has finished or suspended the last script, after ending the dispatcher
-
-
-cdef struct Pipeline:
-    Slice unread
-    int left  # how many more commands may run
 
 
 @cython.final
@@ -44,10 +33,10 @@ cdef class NativeScripts:
     cdef Buffer _reply, _writes
     cdef Py_ssize_t _write_count, _request_bytes
 
-    cdef ScriptOutcome run(self, session, Pipeline* pipeline) except RAISED
+    cdef Progress run(self, session, Pipeline* pipeline) except RAISED
     cdef object call(self, tuple args, interpreter)
 
-    cdef ScriptOutcome _run(self, session, Pipeline* pipeline, waiting, int64_t until_ns) except RAISED
+    cdef Progress _run(self, session, Pipeline* pipeline, waiting, int64_t until_ns) except RAISED
     cdef bint _start_next(self, session, bint may_be_long) except -1
     cdef bint _start(self, session, list argv, bint may_be_long) except -1
     cdef bint _check_keys(self, list argv) except -1

@@ -2,7 +2,7 @@
 
 How it arises: a handler declines before it changes anything. But a script may need Python halfway, after it
 has written: for a rare command, an error, RESP3, or because it has become busy.
-The rule: a script starts here only for a plain client while every gate is open. Its writes collect in a
+The rule: a script starts here only for an ordinary client while every gate is open. Its writes collect in a
 buffer. Before Python sees anything of it, `hand_over` builds the state that Python would have by then. Python
 then runs the script's remaining commands, propagates all of its writes and replies.
 Why it is safe: until the handover only compiled handlers have run, so the dispatcher's state is current. The
@@ -22,8 +22,10 @@ from shoal.node.resp.native.buffer cimport (
 from shoal.node.resp.native.parser cimport take_command
 from shoal.node.scripting.native.conversion cimport encode_arguments, to_lua, write_result
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
-from shoal.node.server.native.commands cimport WRITES_OPEN
-from shoal.node.server.native.dispatch cimport MAX_REQUEST_BYTES, Request, trim
+from shoal.node.server.native.commands cimport READS_OPEN, SCRIPT
+from shoal.node.server.native.dispatch cimport (
+    FINISHED, HANDED_OVER, MAX_REQUEST_BYTES, NO_SLOT, NOT_STARTED, Request, trim,
+)
 from shoal.node.server.native.meter cimport Usage, charge, header_bytes, is_sample
 
 from shoal.node.resp.native.parser import parse_leading
@@ -50,7 +52,6 @@ cdef object ENCODED = object()  # stands for the reply that is in the buffer
 
 cdef enum:
     FIRST_KEY = 3
-    NO_SLOT = -1
 
 
 @cython.final
@@ -80,11 +81,11 @@ cdef class NativeScripts:
         self._dispatcher.end()
         return count - pipeline.left
 
-    cdef ScriptOutcome run(self, session, Pipeline* pipeline) except RAISED:
+    cdef Progress run(self, session, Pipeline* pipeline) except RAISED:
         """Run and remove leading scripts of the dispatcher's client. The batch must be empty."""
         return self._run(session, pipeline, None, INT64_MAX)
 
-    cdef ScriptOutcome _run(self, session, Pipeline* pipeline, waiting, int64_t until_ns) except RAISED:
+    cdef Progress _run(self, session, Pipeline* pipeline, waiting, int64_t until_ns) except RAISED:
         self._pipeline, self._waiting, self._until_ns = pipeline[0], waiting, until_ns
         try:
             if not self._start_next(session, True):
@@ -124,9 +125,11 @@ cdef class NativeScripts:
         if self._request_bytes > MAX_REQUEST_BYTES or not self._dispatcher.is_fully_open():
             return False
         command = self._dispatcher.commands.find(slice_of(argv[0]))
-        if command is None or not command.runs_script:
+        if command is None or command.kind != SCRIPT:
             return False
         if load(session, DEBUGS_SCRIPTS) or not self._check_keys(argv):
+            return False
+        if not self._dispatcher.allows_script(command, argv, FIRST_KEY, self._key_count):
             return False
         script = self._find(command, argv[1])
         if script is None or not (may_be_long or load(script, IS_BOUNDED)):
@@ -225,14 +228,14 @@ cdef class NativeScripts:
         except Exception as error:  # the script could catch it, and go on without the write's record
             self._runner.stop((<Command>request.command).entry, error)
         self._write_count += self._writes.size > recorded
-        if (<Command>request.command).gate == WRITES_OPEN:
+        if (<Command>request.command).gate != READS_OPEN:
             self._wrote = True
             self.written_bytes += request.encoded.size
         return to_lua(reply, interpreter)
 
     cdef bint _may_call(self, Command command, int slot) noexcept:
         """Apply the script's flags. If it declares no keys, the first one that it uses sets its slot."""
-        if command.gate == WRITES_OPEN and self._flags & NO_WRITES:
+        if command.gate != READS_OPEN and self._flags & NO_WRITES:
             return False
         if self._served is None or not command.has_keys:
             return True

@@ -110,7 +110,7 @@ class ScriptCalls:
         return reply
 
     def may_run(self, argv: Sequence[bytes]) -> bool | bytes:
-        entry, run = self._table.look_up(argv), self.running
+        entry, run = self._table.look_up(argv), self.running or self.take_over()
         if entry is None:
             return b"Invalid command passed to redis.acl_check_cmd()"
         if not entry.min_args <= len(argv) <= entry.max_args:

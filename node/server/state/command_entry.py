@@ -14,10 +14,11 @@ HISTOGRAM_BUCKETS = 64
 NO_CALLS = [0] * HISTOGRAM_BUCKETS
 """The histogram of most commands. Comparing with it is much faster than summing."""
 
-NOT_SERVED, SERVED_TO_MIGRATE, SERVED_IF_ASKED, SERVED = range(4)
+NOT_SERVED, SERVED_IF_READONLY, SERVED_TO_MIGRATE, SERVED_IF_ASKED, SERVED = range(5)
 """Which commands may take the fast path for a slot: none, MIGRATE, also those that imply ASKING, or all.
 
 The last three are for a slot that is migrating, one that is importing, and one that is owned and not open.
+SERVED_IF_READONLY stands apart. It is for reads after READONLY, on a replica, of a slot that is not open.
 """
 
 ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
@@ -58,6 +59,7 @@ class CommandEntry:
         "key_slice",
         "max_args",
         "may_be_queued",
+        "may_follow_compiled",
         "may_grow",
         "min_args",
         "names_keys",
@@ -110,6 +112,11 @@ class CommandEntry:
         is_queued = spec.name not in RUN_INSIDE_MULTI and Flag.NO_MULTI not in spec.flags
         self.may_be_queued = is_queued and not self.script_at
         """Whether MULTI can queue it on the fast path. A script's flags must be looked up first."""
+        is_about_data = self.names_keys and bool(spec.flags & (Flag.READONLY | Flag.WRITE))
+        self.may_follow_compiled = self.may_be_queued and (
+            spec.name == "PUBLISH" or (is_about_data and spec.name != "MIGRATE")
+        )
+        """Whether a transaction with it may begin in compiled code: it leaves the client's state alone."""
         self.reads_server_state = not spec.keys or bool(self.script_at)
         """Whether it may read state other than its keys, such as the replication offset."""
         self.reset_statistics()

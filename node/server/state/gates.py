@@ -89,6 +89,8 @@ class Gates:
 
         self.open_for = [True, True]
         """Whether READS and WRITES may take the fast path. The list is updated in place."""
+        self.is_open_for_removals = True
+        """Whether compiled handlers may run writes that add no data. A lack of memory does not stop them."""
         self.is_open_for_busy_script = True
         """Whether a suspended script is the only reason for a closed gate."""
         self.is_stale_replica = False
@@ -107,15 +109,16 @@ class Gates:
             or self._measures_every_reply
             or self._durability_problem
         )
-        writes = reads and not (
+        removals = reads and not (
             not self._is_primary
             or self._migrating_keys
             or self.needs_replicas
             or self._lacks_durable_replicas
             or self.cannot_save
             or self._aof_error is not None
-            or self._is_out_of_memory
         )
+        writes = removals and not self._is_out_of_memory
+        self.is_open_for_removals = removals and not (self._awaits_command or self._is_script_suspended)
         self.is_open_for_busy_script = writes
         if self._awaits_command:
             reads, writes = reads and not self._config.cluster_durable_linearizable_reads, False

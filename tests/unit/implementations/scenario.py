@@ -13,7 +13,8 @@ from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.monitoring import meter
 from shoal.node.server.persistence.aof_state import AofMode
-from tests.cluster.stage import A
+from tests.cluster.stage import A, D
+from tests.unit.implementations import feature_grammar
 from tests.unit.implementations.grammar import BY_TYPE, CONDITIONS, command
 from tests.unit.implementations.script_grammar import ScriptGrammar
 from tests.unit.server.client import World
@@ -44,18 +45,19 @@ def turns(
         yield reads
 
 
-def outcomes(seed: int, with_scripts: bool = False) -> Iterator[dict[str, object]]:
+def outcomes(
+    seed: int, with_scripts: bool = False, with_features: bool = False
+) -> Iterator[dict[str, object]]:
     """What each turn leaves behind, and finally the statistics."""
     rng = Random(seed)
-    world = Member(A) if rng.random() < 0.3 else World(databases=2)
+    world = _world(rng, may_be_replica=with_features and not with_scripts)
     server, history = world.server, world.server.replication.history
-    if server.cluster is not None:
-        world.set_cluster_ok(True)
     if rng.random() < 0.8:
         history.keep_backlog(1 << 24)
         server.aof.record(AofMode.ON, recording=True)
     server.active_expiry.is_on = False  # keys that expire together are deleted in any order
-    sessions, listener = [world.client().session for _ in range(CLIENTS)], world.client()
+    clients, listener = [world.client() for _ in range(CLIENTS)], world.client()
+    sessions = [client.session for client in clients]
     listener("ACL", "SETUSER", "reader", "on", ">secret", "~{b}s*", "+@read", "+reset")
     listener("CONFIG", "SET", "hotkeys-sampling-percentage", 100)
     if seed % 2:
@@ -66,11 +68,15 @@ def outcomes(seed: int, with_scripts: bool = False) -> Iterator[dict[str, object
     if scripts:
         scripts.load(world.client())
     # Scripts get short pipelines, because Python keeps the rest of one after a few handovers.
-    for reads in turns(rng, disturbance, scripts.command, 4) if scripts else turns(rng, disturbance):
+    draw, longest = (scripts.command, 4) if scripts else (command, 20)
+    if with_features:
+        feature_grammar.log_in(rng, clients)
+        draw, longest = feature_grammar.around(draw, server.cluster is not None), 4
+    for reads in turns(rng, disturbance, draw, longest):
         offset = history.offset
         received = [(sessions[client], data) for client, data in reads]
         # Python parses all reads before it runs any. That shows if one client affects how another is read.
-        if disturbance or any(session.blocked for session in sessions):
+        if disturbance or with_features or any(session.blocked for session in sessions):
             for session, data in received:
                 server.receive(session, data)
         else:
@@ -84,19 +90,36 @@ def outcomes(seed: int, with_scripts: bool = False) -> Iterator[dict[str, object
             "AOF": server.aof.take(),
             "keyspace": [getattr(server.keyspace, name) for name in ("hits", "misses", "changes", "expired")],
             "clients": [(s.last_entry and s.last_entry.spec.name, s.last_seen_ms) for s in sessions],
+            "watched": [([key for _, key in s.watched], s.watched_changed) for s in sessions],
             "hot keys": (server.traffic.rates.hottest, server.traffic.rates.last_samples),
             "have written": [session.write_offset > offset for session in sessions],
         }
     check_dataset(server.keyspace)
+    yield _totals(server)
+
+
+def _world(rng: Random, may_be_replica: bool) -> World:
+    if rng.random() >= (0.5 if may_be_replica else 0.3):
+        return World(databases=2)
+    member = Member(rng.choice([A, A, D]) if may_be_replica else A)
+    member.set_cluster_ok(True)
+    if member.cluster.view.myself.is_replica:
+        member.server.keyspace.databases[0].set(b"{b}s", b"copied")
+        member.server.gates.is_primary = False
+    return member
+
+
+def _totals(server) -> dict[str, object]:
     entries, logs = server.dispatcher.all_entries, server.command_logs.by_type
     slots, profile = server.traffic.slots, server.traffic.profile
-    yield {
+    return {
         "data": keyspace_digest(server.keyspace),
         "calls": {
             entry.spec.name: (entry.calls, entry.failed_calls, entry.rejected_calls) for entry in entries
         },
         "slots": slots and {index: value for index, value in enumerate(slots.cells) if value},
         "profile": profile and profile.net_bytes.by_key,
+        "denials": {reason.name: count for reason, count in server.acl.denied.items()},
         "errors": server.statistics.error_counts,
         "input": (server.statistics.reads, server.statistics.input_bytes),
         "logs": {name: [entry.arguments for entry in log.entries] for name, log in logs.items()},

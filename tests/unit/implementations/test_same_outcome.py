@@ -57,6 +57,12 @@ def test_they_are_the_same_when_scripts_run_the_commands(pure_outcomes, seed):
     assert_same(scenario.outcomes(seed, True), pure_outcomes(seed, True))
 
 
+@pytest.mark.parametrize("seed", range(60))
+def test_they_are_the_same_with_acl_users_readonly_and_transactions(pure_outcomes, seed):
+    with_scripts = seed % 3 == 0
+    assert_same(scenario.outcomes(seed, with_scripts, True), pure_outcomes(seed, with_scripts, True))
+
+
 def assert_same(compiled_turns, pure_turns):
     for compiled, pure in zip(compiled_turns, pure_turns, strict=True):
         for name, expected in pure.items():
@@ -66,5 +72,5 @@ def assert_same(compiled_turns, pure_turns):
 def test_the_grammar_has_every_command_with_a_compiled_handler():
     compiled = {entry.spec.name for entry in World().server.table.all_entries if entry.is_compiled}
     assert "PING" in compiled
-    compiled -= set(script_grammar.COMMANDS)
+    compiled -= {*script_grammar.COMMANDS, "MULTI"}
     assert compiled - {pattern.split()[0] for patterns in BY_TYPE.values() for pattern in patterns} == set()

@@ -41,7 +41,7 @@ def fresh_session_flags(session):
         or session.subscriptions is not None
         or session.tracker is not None
         or session.reply_mode is not ReplyMode.ON
-        or any((session.readonly, session.asking, session.no_touch))
+        or any((session.asking, session.no_touch))
         or any((session.is_redirect_target, session.is_replica_link))
     )
     in_multi = session.transaction is not None

@@ -1,0 +1,11 @@
+cimport cython
+
+from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.server.native.commands cimport Command
+
+
+@cython.final
+cdef class Permissions:
+    cdef tuple _selectors
+
+    cdef bint allows(self, Command command, const Slice* keys, Py_ssize_t span, int step) except -1

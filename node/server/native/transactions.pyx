@@ -1,0 +1,331 @@
+"""Runs transactions and WATCH with the compiled handlers.
+
+How it arises: clients send MULTI, the commands and EXEC in one piece. Queueing costs more than the commands.
+The rule: a transaction starts here only if it is complete and every command passes every check. Otherwise
+nothing happens, and Python queues it or replies with the error. Its writes collect in a buffer. At the first
+command that needs Python, `_hand_over` builds the state that Python would have by then. Python then runs the
+remaining commands, propagates all writes as one unit and replies.
+Why it is safe: no other client runs between MULTI and EXEC, so one check stands for those at both times.
+Nothing is propagated before the last command has run.
+"""
+
+cimport cython
+from libc.stdint cimport int64_t
+
+from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
+from shoal.node.resp.native.buffer cimport append, contents, literal, release, reserve, slice_of, to_bytes
+from shoal.node.resp.native.parser cimport parse_bulk, parse_header
+from shoal.node.resp.native.writer cimport write_array, write_ok
+from shoal.node.server.native.attributes cimport Attribute, attribute, load
+from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, UNWATCH, WATCH, Kind
+from shoal.node.server.native.dispatch cimport (
+    FINISHED, HANDED_OVER, MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, MAX_REQUEST_BYTES, NO_SLOT, NOT_STARTED,
+    REFUSED, arguments_of, trim,
+)
+from shoal.node.server.native.meter cimport header_bytes
+
+from shoal.node.resp.native.parser import parse_leading
+from shoal.node.server.state import transaction as transaction_module
+from shoal.node.server.state.command_entry import UNKNOWN
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import BegunTransaction
+
+cdef Attribute DB = attribute(Session, "db")
+cdef Attribute WATCHED = attribute(Session, "watched")
+cdef Attribute WATCHED_CHANGED = attribute(Session, "watched_changed")
+
+cdef Py_ssize_t BYTES_PER_ARGUMENT = transaction_module.BYTES_PER_ARGUMENT
+cdef Slice ENCODED_MULTI = literal(b"*1\r\n$5\r\nMULTI\r\n"), ENCODED_EXEC = literal(b"*1\r\n$4\r\nEXEC\r\n")
+cdef Slice QUEUED = literal(b"+QUEUED\r\n")
+
+
+@cython.final
+cdef class NativeTransactions:
+    """The compiled counterpart of `commands/transactions.py`."""
+
+    def __cinit__(self, context, NativeDispatcher dispatcher not None, table, runner):
+        self._context, self._dispatcher = context, dispatcher
+        self._entries, self._runner = table.entries, runner
+        self._multi = dispatcher.commands.find(literal(b"multi"))
+        self._exec = dispatcher.commands.find(literal(b"exec"))
+
+    def __dealloc__(self):
+        release(&self._requests)
+        release(&self._arguments)
+        release(&self._writes)
+
+    # --- starting ----------------------------------------------------------------------------------
+
+    cdef Progress run(self, session, Command command, Pipeline* pipeline) except RAISED:
+        """Run and remove the transaction, WATCH or UNWATCH that the pipeline begins with."""
+        cdef Slice unread = pipeline.unread
+        cdef Request* request
+        try:
+            if command.kind == MULTI:
+                return self._run_read(session, pipeline)
+            request = self._read(&unread)
+            if request is NULL or self._watch(session, request) == NOT_STARTED:
+                return NOT_STARTED
+            pipeline[0] = Pipeline(unread, pipeline.left - 1)
+            return FINISHED
+        finally:
+            self._forget()
+
+    def run_leading(self, session, waiting, Py_ssize_t room):
+        """`run` for a transaction that Python has parsed. Returns whether it ran."""
+        self._dispatcher.begin()
+        self._dispatcher.begin_client(session, room)
+        try:
+            progress = self._run_parsed(session, waiting)
+        finally:
+            self._forget()
+        self._dispatcher.end_client()
+        self._dispatcher.end()
+        return progress != NOT_STARTED
+
+    def run_queued(self, session):
+        """EXEC for a transaction that Python has queued. Returns whether it ran."""
+        cdef Progress progress = NOT_STARTED
+        transaction = session.transaction  # it keeps the arguments alive
+        cdef int count = len(transaction.queued)
+        if transaction.broken or self._exec is None:
+            return False
+        self._dispatcher.begin()
+        self._dispatcher.begin_client(session, 0)
+        try:
+            for _, argv in transaction.queued:
+                if self._take(argv) is NULL:
+                    break
+            else:
+                if self._check_all(session, <Request*>self._requests.data, count):
+                    session.transaction = None
+                    progress = self._execute(session, <Request*>self._requests.data, count)
+        finally:
+            self._forget()
+        self._dispatcher.end_client()
+        self._dispatcher.end()
+        return progress != NOT_STARTED
+
+    cdef Progress _run_read(self, session, Pipeline* pipeline) except RAISED:
+        cdef Slice unread = pipeline.unread
+        cdef Request* request
+        cdef int count
+        for count in range(1, pipeline.left + 1):
+            request = self._read(&unread)
+            if request is NULL or (count > 1 and _is(request, MULTI)):
+                break
+            if _is(request, EXEC):
+                progress = self._run_whole(session)
+                if progress != NOT_STARTED:
+                    pipeline[0] = Pipeline(unread, pipeline.left - count)
+                return progress
+        return NOT_STARTED
+
+    cdef Progress _run_parsed(self, session, waiting) except RAISED:
+        cdef Request* request
+        cdef int count = 0
+        for argv in waiting:
+            request, count = self._take(argv), count + 1
+            if request is NULL or _is(request, MULTI) != (count == 1):
+                break
+            if _is(request, EXEC):
+                progress = self._run_whole(session)
+                if progress != NOT_STARTED:
+                    for _ in range(count):
+                        waiting.popleft()
+                return progress
+        return NOT_STARTED
+
+    # --- collecting --------------------------------------------------------------------------------
+
+    cdef Request* _read(self, Slice* unread) except? NULL:
+        """Add the first command of `unread` and remove it there. Returns NULL unless it is complete."""
+        cdef const char* start = unread.data
+        cdef const char* end = start + unread.size
+        cdef Py_ssize_t index, argc = 0
+        cdef const char* at = parse_header(start, end, c'*', &argc)
+        if at is NULL or not 0 < argc <= MAX_BATCH_ARGUMENTS:
+            return NULL
+        cdef Slice* argv = <Slice*>reserve(&self._arguments, argc * sizeof(Slice))
+        for index in range(argc):
+            at = parse_bulk(at, end, &argv[index])
+            if at is NULL:
+                return NULL
+        unread[0] = Slice(at, end - at)
+        return self._add(argc, Slice(start, at - start))
+
+    cdef Request* _take(self, list argv) except? NULL:
+        """Add a parsed command. Returns NULL if an argument is not `bytes`."""
+        cdef Slice* arguments = <Slice*>reserve(&self._arguments, len(argv) * sizeof(Slice))
+        cdef Py_ssize_t index, size = header_bytes(len(argv))
+        for index, argument in enumerate(argv):
+            if type(argument) is not bytes:
+                return NULL
+            arguments[index] = slice_of(<bytes>argument)
+            size += header_bytes(arguments[index].size) + arguments[index].size + 2
+        return self._add(len(argv), Slice(NULL, size))
+
+    cdef Request* _add(self, Py_ssize_t argc, Slice encoded) except NULL:
+        """The arguments follow those of the earlier requests. They may move until `_check_all`."""
+        cdef Request* request = <Request*>reserve(&self._requests, sizeof(Request))
+        request.argv, request.argc = <Slice*>(self._arguments.data + self._arguments.size), argc
+        command = self._dispatcher.commands.find(request.argv[0])
+        request.command, request.encoded = NULL if command is None else <void*>command, encoded
+        self._requests.size += sizeof(Request)
+        self._arguments.size += argc * sizeof(Slice)
+        return request
+
+    cdef void _forget(self) noexcept:
+        self._requests.size = self._arguments.size = self._writes.size = 0
+        trim(&self._requests)
+        trim(&self._arguments)
+        trim(&self._writes)
+
+    # --- checking ----------------------------------------------------------------------------------
+
+    cdef bint _check_all(self, session, Request* queued, int count) except -1:
+        """Whether EXEC would run these commands, which are all in `_requests`, and refuse none of them."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef Request* request = <Request*>self._requests.data
+        cdef Slice* argv = <Slice*>self._arguments.data
+        cdef int index, slot, common_slot = NO_SLOT
+        for index in range(self._requests.size // <Py_ssize_t>sizeof(Request)):
+            request[index].argv, argv = argv, argv + request[index].argc
+        if dispatcher.is_over_limit() or dispatcher.check(self._exec, NULL, 1) == REFUSED:
+            return False
+        for index in range(count):
+            request = queued + index
+            if request.encoded.size > MAX_REQUEST_BYTES:
+                return False
+            if request.command is NULL:
+                slot = self._check_uncompiled(session, request)
+            elif _is(request, HANDLER):
+                slot = request.slot = dispatcher.check(<Command>request.command, request.argv, request.argc)
+            else:
+                return False
+            if slot == REFUSED:
+                return False
+            if slot != NO_SLOT and dispatcher.is_clustered():
+                if common_slot != NO_SLOT and common_slot != slot:
+                    return False
+                common_slot = slot
+        if load(session, WATCHED_CHANGED):
+            return False
+        for database, key in <dict>load(session, WATCHED):
+            if database is not load(session, DB) or dispatcher.is_due(slice_of(<bytes?>key)):
+                return False
+        return True
+
+    cdef int _check_uncompiled(self, session, const Request* request) except -2:
+        """`NativeDispatcher.check` for a command that only Python can run."""
+        entry = self._entry(request)
+        if not (entry.may_follow_compiled and entry.min_args <= request.argc <= entry.max_args):
+            return REFUSED
+        return self._dispatcher.check_entry(entry, request)
+
+    cdef object _entry(self, const Request* request):
+        if request.command is not NULL:
+            return (<Command>request.command).entry
+        return self._entries.get(to_bytes(request.argv[0]), UNKNOWN)
+
+    # --- running -----------------------------------------------------------------------------------
+
+    cdef Progress _run_whole(self, session) except RAISED:
+        """Run `_requests`, which begin with MULTI and end with EXEC."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef Request* multi = <Request*>self._requests.data
+        cdef int index, count = self._requests.size // sizeof(Request) - 2
+        cdef Py_ssize_t queued_bytes = 0
+        for index in range(1, count + 1):
+            queued_bytes += multi[index].encoded.size + BYTES_PER_ARGUMENT * multi[index].argc
+        if queued_bytes > <int64_t>self._context.config.client_query_buffer_limit:
+            return NOT_STARTED
+        if dispatcher.check(self._multi, NULL, multi.argc) == REFUSED or multi[count + 1].argc != 1:
+            return NOT_STARTED
+        if not self._check_all(session, multi + 1, count):
+            return NOT_STARTED
+        write_ok(dispatcher.replies())
+        for _ in range(count):
+            append(dispatcher.replies(), QUEUED)
+        dispatcher.finish_own(multi)
+        return self._execute(session, multi + 1, count)
+
+    cdef Progress _execute(self, session, Request* queued, int count) except RAISED:
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef Buffer* replies = dispatcher.replies()
+        cdef Py_ssize_t recorded, start = replies.size
+        cdef int done = 0, write_count = 0
+        if load(session, WATCHED):
+            session.unwatch()
+        write_array(replies, count)
+        append(&self._writes, ENCODED_MULTI)
+        while done < count and queued[done].command is not NULL and replies.size - start <= MAX_REPLY_BYTES:
+            if done % MAX_BATCH_COMMANDS == 0 and count - done > 1:
+                dispatcher.prefetch(queued + done, min(count - done, <int>MAX_BATCH_COMMANDS))
+            recorded = self._writes.size
+            if not dispatcher.run_queued(queued + done, &self._writes):
+                break
+            write_count += self._writes.size > recorded
+            done += 1
+        if done < count or replies.size - start > MAX_REPLY_BYTES:  # only Python logs a large reply
+            self._hand_over(session, queued, count, done, start)
+            return HANDED_OVER
+        cdef Slice writes = _after_multi(&self._writes)
+        if write_count > 1:
+            append(&self._writes, ENCODED_EXEC)
+            writes = contents(&self._writes)
+        dispatcher.finish_transaction(self._exec, queued, count, replies.size - start, writes)
+        return FINISHED
+
+    cdef int _hand_over(
+        self, session, const Request* queued, int count, int done, Py_ssize_t start
+    ) except -1:
+        """Let Python finish after `done` commands. The reply of EXEC begins at `start`."""
+        cdef Buffer* replies = self._dispatcher.replies()
+        cdef Py_ssize_t first = start + header_bytes(count)
+        cdef int index
+        begun = BegunTransaction(done, to_bytes(Slice(replies.data + first, replies.size - first)))
+        replies.size = start
+        if self._writes.size > ENCODED_MULTI.size:
+            begun.writes, _ = parse_leading(to_bytes(_after_multi(&self._writes)))
+        for index in range(count):
+            entry = self._entry(queued + index)
+            if index >= done:
+                begun.rest.append((entry, arguments_of(queued + index)))
+            elif entry.is_metered:
+                begun.metered.append((entry, arguments_of(queued + index), queued[index].nanoseconds))
+        self._forget()
+        self._dispatcher.end_client()
+        self._dispatcher.end()
+        self._runner.finish_transaction(session, self._exec.entry, begun)
+
+    cdef Progress _watch(self, session, Request* request) except RAISED:
+        """WATCH or UNWATCH. Python deletes an expired key first."""
+        cdef NativeDispatcher dispatcher = self._dispatcher
+        cdef int position
+        if not (_is(request, WATCH) or _is(request, UNWATCH)):
+            return NOT_STARTED
+        request.slot = dispatcher.check(<Command>request.command, request.argv, request.argc)
+        if request.slot == REFUSED:
+            return NOT_STARTED
+        for position in range(1, request.argc):
+            if dispatcher.is_due(request.argv[position]):
+                return NOT_STARTED
+        if _is(request, UNWATCH):
+            session.unwatch()
+        elif not load(session, WATCHED_CHANGED):
+            for position in range(1, request.argc):
+                session.watch(to_bytes(request.argv[position]))
+        cdef Py_ssize_t start = dispatcher.replies().size
+        write_ok(dispatcher.replies())
+        request.reply_bytes = dispatcher.replies().size - start
+        dispatcher.finish_own(request)
+        return FINISHED
+
+
+cdef inline bint _is(const Request* request, Kind kind) noexcept:
+    return request.command is not NULL and (<Command>request.command).kind == kind
+
+
+cdef inline Slice _after_multi(const Buffer* writes) noexcept:
+    return Slice(writes.data + ENCODED_MULTI.size, writes.size - ENCODED_MULTI.size)

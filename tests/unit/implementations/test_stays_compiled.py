@@ -1,0 +1,141 @@
+"""ACL rules, READONLY, transactions and a full node leave commands to the compiled handlers."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.events import SetSlotMigrating, SlotChangedByPrimary
+from shoal.cluster.slots import key_slot
+from shoal.node.implementation import IS_COMPILED
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.persistence.aof_state import AofMode
+from tests.cluster.stage import A, B, D
+from tests.unit.server.client import Client, World
+from tests.unit.server.cluster.test_pubsub import Member
+
+pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
+
+NO_KEY = "NOPERM No permissions to access a key"
+
+
+def encoded(lines: str) -> bytes:
+    return b"".join(encode_command(line.encode().split()) for line in lines.split(";"))
+
+
+def run(client: Client, lines: str) -> tuple[list[object], list[str]]:
+    """Send a pipeline. Returns the replies, and the commands whose Python handlers ran."""
+    entries, in_python = client.server.table.all_entries, []
+    handlers = [entry.handler for entry in entries]
+
+    def noting(name, handler):
+        return lambda *args: in_python.append(name) or handler(*args)
+
+    for entry in entries:
+        entry.handler = noting(entry.spec.name, entry.handler)
+    client.send(encoded(lines))
+    for entry, handler in zip(entries, handlers, strict=True):
+        entry.handler = handler
+    return client.received(), in_python
+
+
+def user_of(world: World, rules: str) -> Client:
+    client = world.client()
+    assert client("ACL", "SETUSER", "ann", "on", "nopass", *rules.split()) == "OK"
+    assert client("AUTH", "ann", "any") == "OK"
+    return client
+
+
+def member(me: str) -> Member:
+    node = Member(me)
+    node.set_cluster_ok(True)
+    node.server.gates.is_primary = me == A
+    return node
+
+
+@pytest.mark.parametrize("keys", ["~app:*", "~*:[12]", "%R~app:* %W~app:1 ~app:1", "~x (+@all ~app:?)"])
+def test_a_restricted_user(keys):
+    client = user_of(World(), f"+@all -@dangerous {keys}")
+    assert run(client, "SET app:1 v; MGET app:1 app:2") == (["OK", ["v", None]], [])
+    assert run(client, "MGET app:1 other; GET app:1") == ([NO_KEY, "v"], [])
+
+
+def test_a_change_of_the_rules_applies_to_the_next_command_of_a_pipeline():
+    client = user_of(World(), "+@all ~a")
+    replies, in_python = run(client, "GET a; GET b; ACL SETUSER ann resetkeys ~b; GET b; GET a; GET b")
+    assert replies == [None, NO_KEY, "OK", None, NO_KEY, None]
+    assert in_python == ["ACL|SETUSER"]
+
+
+def test_the_scripts_of_a_restricted_user():
+    client = user_of(World(), "+@all ~a")
+    digest = client("SCRIPT", "LOAD", "return redis.call('INCR', ARGV[1])")
+    assert run(client, f"EVALSHA {digest} 1 a a") == ([1], [])
+    assert client("EVALSHA", digest, 1, "b", "a") == NO_KEY
+    assert "ACL failure in script" in client("EVALSHA", digest, 1, "a", "b")
+    digest = client("SCRIPT", "LOAD", "return redis.acl_check_cmd('GET', ARGV[1])")
+    assert [client("EVALSHA", digest, 0, key) for key in "ab"] == [1, None]
+
+
+@pytest.mark.parametrize("me", [A, D], ids=["primary", "replica"])
+def test_reads_after_readonly(me):
+    client = member(me).client()
+    client("READONLY")
+    replies = [None, "OK", "QUEUED", [0]]
+    assert run(client, "GET b; MULTI; LLEN b; EXEC") == (replies, [])
+    assert client("GET", "a").startswith("MOVED")
+
+
+def test_a_replica_redirects_writes_and_other_clients():
+    client = member(D).client()
+    client("READONLY")
+    assert client("DEL", "b").startswith("MOVED")
+    client("READWRITE")
+    assert client("GET", "b").startswith("MOVED")
+
+
+def test_a_replica_redirects_reads_as_soon_as_its_primary_has_opened_the_slot():
+    node = member(D)
+    client, slot = node.client(), key_slot(b"b")
+    client("READONLY")
+    node.server.cluster.step(SlotChangedByPrimary(SetSlotMigrating(slot, B)))
+    assert client("GET", "b").startswith(f"ASK {slot}")
+
+
+def test_a_transaction_with_watch_for_a_restricted_user_of_a_cluster():
+    client = user_of(member(A), "+@all ~{b}*")
+    replies = ["OK", "OK", "QUEUED", "QUEUED", [1, 1]]
+    assert run(client, "WATCH {b}n; MULTI; INCR {b}n; EXPIRE {b}n 9; EXEC") == (replies, [])
+    assert not client.session.watched
+
+
+def test_a_transaction_that_arrives_in_parts():
+    client = World().client()
+    run(client, "MULTI; INCR n")
+    assert run(client, "INCR n; EXEC") == (["QUEUED", [1, 2]], [])
+
+
+def test_python_finishes_a_transaction_and_propagates_it_as_a_whole():
+    world = World()
+    world.server.aof.record(AofMode.ON, recording=True)
+    lines = "MULTI; SET s v; LPUSH s x; INCR n; EXEC"
+    replies, in_python = run(world.client(), lines)
+    assert [str(reply).split()[0] for reply in replies[-1]] == ["OK", "WRONGTYPE", "1"]
+    assert in_python == ["EXEC", "LPUSH", "INCR"]
+    assert world.server.aof.take().endswith(encoded("SELECT 0; MULTI; SET s v; INCR n; EXEC"))
+
+
+def test_a_large_reply_of_exec_is_logged():
+    client = World().client()
+    client("SET", "s", "x" * 60_000)
+    replies, _ = run(client, "MULTI;" + "GET s;" * 20 + "EXEC")
+    assert replies[-1] == ["x" * 60_000] * 20
+    assert client("COMMANDLOG", "LEN", "LARGE-REPLY") == 1
+
+
+def test_removals_on_a_node_that_is_out_of_memory():
+    client = World().client()
+    client("RPUSH", "list", "a", "b")
+    client("CONFIG", "SET", "maxmemory", 1)
+    assert client("SET", "s", "v").startswith("OOM")
+    assert run(client, "LPOP list; DEL list") == (["a", 1], [])
+    assert client("SET", "s", "v").startswith("OOM")
