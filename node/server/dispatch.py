@@ -1,8 +1,8 @@
 """Takes a client's command from its arguments to its reply, by the fast path or the slow path.
 
 The fast path asks three questions: is the client plain, is the gate open, and is the slot served here? If so,
-the command goes straight to `CommandRunner.run_plain`. Commands with a compiled handler usually run in
-`native/` and never get here.
+and if the client's ACL rules allow it, the command goes straight to `CommandRunner.run_plain`. Commands with
+a compiled handler usually run in `native/` and never get here.
 
 Every other command takes the slow path, `execute_checked`: first `gate_checks.py`, then `runner.py`.
 """
@@ -127,9 +127,12 @@ class Dispatcher:
                         served[slot] == SERVED_IF_READONLY and session.readonly and not entry.is_write
                     )
                 if not is_plain or (entry.may_grow and keyspace.data_bytes > keyspace.max_data_bytes):
-                    if not (entry.is_compiled and self._offer_checked(session, argv, waiting, budget)):
-                        self._take_slow_path(session, entry, argv)
-                elif not (entry.is_compiled and waiting and self._offer(session, argv, waiting, budget)):
+                    self._take_slow_path(session, entry, argv, waiting, budget)
+                elif entry.is_compiled and self._offer(session, entry, argv, waiting, budget):
+                    pass
+                elif session.restricted and not self._checks.is_permitted(session, entry, argv):
+                    self._take_slow_path(session, entry, argv, waiting, budget)
+                else:
                     size = run_plain(session, entry, argv, slot)
                     if size and entry.is_light and session.out_bytes <= budget:
                         continue
@@ -142,24 +145,18 @@ class Dispatcher:
         timer.flush_at(now_ns)
         return stopped
 
-    def _offer(self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int) -> bool:
-        """Offer a command of the fast path, which has a successor, to the compiled handlers.
-
-        Switching costs as much as a Python handler, so it takes two such commands in a row, or MULTI.
-        """
-        if self.entries.get(waiting[0][0], UNKNOWN).is_compiled or self.entries[argv[0]].spec.name == "MULTI":
-            return self._try_compiled(session, argv, waiting, budget)
-        self._tries -= 1
-        return False
-
-    def _offer_checked(
-        self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int
+    def _offer(
+        self, session: Session, entry: CommandEntry, argv: Arguments, waiting: deque[Arguments], budget: int
     ) -> bool:
-        """Offer a command that would take the slow path. Compiled code makes some of its checks."""
-        is_promising = session.restricted or self._gates.is_out_of_memory
-        return (
-            is_promising and session.may_run_compiled and self._try_compiled(session, argv, waiting, budget)
+        """Offer a command of the fast path to the compiled handlers, if that can save time.
+
+        Switching costs as much as a Python handler. So it takes two such commands in a row, a transaction,
+        or ACL rules to check.
+        """
+        is_followed = bool(waiting) and (
+            self.entries.get(waiting[0][0], UNKNOWN).is_compiled or entry.spec.name == "MULTI"
         )
+        return (is_followed or session.restricted) and self._try_compiled(session, argv, waiting, budget)
 
     def _try_compiled(
         self, session: Session, argv: Arguments, waiting: deque[Arguments], budget: int
@@ -188,18 +185,24 @@ class Dispatcher:
         self._timer.shared_by = None
         self._propagation.flush()
 
-    def _take_slow_path(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+    def _take_slow_path(
+        self, session: Session, entry: CommandEntry, argv: Arguments, waiting: deque[Arguments], budget: int
+    ) -> None:
+        """Call `execute_checked`, unless a transaction or a removal from a full node has a shorter way."""
         if entry.spec.name == "EXEC":
             is_done = len(argv) == 1 and self._exec_compiled(session)
+        elif session.only_queues:
+            is_done = self._queue_fast(session, entry, argv)
         else:
-            is_done = session.only_queues and self._queue_fast(session, entry, argv)
+            may_remove = entry.is_compiled and not entry.may_grow and self._gates.is_out_of_memory
+            is_done = may_remove and session.plain and self._try_compiled(session, argv, waiting, budget)
         if not is_done:
             self.execute_checked(session, argv)
         self._timer.shared_by = None
 
     def _exec_compiled(self, session: Session) -> bool:
         """Offer the commands that a client has queued to the compiled handlers. Returns whether they ran."""
-        if self._compiled is None or session.transaction is None or not session.is_ordinary:
+        if self._compiled is None or not session.only_queues:
             return False
         self._leave_python()
         return self._compiled.transactions.run_queued(session)
@@ -212,6 +215,7 @@ class Dispatcher:
             or not entry.may_be_queued
             or not entry.min_args <= len(argv) <= entry.max_args
             or (self._gates.served is not None and self._gates.served[entry.slot(argv)] != SERVED)
+            or (session.restricted and not self._checks.is_permitted(session, entry, argv))
         ):
             return False
         if self._timer.calls:
@@ -278,7 +282,8 @@ class Dispatcher:
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         # Subcommands always come this way, but need no checks where the fast path would make none.
         is_plain = session.plain and self._gates.open_for[entry.gate] and not self._keyspace.is_over_limit
-        if not is_plain or entry.names_keys or self._context.config.cluster_durable_replicas:
+        is_durable = self._context.config.cluster_durable_replicas
+        if not is_plain or session.restricted or entry.names_keys or is_durable:
             flags = self._checks.check(session, entry, argv)
             is_queued = session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
             if self._checks.hold(session, entry, argv, flags, is_queued=is_queued):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import IntEnum
-from functools import cached_property
+from functools import cache, cached_property
 from typing import NamedTuple
 
 from shoal.node.commands.spec import CommandSpec, Flag, KeyUse
@@ -102,6 +102,7 @@ def may_read_every_key(user: User, request: AccessRequest) -> bool:
     )
 
 
+@cache
 def needed_access(use: KeyUse) -> Access:
     """Return the permission for a use of a key. Testing for existence needs neither READ nor WRITE."""
     access = Access(0)
@@ -114,9 +115,7 @@ def needed_access(use: KeyUse) -> Access:
 
 def allows_key(selector: Selector, key: bytes, access: Access) -> bool:
     """Whether a pattern grants `access` to the key. If `access` is empty, any matching pattern is enough."""
-    return any(
-        given & access == access and glob_match(pattern, key) for pattern, given in selector.keys.items()
-    )
+    return any(access in given and glob_match(pattern, key) for pattern, given in selector.keys.items())
 
 
 def allows_channel(selector: Selector, channel: bytes, *, is_pattern: bool) -> bool:

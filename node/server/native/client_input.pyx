@@ -17,7 +17,7 @@ from shoal.node.resp.parser import CommandParser
 from shoal.node.server import client_input
 from shoal.node.server.state.session import Session
 
-cdef Attribute MAY_RUN_COMPILED = attribute(Session, "may_run_compiled")
+cdef Attribute PLAIN = attribute(Session, "plain")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
 cdef Attribute CLOSING = attribute(Session, "closing")
@@ -78,7 +78,7 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """Run the commands of one read, or keep them for `end`."""
-        if self._first_command(data) is None or not load(session, MAY_RUN_COMPILED):
+        if self._first_command(data) is None or not load(session, PLAIN):
             return self._pass_on(session, data)
         if self._passed_on:
             self.end()  # clients run in the order of their reads
@@ -110,7 +110,7 @@ cdef class NativeInput:
     cdef bint _may_run(self, session, Py_ssize_t size) except -1:
         return (
             size <= self._max_read_bytes
-            and load(session, MAY_RUN_COMPILED)
+            and load(session, PLAIN)
             and load(load(session, PARSER), AT_BOUNDARY)
             and load(session, BLOCKED) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))

@@ -62,7 +62,7 @@ cdef class NativeDispatcher:
     # --- commands that Python has parsed -----------------------------------------------------------
 
     def run_leading(self, session, waiting, Py_ssize_t room):
-        """Run and remove the leading commands of an ordinary client, or of a replay outside MULTI.
+        """Run and remove the leading commands of a plain client, or of a replay outside MULTI.
 
         Stops once the replies exceed `room` bytes or the client's share of the turn is over. Returns the
         size of the commands in RESP.

@@ -2,7 +2,7 @@
 
 How it arises: a handler declines before it changes anything. But a script may need Python halfway, after it
 has written: for a rare command, an error, RESP3, or because it has become busy.
-The rule: a script starts here only for an ordinary client while every gate is open. Its writes collect in a
+The rule: a script starts here only for a plain client while every gate is open. Its writes collect in a
 buffer. Before Python sees anything of it, `hand_over` builds the state that Python would have by then. Python
 then runs the script's remaining commands, propagates all of its writes and replies.
 Why it is safe: until the handover only compiled handlers have run, so the dispatcher's state is current. The

@@ -133,7 +133,8 @@ class Scripts:
             run.was_out_of_memory = self._context.gates.is_out_of_memory
         if self._context.cluster is not None and run.key_count:
             run.slot = key_slot(run.arguments[0])
-        run.is_plain = is_open and caller.plain and not run.read_only and calls.debugger is None
+        is_free = caller.plain and not caller.restricted
+        run.is_plain = is_open and is_free and not run.read_only and calls.debugger is None
         calls.session.act_for(caller)
         calls.running = run
 

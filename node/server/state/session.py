@@ -70,7 +70,6 @@ class Session(Call, ABC):
         "has_silent_command",
         "id",
         "in_exec",
-        "is_ordinary",
         "is_tls",
         "last_entry",
         "last_seen_ms",
@@ -78,7 +77,6 @@ class Session(Call, ABC):
         "lib_version",
         "listed",
         "local_address",
-        "may_run_compiled",
         "name",
         "no_evict",
         "only_queues",
@@ -100,7 +98,7 @@ class Session(Call, ABC):
     is_metered: ClassVar[bool] = True
     """Whether its commands count in the statistics of slots and keys."""
 
-    # The inputs of the flags in `_update_flags`
+    # The inputs of `plain`, `only_queues` and `restricted`
     user = FlagInput[User]()
     authenticated = FlagInput[bool]()
     transaction = FlagInput[Transaction | None]()
@@ -184,7 +182,7 @@ class Session(Call, ABC):
     def _update_flags(self) -> None:
         self.restricted = self._user.is_limited and not self._is_primary_link
         """Whether ACL rules must be checked for each command."""
-        self.is_ordinary = is_ordinary = (
+        is_plain = (
             (self._authenticated or self._default_user.is_open)
             and self._subscriptions is None
             and self._tracker is None
@@ -193,11 +191,9 @@ class Session(Call, ABC):
             and not (self._asking or self._no_touch or self._is_redirect_target)
             and not (self._is_primary_link or self._is_replica_link or self._skips_confirmation)
         )
-        """Whether nothing but ACL rules, READONLY and MULTI affects this client's commands."""
-        self.may_run_compiled = is_ordinary and self._transaction is None
-        self.plain = self.may_run_compiled and not self.restricted
-        """Whether this client's commands may take the fast path in Python, which checks no ACL rules."""
-        self.only_queues = is_ordinary and not self.restricted and self._transaction is not None
+        self.plain = is_plain and self._transaction is None
+        """Whether this client's commands may take the fast path. That still has to check `restricted`."""
+        self.only_queues = is_plain and self._transaction is not None
         """Whether MULTI is the only reason why the client is not plain."""
 
     # --- input and output --------------------------------------------------------------------------

@@ -57,7 +57,7 @@ def outcomes(
         server.aof.record(AofMode.ON, recording=True)
     server.active_expiry.is_on = False  # keys that expire together are deleted in any order
     clients, listener = [world.client() for _ in range(CLIENTS)], world.client()
-    sessions = [client.session for client in clients]
+    sessions, admin = [client.session for client in clients], world.client()
     listener("ACL", "SETUSER", "reader", "on", ">secret", "~{b}s*", "+@read", "+reset")
     listener("CONFIG", "SET", "hotkeys-sampling-percentage", 100)
     if seed % 2:
@@ -74,6 +74,8 @@ def outcomes(
         draw, longest = feature_grammar.around(draw, server.cluster is not None), 4
     for reads in turns(rng, disturbance, draw, longest):
         offset = history.offset
+        if with_features and not disturbance:  # with another policy, the order of evictions would differ
+            admin("CONFIG", "SET", "maxmemory", int(rng.random() < 0.15))
         received = [(sessions[client], data) for client, data in reads]
         # Python parses all reads before it runs any. That shows if one client affects how another is read.
         if disturbance or with_features or any(session.blocked for session in sessions):

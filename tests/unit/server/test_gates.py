@@ -36,8 +36,7 @@ CLIENT_COMMANDS = (
 def fresh_session_flags(session):
     restricted = session.user.is_limited
     is_special = (
-        restricted
-        or not (session.authenticated or session.server.acl.default.is_open)
+        not (session.authenticated or session.server.acl.default.is_open)
         or session.subscriptions is not None
         or session.tracker is not None
         or session.reply_mode is not ReplyMode.ON
@@ -62,7 +61,7 @@ def test_session_flags_follow_random_commands(seed):
             flags = session.restricted, session.plain, session.only_queues
             assert flags == fresh_session_flags(session), line
             seen.add(flags)
-    assert len(seen) == 4
+    assert len(seen) == 6
 
 
 class Conditions(World):

@@ -57,14 +57,14 @@ def test_commands_keys_and_channels_are_denied_with_redis_error_texts() -> None:
     assert ann("CONFIG", "GET", "port") == no_command("config|get")
 
 
-def test_only_unrestricted_users_take_the_fast_path() -> None:
+def test_only_restricted_users_are_checked() -> None:
     world = World()
     ann, free = user(world, "+@all", "~*", "&*", "-flushall"), world.client()
-    assert free.session.plain and not ann.session.plain
+    assert ann.session.restricted and not free.session.restricted
     world.client()("ACL", "SETUSER", "ann", "+@all")
-    assert ann.session.plain
+    assert not ann.session.restricted
     world.client()("ACL", "SETUSER", "default", "-flushall")
-    assert not free.session.plain
+    assert free.session.restricted
     assert free("FLUSHALL") == no_command("flushall", "default")
 
 
