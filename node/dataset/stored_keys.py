@@ -156,7 +156,10 @@ class StoredKeys:
         return len(self.store) - sum(map(self.store.count_in_slot, self._hidden))
 
     def visible_keys(self) -> Iterator[bytes]:
-        return self._keys_in(slot for slot in self.occupied_slots() if slot not in self._hidden)
+        cursor = None
+        while cursor != 0:
+            cursor, keys = self.scan(cursor or 0, BATCH_SIZE)
+            yield from keys
 
     def may_have_expired_keys(self) -> bool:
         return bool(self._hidden) or self.store.next_expiry(self.keyspace.now_ms) is not None
@@ -176,9 +179,13 @@ class StoredKeys:
             if len(found) >= count:
                 return _reverse_bits(inner) * SLOT_COUNT + slot, found
             wanted = min(count - len(found), BATCH_SIZE)
-            inner, keys = self.store.scan_slot(occupied, inner if occupied == slot else 0, wanted)
+            inner = inner if occupied == slot else 0
+            if inner or self._hidden or self.store.count_in_slot(occupied) > wanted:
+                inner, keys = self.store.scan_slot(occupied, inner, wanted)
+                slot = occupied if inner else occupied + 1
+            else:
+                slot, keys = self.store.whole_slots(occupied, wanted)
             found += keys
-            slot = occupied if inner else occupied + 1
         return 0, found
 
     def random_key(self, rng: Random) -> bytes | None:

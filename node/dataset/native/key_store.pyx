@@ -1,6 +1,7 @@
 """The compiled key store. `storage/key_store.py` documents its methods."""
 
 cimport cython
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
@@ -244,6 +245,15 @@ cdef class KeyStore:
         if slot is NULL:
             return 0, keys
         return hash_index.scan(&slot.entries, key_of, cursor, count, _add_key, <void*>keys), keys
+
+    def whole_slots(self, int number, Py_ssize_t count, /):
+        cdef list keys = []
+        cdef Slot* slot = next_slot(&self.table, max(number, 0))
+        while slot is not NULL and len(keys) + slot.entries.size <= count:
+            hash_index.scan(&slot.entries, key_of, 0, PY_SSIZE_T_MAX, _add_key, <void*>keys)
+            number = slot.number + 1
+            slot = next_slot(&self.table, number)
+        return number, keys
 
     # --- all keys ------------------------------------------------------------------------------------
 

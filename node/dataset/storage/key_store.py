@@ -283,6 +283,14 @@ class KeyStore:
         table = self.tables[slot]
         return (0, list(table)) if cursor == 0 and count >= len(table) else table.scan(cursor, count)
 
+    def whole_slots(self, slot: int, count: int, /) -> tuple[int, list[bytes]]:
+        """Take the keys of consecutive slots while at most `count` result. Also returns the slot after."""
+        keys: list[bytes] = []
+        while (found := self.next_slot(slot)) is not None and len(keys) + len(self.tables[found]) <= count:
+            keys += self.tables[found]
+            slot = found + 1
+        return slot, keys
+
     def _tables_of(self, group: int) -> list[Table[Value]]:
         slots = slots_of_group(group)
         return self.tables[slots.start : slots.stop]
