@@ -5,7 +5,7 @@ from libc.stdint cimport INT64_MAX, uint64_t
 from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, Outcome, handler
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, expiry_of
 from shoal.node.dataset.native.key_table cimport write_expiry
-from shoal.node.resp.native.buffer cimport literal, parse_integer
+from shoal.node.resp.native.buffer cimport is_keyword, literal, parse_integer
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer, write_integer
 
 
@@ -64,15 +64,36 @@ cdef int64_t parse_expiry(NativeCall call, Slice amount, int64_t scale, int64_t 
     return base_ms + number * scale
 
 
+cdef bint _evaluate(Slice condition, int64_t old_ms, int64_t at_ms, bint* is_allowed) noexcept:
+    """Returns False for an unknown condition. A key without an expiry has an infinite TTL."""
+    if is_keyword(condition, b"nx"):
+        is_allowed[0] = old_ms == NO_EXPIRY
+    elif is_keyword(condition, b"xx"):
+        is_allowed[0] = old_ms != NO_EXPIRY
+    elif is_keyword(condition, b"gt"):
+        is_allowed[0] = old_ms != NO_EXPIRY and at_ms > old_ms
+    elif is_keyword(condition, b"lt"):
+        is_allowed[0] = old_ms == NO_EXPIRY or at_ms < old_ms
+    else:
+        return False
+    return True
+
+
 cdef Outcome _expire(NativeCall call, int64_t scale, int64_t base_ms) except FAILED:
     cdef int64_t at_ms = parse_expiry(call, call.argv[2], scale, base_ms)
-    if call.argc > 3 or at_ms == NO_EXPIRY or (at_ms <= call.now_ms and not call.ignores_expiry):
+    if call.argc > 4 or at_ms == NO_EXPIRY or (at_ms <= call.now_ms and not call.ignores_expiry):
         return DECLINED
     if not call.look_up_for_change(1):
         return DECLINED
-    write_integer(&call.reply, call.place.entry is not NULL)
-    if call.place.entry is NULL:
+    cdef int64_t old_ms = NO_EXPIRY if call.place.entry is NULL else expiry_of(call.place.entry)
+    cdef bint is_allowed = True
+    if call.argc == 4 and not _evaluate(call.argv[3], old_ms, at_ms, &is_allowed):
+        return DECLINED
+    if call.place.entry is NULL or not is_allowed:
+        write_integer(&call.reply, 0)
+        call.touch()
         return DONE
+    write_integer(&call.reply, 1)
     if call.is_propagating:
         write_array(&call.propagated, 3)
         write_bulk(&call.propagated, literal(b"PEXPIREAT"))
@@ -90,6 +111,10 @@ cdef Outcome expire(NativeCall call) except FAILED:
 
 cdef Outcome pexpire(NativeCall call) except FAILED:
     return _expire(call, 1, call.now_ms)
+
+
+cdef Outcome expireat(NativeCall call) except FAILED:
+    return _expire(call, 1000, 0)
 
 
 cdef Outcome pexpireat(NativeCall call) except FAILED:
@@ -125,6 +150,7 @@ HANDLERS = {
     "EXISTS": handler(exists),
     "EXPIRE": handler(expire),
     "PEXPIRE": handler(pexpire),
+    "EXPIREAT": handler(expireat),
     "PEXPIREAT": handler(pexpireat),
     "TTL": handler(ttl),
     "PTTL": handler(pttl),

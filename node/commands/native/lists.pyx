@@ -1,13 +1,13 @@
-"""Pushes, pops, LTRIM, LLEN, LINDEX and LRANGE."""
+"""Pushes, pops, LREM, LTRIM, LLEN, LINDEX and LRANGE."""
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport INT64_MIN, int64_t
 
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.tree_replies cimport TEXTS, write_items, write_range
-from shoal.node.dataset.native.btree cimport Ranks, between, outermost
+from shoal.node.dataset.native.btree cimport Ranks, between, find, outermost
 from shoal.node.dataset.native.lists cimport ListValue
 from shoal.node.resp.native.buffer cimport parse_integer
 from shoal.node.resp.native.writer cimport write_array, write_integer, write_null, write_ok
@@ -83,6 +83,24 @@ cdef Outcome _pop(NativeCall call, bint left) except FAILED:
     return finish_removal(call, ranks.count, value.elements.size)
 
 
+cdef Outcome lrem(NativeCall call) except FAILED:
+    cdef ListValue value = _as_list(call.find_for_change())
+    cdef int64_t count = 0
+    cdef Py_ssize_t place, removed = 0
+    if value is None or not parse_integer(call.argv[2], &count) or count == INT64_MIN:
+        return DECLINED
+    if value.elements.size > MAX_ELEMENTS:
+        return DECLINED
+    cdef int64_t most = max(count, -count) or value.elements.size
+    cdef Ranks rest = outermost(&value.elements, value.elements.size, count < 0)
+    while removed < most and (place := find(&value.elements, call.argv[3], rest)) >= 0:
+        value.drop(Ranks(place, 1, 1))
+        rest = Ranks(place - 1, place, -1) if count < 0 else Ranks(place, value.elements.size - place, 1)
+        removed += 1
+    write_integer(&call.reply, removed)
+    return finish_removal(call, removed, value.elements.size)
+
+
 cdef Outcome ltrim(NativeCall call) except FAILED:
     cdef ListValue value = _as_list(call.find_for_change())
     cdef Ranks kept
@@ -138,6 +156,7 @@ HANDLERS = {
     "RPUSH": handler(rpush),
     "LPOP": handler(lpop),
     "RPOP": handler(rpop),
+    "LREM": handler(lrem),
     "LTRIM": handler(ltrim),
     "LLEN": handler(llen),
     "LINDEX": handler(lindex),

@@ -70,13 +70,16 @@ cdef inline bint _is_negative_zero(double score) noexcept:
 
 
 cdef Outcome zadd(NativeCall call) except FAILED:
-    """Handles at most one of NX, XX, GT and LT."""
+    """Handles at most one of NX, XX, GT and LT, and then CH."""
     cdef SortedSet found = _as_sorted_set(call.find_for_change())
     cdef Condition condition = _parse_condition(call.argv[2])
     cdef int position, added = 0, first = 2 if condition == ALWAYS else 3
+    cdef bint counts_updates = is_keyword(call.argv[first], b"ch")
+    cdef int64_t changes_before = call.changes
     cdef Lookup member
     cdef double score
-    if found is None or (call.argc - first) % 2 or call.argc > MAX_ELEMENTS:
+    first += counts_updates
+    if found is None or first == call.argc or (call.argc - first) % 2 or call.argc > MAX_ELEMENTS:
         return DECLINED
     for position in range(first, call.argc, 2):
         if not parse_score(call.argv[position], &score) or _is_negative_zero(score):
@@ -92,7 +95,7 @@ cdef Outcome zadd(NativeCall call) except FAILED:
             call.changes += 1
     if found is MISSING and added:
         call.add(value)
-    write_integer(&call.reply, added)
+    write_integer(&call.reply, call.changes - changes_before if counts_updates else added)
     return DONE
 
 

@@ -11,6 +11,7 @@ from shoal.node.commands.native.call cimport (
     Outcome,
     handler,
 )
+from shoal.node.commands.native.float_sums cimport MAX_SUM_BYTES, add_floats
 from shoal.node.commands.native.keys cimport may_change_all, parse_expiry
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, Entry, expiry_of, is_due, object_of, payload_of
 from shoal.node.resp.native.buffer cimport (
@@ -242,6 +243,23 @@ cdef Outcome decrby(NativeCall call) except FAILED:
     return _add(call, -amount) if parse_integer(call.argv[2], &amount) and amount != INT64_MIN else DECLINED
 
 
+cdef Outcome incrbyfloat(NativeCall call) except FAILED:
+    cdef char[MAX_SUM_BYTES] space
+    cdef Slice total
+    if not call.look_up_for_change(1):
+        return DECLINED
+    cdef Entry* old = call.place.entry
+    if old is not NULL and (old.has_object or is_due(old, call.now_ms)):
+        return DECLINED
+    if not add_floats(literal(b"0") if old is NULL else payload_of(old), call.argv[2], space, &total):
+        return DECLINED
+    write_bulk(&call.reply, total)
+    if call.is_propagating:
+        _propagate_set(call, total, SetOptions(False, False, True, NO_EXPIRY))
+    call.store_string(total, NO_EXPIRY if old is NULL else expiry_of(old))
+    return DONE
+
+
 HANDLERS = {
     "GET": handler(get),
     "MGET": handler(mget),
@@ -255,4 +273,5 @@ HANDLERS = {
     "DECR": handler(decr),
     "INCRBY": handler(incrby),
     "DECRBY": handler(decrby),
+    "INCRBYFLOAT": handler(incrbyfloat),
 }

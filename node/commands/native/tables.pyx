@@ -5,6 +5,7 @@ from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
+from shoal.node.commands.native.float_sums cimport MAX_SUM_BYTES, add_floats
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.dataset.native cimport table
 from shoal.node.dataset.native.table_layout cimport Digits, PairVisitor, TableData, Text, borrow, no_text
@@ -71,6 +72,30 @@ cdef Outcome hincrby(NativeCall call) except FAILED:
     write_integer(&call.reply, number)
     cdef HashValue value = HashValue.__new__(HashValue) if found is None else <HashValue>found
     table.put(&value.data, borrow(call.argv[2]), borrow(format_integer(digits.space, number)), 0)
+    return _finish_write(call, found, value, 1)
+
+
+cdef Outcome hincrbyfloat(NativeCall call) except FAILED:
+    cdef char[MAX_SUM_BYTES] space
+    cdef Slice total
+    cdef Text old
+    cdef Digits digits
+    found = call.find_for_change()
+    cdef TableData* fields = _table_in(call, found, HashValue)
+    if fields is NULL or type(found) is ExpiringHash:
+        return DECLINED
+    cdef bint exists = table.find(fields, call.argv[2], &old, &digits)
+    if not add_floats(old.slice if exists else literal(b"0"), call.argv[3], space, &total):
+        return DECLINED
+    write_bulk(&call.reply, total)
+    if call.is_propagating:
+        write_array(&call.propagated, 4)
+        write_bulk(&call.propagated, literal(b"HSET"))
+        write_bulk(&call.propagated, call.argv[1])
+        write_bulk(&call.propagated, call.argv[2])
+        write_bulk(&call.propagated, total)
+    cdef HashValue value = HashValue.__new__(HashValue) if found is None else <HashValue>found
+    table.put(&value.data, borrow(call.argv[2]), borrow(total), 0)
     return _finish_write(call, found, value, 1)
 
 
@@ -267,6 +292,7 @@ HANDLERS = {
     "HGET": handler(hget),
     "HGETALL": handler(hgetall),
     "HINCRBY": handler(hincrby),
+    "HINCRBYFLOAT": handler(hincrbyfloat),
     "HLEN": handler(hlen),
     "HMGET": handler(hmget),
     "HMSET": handler(hmset),

@@ -32,6 +32,8 @@ CORRUPT = "INVALIDOBJ Corrupted HLL object detected"
 def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
     found = call.db.change_string(key)
     sketch = hyperloglog.empty() if found is None else _mutable_sketch(found)
+    if hyperloglog.is_sparse(sketch):
+        sketch = sketch.copy()  # a corrupt run must not leave the earlier elements added
     changed = int(found is None)
     limit = call.encoding_limits.hll_sparse_max_bytes
     try:

@@ -181,6 +181,19 @@ def _append_run(runs: bytearray, rank: int, span: int) -> None:
         runs.append(_VAL | rank - 1 << 2 | span - 1 if rank else span - 1)
 
 
+def check_runs(sketch: bytearray) -> None:
+    """Raise CorruptSketchError unless the sketch has all registers."""
+    if _is_dense(sketch):
+        return
+    data, size = sketch, len(sketch)
+    at, registers = _HEADER_SIZE, 0
+    while at < size and registers <= _REGISTERS:
+        registers += _span_at(data, at, size)
+        at += _size_of(data[at])
+    if registers != _REGISTERS:
+        raise CorruptSketchError
+
+
 def describe(sketch: bytearray) -> bytes:
     """The runs as text: `z:n` and `Z:n` for ZERO and XZERO, `v:rank,n` for VAL."""
     words, at = [], _HEADER_SIZE

@@ -53,6 +53,10 @@ cdef int _span_at(Input data, Py_ssize_t at, Py_ssize_t size) noexcept
 cdef void _append_run(bytearray runs, int rank, int span) except *
 
 
+@cython.locals(data=Input, size=Py_ssize_t, at=Py_ssize_t, registers=int)
+cpdef void check_runs(bytearray sketch) except *
+
+
 @cython.locals(
     data=Input, out=Output, size=Py_ssize_t, at=Py_ssize_t, group=int, first=int, register=int,
     bits=int, rank=int, span=int,

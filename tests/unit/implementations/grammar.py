@@ -18,6 +18,7 @@ KEYS = {
     "$list": ["{b}l", "{b}l2"],
     "$zset": ["{b}z", "{b}z2"],
     "$stream": ["{b}x"],
+    "$sketch": ["{b}p", "{b}p2"],
 }
 """In cluster mode, the node serves the slot of `b` but not that of `a`."""
 CHOICES = KEYS | {
@@ -36,6 +37,12 @@ CHOICES = KEYS | {
     "$ttl": ["1", "2", "5", "1500", "100000", "0", "-1"],
     "$time": [str(NOW_MS + offset) for offset in (-1, 0, 3, 2000, 10**9)],
     "$when": ["NX", "xx", "GT", "lt"],
+    "$side": ["LEFT", "left", "RIGHT", "right", "up"],
+    "$offset": ["0", "1", "7", "8", "63", "100", "9001", "-1", "4294967296"],
+    "$bit": ["0", "1", "1", "2", "-0"],
+    "$element": [str(number) for number in range(300)],
+    "$run": ["\0", "?", "@", "\x7f", "\x7f\x7f", "\x80"],
+    "$float": ["0.1", "-0.1", "1.5", "-0", "3e2", "0x10", "-0." + "0" * 18 + "1", "9" * 47, "1-", "1 "],
     "$set-option": ["NX", "xx", "GET", "keepttl"],
 }
 
@@ -50,19 +57,29 @@ BY_TYPE = {
         SET $string $value ex $ttl $set-option; SET $string $value $set-option PXAT $time; STRLEN $string;
         SETEX $string $ttl $value; PSETEX $string $ttl $value; SETNX $string $value; APPEND $string $value;
         INCR $string; DECR $string; INCRBY $string $integer; DECRBY $string $integer; MGET $string $key;
-        MSET $string $value $string $value; GETDEL $string; GETSET $string $value"""),
+        MSET $string $value $string $value; GETDEL $string; GETSET $string $value;
+        INCRBYFLOAT $string $float; INCRBYFLOAT $string $decimal"""),
+    "bitmap": _patterns("""
+        SETBIT $string $offset $bit; SETBIT $string $offset 1; GETBIT $string $offset; BITCOUNT $string;
+        BITCOUNT $string $index $index; SET $string $value; GET $string"""),
+    "hyperloglog": _patterns("""
+        PFADD $sketch $element; PFADD $sketch $element $element $value; PFADD $sketch; PFCOUNT $sketch;
+        PFCOUNT $sketch; PFCOUNT $sketch $sketch; PFMERGE $sketch $sketch; GET $sketch;
+        SETRANGE $sketch 18 $run; CONFIG SET hll-sparse-max-bytes 60"""),
     "hash": _patterns("""
         HSET $hash $member $value; HSET $hash $member $value $member $value; HMSET $hash $member $value;
         HGET $hash $member; HMGET $hash $member $member; HDEL $hash $member $member; HLEN $hash;
         HEXISTS $hash $member; HINCRBY $hash $member $integer; HGETALL $hash; HSETNX $hash $member $value;
-        HPEXPIRE $hash $ttl FIELDS 1 $member"""),
+        HPEXPIRE $hash $ttl FIELDS 1 $member; HINCRBYFLOAT $hash $member $float;
+        HINCRBYFLOAT $hash $member $decimal"""),
     "set": _patterns("""
         SADD $set $member; SADD $set $member $member; SREM $set $member $member; SISMEMBER $set $member;
         SCARD $set; SMEMBERS $set; SADD {b}single only; SPOP {b}single; SMOVE $set $set $member"""),
     "list": _patterns("""
         LPUSH $list $value; RPUSH $list $value $value; LPOP $list; RPOP $list; LPOP $list $index; LLEN $list;
         LINDEX $list $index; LRANGE $list $index $index; LTRIM $list $index $index; BLPOP $list 0.004;
-        RPOP $list $integer; LRANGE $list $integer $integer; LINDEX $list $integer"""),
+        RPOP $list $integer; LRANGE $list $integer $integer; LINDEX $list $integer; RPOPLPUSH $list $list;
+        LMOVE $list $list $side $side; LREM $list $index $value; LREM $list $integer v; RPUSH $list v 0 v"""),
     "zset": _patterns("""
         ZADD $zset $score $member; ZADD $zset $score $member $score $member; ZADD $zset $when $score $member;
         ZSCORE $zset $member; ZINCRBY $zset $score $member; ZREM $zset $member; ZCARD $zset; ZPOPMIN $zset;
@@ -72,7 +89,8 @@ BY_TYPE = {
         ZREVRANGEBYSCORE $zset $bound $bound withscores; BZPOPMIN $zset 0.004; ZCOUNT $zset $bound $bound;
         ZREMRANGEBYSCORE $zset $bound $bound; ZRANGE $zset $integer $integer $range-option $range-option;
         ZREVRANGE $zset 0 -1 $range-option; ZRANGE $zset +inf $bound byscore REV LIMIT $integer $integer;
-        ZADD $zset $when $decimal $member $decimal $member; ZRANGEBYLEX $zset [1 (c"""),
+        ZADD $zset $when $decimal $member $decimal $member; ZRANGEBYLEX $zset [1 (c; ZADD $zset $when CH;
+        ZADD $zset ch $score $member; ZADD $zset $when CH $score $member $score $member"""),
     "stream": _patterns("""
         XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;
         XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $;
@@ -81,7 +99,9 @@ BY_TYPE = {
     "generic": _patterns("""
         DEL $key $key; UNLINK $key; EXISTS $key $key; EXPIRE $key $ttl; PEXPIRE $key $ttl; TTL $key;
         PEXPIRE $key $ttl $when; PEXPIREAT $key $time; PTTL $key; PERSIST $key; TYPE $key; RENAME $key $key;
-        OBJECT IDLETIME $key; OBJECT FREQ $key; OBJECT ENCODING $key; PING; PING $value; ECHO $value"""),
+        OBJECT IDLETIME $key; OBJECT FREQ $key; OBJECT ENCODING $key; PING; PING $value; ECHO $value;
+        EXPIRE $key $ttl $when; EXPIREAT $key $time $when; PEXPIREAT $key $time $when;
+        EXPIRE $key 5 $value"""),
 }
 
 CONDITIONS = _patterns("""

@@ -86,3 +86,11 @@ def test_dense_registers_of_the_wrong_size_are_refused() -> None:
 @pytest.mark.parametrize("rank", [50, 51, 63])
 def test_the_estimate_of_saturated_registers_fits_in_a_reply(rank: int) -> None:
     assert hyperloglog.estimate(bytearray([rank]) * hyperloglog.REGISTERS) == 2**63 - 1
+
+
+def test_pfadd_that_meets_a_corrupt_run_changes_nothing(client: Client) -> None:
+    first_half = bytes(hyperloglog.empty()[: hyperloglog.HEADER_SIZE]) + b"\x5f\xff"
+    client.run("APPEND", "h", first_half[:1])
+    client.run("APPEND", "h", first_half[1:])  # which makes the string mutable
+    assert "Corrupted" in str(client.run("PFADD", "h", *map(str, range(1, 30))))
+    assert client.run("GET", "h").value == first_half
