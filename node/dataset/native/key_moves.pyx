@@ -64,7 +64,9 @@ cdef int _collect(KeyTable* table, Position* position, Py_ssize_t count, Buffer*
         if scan.slot.number != position.slot or scan.slot.visits is not NULL:
             position[0] = Position(scan.slot.number, 0)
         if scan.slot.visits is NULL:
-            position.cursor = hash_index.scan(&scan.slot.entries, key_of, position.cursor, wanted, _add, &scan)
+            position.cursor = hash_index.scan(
+                &scan.slot.entries, key_of, position.cursor, wanted, _add, &scan
+            )
         position.slot += position.cursor == 0
 
 
