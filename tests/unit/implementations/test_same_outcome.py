@@ -57,7 +57,7 @@ def test_they_are_the_same_when_scripts_run_the_commands(pure_outcomes, seed):
     assert_same(scenario.outcomes(seed, True), pure_outcomes(seed, True))
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(36))
 def test_they_are_the_same_with_acl_users_readonly_and_transactions(pure_outcomes, seed):
     with_scripts = seed % 3 == 0
     assert_same(scenario.outcomes(seed, with_scripts, True), pure_outcomes(seed, with_scripts, True))

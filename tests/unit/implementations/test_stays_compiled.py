@@ -66,6 +66,20 @@ def test_a_change_of_the_rules_applies_to_the_next_command_of_a_pipeline():
     assert in_python == ["ACL|SETUSER"]
 
 
+def test_acl_load_and_deluser_apply_to_the_next_command_of_a_pipeline(monkeypatch):
+    world = World()
+    client, other = user_of(world, "+@all ~a"), user_of(world, "+@all ~a")
+    world.server.config.aclfile = "users.acl"
+    monkeypatch.setattr(
+        world.server.acl.context.host, "read_file", lambda path: "user ann on nopass +@all ~b"
+    )
+    assert run(client, "GET a; ACL LOAD; GET a; GET b")[0] == [None, "OK", NO_KEY, None]
+    assert run(other, "GET a; GET b")[0] == [NO_KEY, None]
+    assert run(client, "GET b; ACL DELUSER ann; SET b v; SET b v")[0] == [None, 1]
+    assert run(other, "SET b v")[0] == []
+    assert world.client()("GET", "b") is None
+
+
 def test_the_scripts_of_a_restricted_user():
     client = user_of(World(), "+@all ~a")
     digest = client("SCRIPT", "LOAD", "return redis.call('INCR', ARGV[1])")
