@@ -1,4 +1,4 @@
-"""Pushes, pops, LREM, LTRIM, LLEN, LINDEX and LRANGE."""
+"""Pushes, pops, moves, LREM, LTRIM, LLEN, LINDEX and LRANGE."""
 
 from libc.stdint cimport INT64_MIN, int64_t
 
@@ -7,9 +7,11 @@ from shoal.node.commands.native.call cimport (
 )
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.tree_replies cimport TEXTS, write_items, write_range
-from shoal.node.dataset.native.btree cimport Ranks, between, find, outermost
+from shoal.node.dataset.native.btree cimport Ranks, between, find, outermost, read_at
+from shoal.node.dataset.native.btree_items cimport Item, text_of
+from shoal.node.dataset.native.key_entry cimport object_of
 from shoal.node.dataset.native.lists cimport ListValue
-from shoal.node.resp.native.buffer cimport parse_integer
+from shoal.node.resp.native.buffer cimport Slice, is_keyword, parse_integer, slice_of
 from shoal.node.resp.native.writer cimport write_array, write_integer, write_null, write_ok
 
 cdef ListValue MISSING = ListValue()  # stands in for a missing key, and stays empty
@@ -81,6 +83,61 @@ cdef Outcome _pop(NativeCall call, bint left) except FAILED:
         return DECLINED
     value.drop(ranks)
     return finish_removal(call, ranks.count, value.elements.size)
+
+
+cdef Outcome lmove(NativeCall call) except FAILED:
+    cdef bint from_left = is_keyword(call.argv[3], b"left"), to_left = is_keyword(call.argv[4], b"left")
+    if from_left == is_keyword(call.argv[3], b"right") or to_left == is_keyword(call.argv[4], b"right"):
+        return DECLINED
+    return _move(call, from_left, to_left)
+
+
+cdef Outcome rpoplpush(NativeCall call) except FAILED:
+    return _move(call, from_left=False, to_left=True)
+
+
+cdef Outcome _move(NativeCall call, bint from_left, bint to_left) except FAILED:
+    """Pushes before it pops, so that a failed allocation loses nothing."""
+    cdef ListValue found = _find_destination(call), source = _as_list(call.find_for_change())
+    cdef Item item
+    if found is None or source is None:
+        return DECLINED
+    if source is MISSING:
+        write_null(&call.reply, call.resp)
+        return DONE
+    cdef Ranks ranks = outermost(&source.elements, 1, not from_left)
+    if not write_items(call, &source.elements, ranks, TEXTS):
+        return DECLINED
+    read_at(&source.elements, ranks.first, &item)
+    cdef bytes element = text_of(&item)  # the push may move it
+    cdef Slice text = slice_of(element)
+    cdef ListValue destination = ListValue.__new__(ListValue) if found is MISSING else found
+    call.touch()
+    destination.push(&text, 1, to_left)
+    call.look_up(2)
+    if found is MISSING:
+        call.add(destination)
+    else:
+        call.touch()
+        call.recount()
+    call.look_up(1)
+    source.drop(outermost(&source.elements, 1, not from_left))
+    call.changes += 1
+    if not source.elements.size:
+        call.remove()
+    return DONE
+
+
+cdef ListValue _find_destination(NativeCall call):
+    """Like `find_for_change` and `_as_list`, for the second key."""
+    if not call._may_change(2, ListValue):
+        return None
+    if call.place.entry is NULL:
+        return MISSING
+    if not call.place.entry.has_object:
+        return None
+    found = <object>object_of(call.place.entry)
+    return None if call.held_values and id(found) in call.held_values else _as_list(found)
 
 
 cdef Outcome lrem(NativeCall call) except FAILED:
@@ -156,6 +213,8 @@ HANDLERS = {
     "RPUSH": handler(rpush),
     "LPOP": handler(lpop),
     "RPOP": handler(rpop),
+    "LMOVE": handler(lmove),
+    "RPOPLPUSH": handler(rpoplpush),
     "LREM": handler(lrem),
     "LTRIM": handler(ltrim),
     "LLEN": handler(llen),

@@ -33,6 +33,7 @@ cdef class Command:
     cdef bint has_keys
     cdef int first_key  # its position in argv
     cdef int key_step  # the distance to each further key, or 0
+    cdef int key_count  # 0 if the keys run up to the last argument
     cdef int access  # the ACL permissions on its keys that are enough for any arguments
     cdef bint is_quick  # if so, consecutive calls are timed together
     cdef bint may_grow

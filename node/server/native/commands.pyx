@@ -18,6 +18,9 @@ cdef dict KINDS = {
 cdef enum:
     BUCKETS = 256
 
+# (begin, last, is_range) of the two keys of a command such as LMOVE
+cdef list SOURCE_AND_DESTINATION = [(1, 0, True), (2, 0, True)]
+
 
 @cython.final
 cdef class Command:
@@ -37,12 +40,14 @@ cdef class Command:
         if self.kind == HANDLER:
             self.run = handler.run
         self.has_keys, self.is_quick = entry.key_position != 0, entry.is_quick
-        self.first_key = entry.key_position
-        if entry.key_position == NO_SINGLE_KEY:
+        self.first_key, self.key_count = entry.key_position, 1
+        if [(spec.begin, spec.last, spec.is_range) for spec in entry.spec.keys] == SOURCE_AND_DESTINATION:
+            self.first_key, self.key_step, self.key_count = 1, 1, 2
+        elif entry.key_position == NO_SINGLE_KEY:
             keys = entry.key_slice
             if keys is None or keys.stop is not None:
                 raise ValueError(f"the keys of {entry.spec.name} do not run up to its last argument")
-            self.first_key, self.key_step = keys.start, keys.step
+            self.first_key, self.key_step, self.key_count = keys.start, keys.step, 0
         if self.first_key >= self.min_args:
             raise ValueError(f"the first key of {entry.spec.name} is optional")
 

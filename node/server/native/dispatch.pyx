@@ -145,7 +145,7 @@ cdef class NativeDispatcher:
             return REFUSED
         if command.has_keys:
             argv += command.first_key
-            slot, span = slot_of(argv[0]), argc - command.first_key if command.key_step else 1
+            slot, span = slot_of(argv[0]), command.key_count or argc - command.first_key
             if self._served is not None:
                 if (<char*>self._served)[slot] != SERVED:
                     if command.gate != READS_OPEN or not self._is_copy_readable(slot):
@@ -482,8 +482,10 @@ cdef class NativeDispatcher:
 cdef list _keys(const Request* request):
     cdef int position = (<Command>request.command).first_key
     cdef int step = (<Command>request.command).key_step or request.argc
+    cdef int count = (<Command>request.command).key_count
+    cdef int end = position + count if count else request.argc
     keys = []
-    while position < request.argc:
+    while position < end:
         keys.append(to_bytes(request.argv[position]))
         position += step
     return keys

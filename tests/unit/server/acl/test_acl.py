@@ -389,3 +389,15 @@ def test_genpass_returns_the_requested_number_of_bits() -> None:
     assert admin("ACL", "GENPASS") == bytes(range(32)).hex()
     assert admin("ACL", "GENPASS", 5) == "00"
     assert "must be the number of bits" in admin("ACL", "GENPASS", 4097)
+
+
+@pytest.mark.parametrize("line", ["RPOPLPUSH {} {}", "LMOVE {} {} LEFT RIGHT"])
+def test_a_move_needs_both_of_its_keys(line):
+    client = World().client()
+    for key in ("mine", "other"):
+        client("RPUSH", key, "a")
+    client("ACL", "SETUSER", "app", "on", "nopass", "~mine*", "+@all")
+    client("AUTH", "app", "any")
+    assert client(*line.format("mine", "other").split()).startswith("NOPERM")
+    assert client(*line.format("other", "mine").split()).startswith("NOPERM")
+    assert client(*line.format("mine", "mine2").split()) == "a"
