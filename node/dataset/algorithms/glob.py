@@ -44,18 +44,18 @@ def glob_match(pattern: bytes, text: bytes) -> bool:
 
 
 def select_matching(pattern: bytes, texts: Iterable[bytes]) -> list[bytes]:
-    matcher = _matcher(pattern)
+    matcher = matcher_for(pattern)
     return matcher.select(texts) if isinstance(matcher, glob_loops.Automaton) else [*filter(matcher, texts)]
 
 
 def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
     """Return a predicate that matches texts against the pattern."""
-    matcher = _matcher(pattern)
+    matcher = matcher_for(pattern)
     return matcher.matches if isinstance(matcher, glob_loops.Automaton) else matcher
 
 
 @lru_cache(CACHED_PATTERNS)
-def _matcher(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
+def matcher_for(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
     special = _SPECIAL.search(pattern)
     if special is None:
         return pattern.__eq__

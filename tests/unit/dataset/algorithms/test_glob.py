@@ -63,9 +63,9 @@ def no_automata() -> Iterator[None]:
     """Use the matcher for long patterns on every pattern."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(glob.glob_loops, "MAX_POSITIONS", -1)
-        glob._matcher.cache_clear()
+        glob.matcher_for.cache_clear()
         yield
-    glob._matcher.cache_clear()
+    glob.matcher_for.cache_clear()
 
 
 @pytest.mark.usefixtures("no_automata")
