@@ -22,6 +22,7 @@ from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.node.server.native.dispatch import NativeDispatcher
+    from shoal.node.server.native.transactions import NativeTransactions
 
 
 def errors_in(reply: Reply) -> list[CommandError]:
@@ -42,9 +43,10 @@ class Replay:
         suspension: Suspension,
         new_session: Callable[[int, str, Callable[[Reply], None]], Session],
         native: NativeDispatcher | None,
+        transactions: NativeTransactions | None,
     ) -> None:
         self._keyspace = keyspace
-        self._native = native
+        self._native, self._transactions = native, transactions
         self._table = table
         self._runner = runner
         self.suspension = suspension
@@ -61,6 +63,15 @@ class Replay:
             return 0
         with Replaying(self._keyspace):
             return self._native.run_leading(session, waiting, sys.maxsize)
+
+    def apply_transaction(self, session: Session, waiting: deque[Arguments]) -> tuple[int, Reply]:
+        """`apply_compiled` for one whole transaction. Also returns the replies that may be errors."""
+        entry = self._table.entries.get(waiting[0][0], UNKNOWN)
+        is_multi = entry.is_compiled and entry.spec.name == "MULTI"
+        if self._transactions is None or session.transaction is not None or not is_multi:
+            return 0, None
+        with Replaying(self._keyspace):
+            return self._transactions.replay_leading(session, waiting)
 
     def apply(self, session: Session, argv: Arguments) -> Reply:
         """Run a command, or queue it inside MULTI. Returns NO_REPLY if it is suspended."""

@@ -65,6 +65,15 @@ class ReplayCursor:
         """
         return self._replay.apply_compiled(self.session, waiting)
 
+    def run_transaction(self, waiting: deque[Arguments]) -> list[CommandError] | None:
+        """Run and remove a leading transaction with the compiled handlers, and return its errors.
+
+        Returns None and does nothing unless the transaction is complete and suits them.
+        """
+        size, reply = self._replay.apply_transaction(self.session, waiting)
+        self.shift(size)
+        return errors_in(reply) if size else None
+
     def _script_ended(self, reply: Reply) -> None:
         self.is_suspended = False
         self.committed = self.position

@@ -254,19 +254,23 @@ class CommandRunner:
         if self.ready_keys:
             self.serve_blocked()
 
-    def finish_transaction(self, session: Session, entry: CommandEntry, begun: BegunTransaction) -> None:
-        """Run the rest of a transaction as EXEC, which is `entry`, and `finish` it as a whole."""
+    def finish_transaction(self, session: Session, entry: CommandEntry, begun: BegunTransaction) -> Reply:
+        """Run the rest of a transaction as EXEC, which is `entry`, and `finish` it as a whole.
+
+        Returns the replies of the rest.
+        """
         db, argv = session.db, [b"EXEC"]
         self.propagation.operations += [(db.index, write) for write in begun.writes]
         self._metered += [(db, ran, arguments, None, ns, 0, False) for ran, arguments, ns in begun.metered]
         session.transaction = Transaction(begun.rest)
         self._tracking.running = self._pubsub.running = session
-        reply = self.run(session, entry, argv)
+        rest = reply = self.run(session, entry, argv)
         self._tracking.running = self._pubsub.running = None
         if isinstance(reply, list):
             parts = [begun.replies, *[encode(each, session.resp) for each in reply]]
             reply = FramedBulkStrings(begun.done + len(reply), parts)  # it is only sent, never decoded
         self.finish(session, entry, argv, reply)
+        return rest
 
     def finish_blocked(self, session: Session, reply: Reply) -> None:
         """Unblock a client and `finish` its command. The caller decides when its next commands run."""

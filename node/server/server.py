@@ -143,9 +143,9 @@ class Server:
         table, runner = self.table, self.runner
         native = NativeDispatcher(context, table, runner, self.acl) if IS_COMPILED else None
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
-        self.replay = Replay(
-            self.keyspace, table, runner, self.suspension, partial(ReplaySession, self), native
-        )
+        transactions = NativeTransactions(context, native, table, runner) if native else None
+        new_session = partial(ReplaySession, self)
+        self.replay = Replay(self.keyspace, table, runner, self.suspension, new_session, native, transactions)
         self.replication = Replication(
             context,
             self.propagation.stream,
@@ -169,8 +169,8 @@ class Server:
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self.timers = Timers(context, TimerSession(self), table, checks, runner, self.blocked)
         compiled = None
-        if native and native_scripts:
-            compiled = Compiled(native, native_scripts, NativeTransactions(context, native, table, runner))
+        if native and native_scripts and transactions:
+            compiled = Compiled(native, native_scripts, transactions)
         self.dispatcher = Dispatcher(
             context, table, checks, runner, self.client_limits, self.suspension, compiled
         )

@@ -233,7 +233,7 @@ cdef class NativeDispatcher:
 
     cdef bint _has_room(self, const Request* request) noexcept:
         """If not, Python evicts keys before it runs the command."""
-        return not (self._call.is_over_limit() and (<Command>request.command).may_grow) or self._is_replay
+        return not (self.is_over_limit() and (<Command>request.command).may_grow)
 
     cdef bint _run(self, Request* request, Buffer* writes) except -1:
         """Call the handler. Returns False if it declines."""
@@ -355,7 +355,7 @@ cdef class NativeDispatcher:
     # --- transactions ------------------------------------------------------------------------------
 
     cdef bint is_over_limit(self) noexcept:
-        return self._call.is_over_limit()
+        return self._call.is_over_limit() and not self._is_replay
 
     cdef bint is_clustered(self) noexcept:
         return self._served is not None

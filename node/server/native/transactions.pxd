@@ -16,11 +16,12 @@ cdef class NativeTransactions:
     cdef Buffer _requests  # of `Request`; the command is NULL if it has no compiled handler
     cdef Buffer _arguments  # of `Slice`
     cdef Buffer _writes
+    cdef object _late_replies  # of the commands that Python ran in the last replayed transaction
 
     cdef Progress run(self, session, Command command, Pipeline* pipeline) except RAISED
 
     cdef Progress _run_read(self, session, Pipeline* pipeline) except RAISED
-    cdef Progress _run_parsed(self, session, waiting) except RAISED
+    cdef Py_ssize_t _run_parsed(self, session, waiting) except -1
     cdef Request* _read(self, Slice* unread) except? NULL
     cdef Request* _take(self, list argv) except? NULL
     cdef Request* _add(self, Py_ssize_t argc, Slice encoded) except NULL

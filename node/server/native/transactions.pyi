@@ -1,6 +1,7 @@
 from collections import deque
 
 from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import Reply
 from shoal.node.server.native.dispatch import NativeDispatcher
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.command_table import CommandTable
@@ -12,4 +13,5 @@ class NativeTransactions:
         self, context: ServerContext, dispatcher: NativeDispatcher, table: CommandTable, runner: CommandRunner
     ) -> None: ...
     def run_leading(self, session: Session, waiting: deque[Arguments], room: int) -> bool: ...
+    def replay_leading(self, session: Session, waiting: deque[Arguments]) -> tuple[int, Reply]: ...
     def run_queued(self, session: Session) -> bool: ...

@@ -10,6 +10,7 @@ Nothing is propagated before the last command has run.
 """
 
 cimport cython
+from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.stdint cimport int64_t
 
 from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
@@ -75,13 +76,21 @@ cdef class NativeTransactions:
         """`run` for a transaction that Python has parsed. Returns whether it ran."""
         self._dispatcher.begin()
         self._dispatcher.begin_client(session, room)
-        try:
-            progress = self._run_parsed(session, waiting)
-        finally:
-            self._forget()
+        size = self._run_parsed(session, waiting)
         self._dispatcher.end_client()
         self._dispatcher.end()
-        return progress != NOT_STARTED
+        return size > 0
+
+    def replay_leading(self, session, waiting):
+        """`run_leading` for a replica. Returns the size in RESP, or 0, and the replies of Python."""
+        self._dispatcher.begin(True)
+        self._dispatcher.begin_client(session, PY_SSIZE_T_MAX)
+        size = self._run_parsed(session, waiting)
+        self._dispatcher.replies().size = 0
+        self._dispatcher.end_client()
+        self._dispatcher.end()
+        replies, self._late_replies = self._late_replies, None
+        return size, replies
 
     def run_queued(self, session):
         """EXEC for a transaction that Python has queued. Returns whether it ran."""
@@ -121,20 +130,25 @@ cdef class NativeTransactions:
                 return progress
         return NOT_STARTED
 
-    cdef Progress _run_parsed(self, session, waiting) except RAISED:
+    cdef Py_ssize_t _run_parsed(self, session, waiting) except -1:
+        """Returns the size of the transaction in RESP, or 0 if it has not started."""
         cdef Request* request
-        cdef int count = 0
-        for argv in waiting:
-            request, count = self._take(argv), count + 1
-            if request is NULL or _is(request, MULTI) != (count == 1):
-                break
-            if _is(request, EXEC):
-                progress = self._run_whole(session)
-                if progress != NOT_STARTED:
+        cdef Py_ssize_t size = 0, count = 0
+        try:
+            for argv in waiting:
+                request, count = self._take(argv), count + 1
+                if request is NULL or _is(request, MULTI) != (count == 1):
+                    break
+                size += request.encoded.size
+                if _is(request, EXEC):
+                    if self._run_whole(session) == NOT_STARTED:
+                        break
                     for _ in range(count):
                         waiting.popleft()
-                return progress
-        return NOT_STARTED
+                    return size
+        finally:
+            self._forget()
+        return 0
 
     # --- collecting --------------------------------------------------------------------------------
 
@@ -285,19 +299,20 @@ cdef class NativeTransactions:
         cdef Py_ssize_t first = start + header_bytes(count)
         cdef int index
         begun = BegunTransaction(done, to_bytes(Slice(replies.data + first, replies.size - first)))
-        replies.size = start
+        replies.size = start if session.takes_replies else 0
         if self._writes.size > ENCODED_MULTI.size:
             begun.writes, _ = parse_leading(to_bytes(_after_multi(&self._writes)))
         for index in range(count):
             entry = self._entry(queued + index)
             if index >= done:
                 begun.rest.append((entry, arguments_of(queued + index)))
-            elif entry.is_metered:
+            elif entry.is_metered and session.takes_replies:
                 begun.metered.append((entry, arguments_of(queued + index), queued[index].nanoseconds))
         self._forget()
         self._dispatcher.end_client()
         self._dispatcher.end()
-        self._runner.finish_transaction(session, self._exec.entry, begun)
+        reply = self._runner.finish_transaction(session, self._exec.entry, begun)
+        self._late_replies = None if session.takes_replies else reply
 
     cdef Progress _watch(self, session, Request* request) except RAISED:
         """WATCH or UNWATCH. Python deletes an expired key first."""

@@ -85,27 +85,20 @@ class ReplicationApplier:
             if may_compile and (size := cursor.run_compiled(waiting)):
                 cursor.shift(size)
                 continue
-            argv, committed = waiting.popleft(), cursor.committed
-            end = cursor.position + command_size(argv)
-            if self._raw[cursor.position] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":
-                failure = "the primary's stream is not made of plain commands"
-                break
-            if not self._replay.knows(argv):
-                self._refuse_unknown(f"'{_name(argv)}', a command")
+            argv, committed = waiting[0], cursor.committed
+            if may_compile and (errors := cursor.run_transaction(waiting)) is not None:
+                argv = [b"EXEC"]
+            else:
+                end = cursor.position + command_size(waiting.popleft())
+                if self._raw[cursor.position] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":
+                    failure = "the primary's stream is not made of plain commands"
+                    break
+                if not self._replay.knows(argv):
+                    self._refuse_unknown(f"'{_name(argv)}', a command")
+                    return
+                errors = cursor.run(argv, end)
+            if errors and self._must_stop_at(errors, argv, committed):
                 return
-            if errors := cursor.run(argv, end):
-                self._log_errors(errors, argv)
-                if any(str(error) == SYNTAX_ERROR for error in errors):
-                    cursor.committed = committed  # the offset must not include this command
-                    self._refuse_unknown(f"'{_name(argv)}' with an option")
-                    return
-                if any(str(error).startswith(INTERNAL_ERROR) for error in errors):
-                    cursor.committed = committed
-                    self._end_batch()
-                    self._link.force_full_sync(
-                        "A command of the primary has failed here. Starting a full sync."
-                    )
-                    return
             if self.cursor is not cursor:
                 return  # the command changed this node's role
         self._end_batch()
@@ -114,6 +107,20 @@ class ReplicationApplier:
             failure = f"the primary's stream breaks the protocol: {parser.error}"
         if failure is not None:
             self._link.drop(failure)
+
+    def _must_stop_at(self, errors: list[CommandError], argv: Sequence[bytes], committed: int) -> bool:
+        """Log a command's errors. Starts a full sync if they show that this node could not apply it."""
+        self._log_errors(errors, argv)
+        if any(str(error) == SYNTAX_ERROR for error in errors):
+            self.cursor.committed = committed  # the offset must not include this command
+            self._refuse_unknown(f"'{_name(argv)}' with an option")
+        elif any(str(error).startswith(INTERNAL_ERROR) for error in errors):
+            self.cursor.committed = committed
+            self._end_batch()
+            self._link.force_full_sync("A command of the primary has failed here. Starting a full sync.")
+        else:
+            return False
+        return True
 
     def _are_all_plain(self) -> bool:
         """Check the spelling of all waiting commands, because compiled handlers run several at a time."""

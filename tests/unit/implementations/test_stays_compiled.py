@@ -12,6 +12,7 @@ from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A, B, D
 from tests.unit.server.client import Client, World
 from tests.unit.server.cluster.test_pubsub import Member
+from tests.unit.server.replication.test_replication import contents, linked_pair
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 
@@ -136,6 +137,26 @@ def test_python_finishes_a_transaction_and_propagates_it_as_a_whole():
     assert [str(reply).split()[0] for reply in replies[-1]] == ["OK", "WRONGTYPE", "1"]
     assert in_python == ["EXEC", "LPUSH", "INCR"]
     assert world.server.aof.take().endswith(encoded("SELECT 0; MULTI; SET s v; INCR n; EXEC"))
+
+
+@pytest.mark.parametrize(("middle", "in_python"), [("INCR n", 0), ("SET n 1 KEEPTTL GET NX", 1)])
+def test_a_full_replica_applies_a_transaction_as_a_whole(middle, in_python):
+    pair, calls = linked_pair(), []
+    pair.replica.config.change([("maxmemory", ["1"])])
+    pair.replica.aof.record(AofMode.ON, recording=True)
+    entry = pair.replica.table.entries[b"exec"]
+    entry.handler = lambda *args, handler=entry.handler: calls.append(args) or handler(*args)
+    lines = f"MULTI; SET a 1; {middle}; SET b 2; EXEC"
+    pair.to_replica.append(encoded(lines))
+    before = pair.replica.replication.history.offset
+    pair.deliver()
+    assert len(calls) == in_python
+    assert contents(pair.replica) == {(0, b"a"): b"1", (0, b"n"): b"1", (0, b"b"): b"2"}
+    assert pair.replica.replication.history.offset == before + len(encoded(lines))
+    written = pair.replica.aof.take()
+    assert written.startswith(encoded("SELECT 0; MULTI; SET a 1"))
+    assert written.endswith(encoded("SET b 2; EXEC"))
+    assert b"QUEUED" not in b"".join(pair.replica.replication.primary_link.session.out)
 
 
 def test_a_large_reply_of_exec_is_logged():
