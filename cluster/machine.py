@@ -18,7 +18,6 @@ To drive it:
 
 from __future__ import annotations
 
-from itertools import chain
 from math import inf
 from random import Random
 
@@ -61,6 +60,7 @@ from shoal.cluster.failover import (
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, ownership, releases, setslot
+from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
 from shoal.cluster.state.term_state import TermState
@@ -268,10 +268,19 @@ class ClusterMachine:
         cluster_state.delay_start(context)
         empty_restart.start_silence_if_empty(context)
         if context.myself.primary is not None:
-            # A replica that changed shards and stopped before its first full sync has the old shard's keys.
-            slots = chain(context.myself.primary.slots(), context.view.importing)
-            context.has_shard_data = any(map(context.dataset.count_keys_in_slot, slots))
+            context.has_shard_data = _has_keys_of(context, context.myself.primary)
             links.follow(context, context.myself.primary)
+
+
+def _has_keys_of(context: Context, primary: Node) -> bool:
+    """Whether the data that a replica has loaded is that of its primary's shard.
+
+    One that changed shards and stopped before its first full sync has the old shard's keys. Some of their
+    slots may have migrated to the new shard, so at least half of the keys must belong there.
+    """
+    count = context.dataset.count_keys_in_slot
+    own = sum(map(count, {*primary.slots(), *context.view.importing}))
+    return own > 0 and 2 * own >= sum(map(count, range(SLOT_COUNT)))
 
 
 def _record_progress(context: Context, event: ReplicationProgress) -> None:

@@ -335,9 +335,13 @@ def test_a_replica_reports_offset_zero_until_it_has_its_shards_data() -> None:
     assert stage.view.myself.replication_offset == 0
 
 
-@pytest.mark.parametrize(("slot", "offset"), [(5460, 5000), (5461, 0)], ids=["own shard", "former shard"])
-def test_a_restarted_replica_is_a_candidate_only_with_keys_of_its_shard(slot: int, offset: int) -> None:
-    stage = Stage(D, STANDARD[:4], keys={slot: 1}, replica_validity_factor=0)
+@pytest.mark.parametrize(
+    ("keys", "offset"),
+    [({5460: 1}, 5000), ({5460: 9, 5461: 1}, 5000), ({5461: 1}, 0), ({5460: 1, 5461: 9}, 0)],
+    ids=["own shard", "own shard that gave a slot", "former shard", "former shard that gave a slot"],
+)
+def test_a_restarted_replica_is_a_candidate_only_with_keys_of_its_shard(keys: dict, offset: int) -> None:
+    stage = Stage(D, STANDARD[:4], keys=keys, replica_validity_factor=0)
     stage.step(ev.ReplicationProgress(5000, primary=A))
     assert stage.view.myself.replication_offset == offset
     stage.fails(A, by=B)
