@@ -59,7 +59,7 @@ async def run_add_node(
         else:
             await _require_same_durability(link, cluster.connection(primary.id))
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
-        known = view.nodes[0]
+        known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
         expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
         await _wait_until_joined(cluster, node, role=None)
         if primary is not None:
