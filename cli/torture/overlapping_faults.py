@@ -19,7 +19,7 @@ import trio
 from shoal.cli.network.client import connected
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 
-_LAG_SECONDS = 0.5
+_LAG_SECONDS = 1.0
 """How long the clients write before the primary fails, while a replica receives nothing."""
 
 

@@ -32,9 +32,10 @@ def broken_server(directory, bug):
 )
 def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault, replicas):
     server = broken_server(tmp_path, bug)
-    options = f"--seconds 1 --faults {fault} --replicas {replicas} --server {server}"
+    # The long interval gives the wrong node six node timeouts to win, also on a busy machine.
+    options = f"--seconds 1 --interval 10 --faults {fault} --replicas {replicas} --server {server}"
     status, output = torture(tmp_path, f"{SHORT} {options}")
-    assert status == 1
+    assert status == 1, output
     assert json.loads(output)["counts"]["lost"] > 0, output
 
 
