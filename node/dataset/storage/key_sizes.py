@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Container, Sequence
+from itertools import compress
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT
 from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
 from shoal.node.dataset.structures.invariants import ensure
@@ -28,8 +29,7 @@ class KeySizes:
 
     def __init__(self) -> None:
         self.total = 0
-        self.by_slot: dict[int, int] = {}
-        """Has the slots with keys."""
+        self.by_slot = [0] * SLOT_COUNT
         self.by_group: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
         """The last count of each value that is not a `bytes`."""
 
@@ -60,22 +60,21 @@ class KeySizes:
             del self.by_group[group]
 
     def _add(self, slot: int, added: int) -> int:
-        before = self.by_slot.get(slot, 0)
+        before = self.by_slot[slot]
         after = (before or SLOT_BYTES) + added
         if after == SLOT_BYTES:  # its last key is gone
-            del self.by_slot[slot]
             after = 0
-        else:
-            self.by_slot[slot] = after
+        self.by_slot[slot] = after
         self.total += after - before
         return after - before
 
     def check(self, tables: Sequence[Table[Value]], expiries: Container[bytes]) -> None:
         """Raise InvariantError unless the sums are those of the keys."""
-        sums = {slot: SLOT_BYTES for slot, table in enumerate(tables if self.total else ()) if table}
-        for slot in sums:
+        sums = [0] * SLOT_COUNT
+        for slot in compress(range(SLOT_COUNT), tables if self.total else ()):
+            sums[slot] = SLOT_BYTES
             for key, value in tables[slot].items():
                 ensure(key_slot(key) == slot, "no key is in a slot that is not its own")
                 sums[slot] += self.of_key(slot, key, value, expires=key in expiries)
         ensure(sums == self.by_slot, "the bytes of a slot's keys are counted")
-        ensure(self.total == sum(sums.values()), "the bytes of all slots are counted")
+        ensure(self.total == sum(sums), "the bytes of all slots are counted")

@@ -170,7 +170,7 @@ class KeyStore:
         return self._sizes.total
 
     def slot_bytes(self, slot: int, /) -> int:
-        return self._sizes.by_slot.get(slot, 0)
+        return self._sizes.by_slot[slot]
 
     def memory_bytes(self, key: bytes, /) -> int:
         """Return what an existing key and its value add to the count."""
