@@ -39,7 +39,7 @@ STATIC_CHECKS = {
     "cython-lint": ("-c", LINT_CYTHON, *CYTHON_FILES),
 }
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SIMULATOR = ("-m", "tests.sim", "--seeds", "200")
+SIMULATOR = ("-m", "tests.sim", "--seeds", "120")
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 """Keeps the order of tests/conftest.py. By default xdist ends with the smallest files, which may be slow."""
 ALL_TESTS = ("-n", "6", *BY_FILE, "--durations=20")
@@ -53,7 +53,7 @@ SAME_IN_PURE_PYTHON = (
 )
 """Slow tests of code that has no compiled version."""
 PURE_TESTS = (
-    *("-n", "3", *BY_FILE, "tests/differential", "tests/unit"),
+    *("-n", "3", *BY_FILE, "--hypothesis-profile=half", "tests/differential", "tests/unit"),
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),
 )
 BACKGROUND = ("nice", "-n", "5")

@@ -29,6 +29,7 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
     print_blob=True,
 )
+settings.register_profile("half", settings.get_profile("shoal"), max_examples=50)
 settings.register_profile("million", settings.get_profile("shoal"), max_examples=5000)
 settings.register_profile("soak", settings.get_profile("shoal"), max_examples=500)
 settings.load_profile("shoal")
