@@ -31,6 +31,8 @@ class Defragmenter:
         self._server, self._config, self._statistics = server, server.config, server.statistics
         self._after_trim = self._after_pass = 0
         """The least waste since each."""
+        self._peak = 0
+        """The most data since the last trim. Deleting most of it frees pages even if the waste shrinks."""
 
     async def run(self) -> None:
         server = self._server
@@ -41,17 +43,21 @@ class Defragmenter:
                 continue
             wasted, used = self._wasted_bytes(), server.memory.counted_bytes()
             self._after_trim, self._after_pass = min(self._after_trim, wasted), min(self._after_pass, wasted)
+            self._peak = max(self._peak, used)
             if self._config.activedefrag and (effort := self._needed_effort(wasted, used)):
                 await self._run_pass(effort)
                 await self._trim()
                 self._after_pass = self._after_trim
-            elif wasted - self._after_trim > max(MIN_TRIMMED_BYTES, MIN_TRIMMED_SHARE * used):
+            elif (
+                wasted - self._after_trim > max(MIN_TRIMMED_BYTES, MIN_TRIMMED_SHARE * used)
+                or self._peak > 2 * used
+            ):
                 await self._trim()
 
     async def _trim(self) -> None:
         began = perf_counter()
         trim_heap()
-        self._after_trim = self._wasted_bytes()
+        self._after_trim, self._peak = self._wasted_bytes(), self._server.memory.counted_bytes()
         await trio.sleep((perf_counter() - began) / MAX_TRIMMING_SHARE)
 
     def _wasted_bytes(self) -> int:
