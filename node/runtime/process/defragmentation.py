@@ -7,6 +7,7 @@ that an attempt could not remove starts no other attempt.
 
 from __future__ import annotations
 
+import gc
 from time import perf_counter
 
 import trio
@@ -22,6 +23,8 @@ MIN_TRIMMED_BYTES, MIN_TRIMMED_SHARE = 4 << 20, 0.25
 """Trimming waits for this much new waste, and for this share of the used memory."""
 MAX_TRIMMING_SHARE = 0.01
 """Trimming blocks the node, so it takes at most this share of the time."""
+MAX_COLLECTED_BYTES = 1 << 20
+"""A full collection empties Python's free lists, which hold memory too. It is quick only with little data."""
 
 
 class Defragmenter:
@@ -56,6 +59,8 @@ class Defragmenter:
 
     async def _trim(self) -> None:
         began = perf_counter()
+        if self._server.keyspace.data_bytes < MAX_COLLECTED_BYTES:
+            gc.collect()
         trim_heap()
         self._after_trim, self._peak = self._wasted_bytes(), self._server.memory.counted_bytes()
         await trio.sleep((perf_counter() - began) / MAX_TRIMMING_SHARE)
