@@ -1,7 +1,7 @@
 """Keeps released import paths working for plug-ins.
 
 If a module of the released interface moves, its former path is added to `MOVED`, and both paths give the same
-module object. Whoever imports a former path also gets the former names.
+module object. Importing an old path also installs the old names.
 """
 
 from __future__ import annotations

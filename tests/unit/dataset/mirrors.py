@@ -1,4 +1,4 @@
-"""Indexes and an observer that copy what they are told, to be compared with the data."""
+"""Indexes and an observer that record each change, so that tests can compare them with the data."""
 
 from __future__ import annotations
 
