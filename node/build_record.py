@@ -23,7 +23,9 @@ def sources(root: str) -> list[str]:
 
 
 def _cython_files(root: str) -> list[str]:
-    packages = [f"{layer}/native" for layer in os.listdir(root) if os.path.isdir(f"{root}/{layer}/native")]
+    modules = os.listdir(f"{root}/modules") if os.path.isdir(f"{root}/modules") else []
+    owners = [*os.listdir(root), *(f"modules/{name}" for name in modules)]
+    packages = [f"{owner}/native" for owner in owners if os.path.isdir(f"{root}/{owner}/native")]
     return sorted(
         f"{package}/{name}"
         for package in packages
@@ -36,7 +38,8 @@ def module_sources(root: str) -> dict[str, str]:
     """The source of each compiled module, by the module's path without a suffix. Both are below `root`.
 
     A header such as `native/hll_loops.pxd` has the C types for `algorithms/hll_loops.py`. That module is
-    compiled into `native` too, so that it never shadows its source.
+    compiled into `native` too, so that it never shadows its source. A built-in module has no `algorithms`,
+    and keeps such a source beside its `native`.
     """
     found = {}
     for file in _cython_files(root):
@@ -44,7 +47,8 @@ def module_sources(root: str) -> dict[str, str]:
         if file.endswith(".pyx"):
             found[stem] = file
         elif stem.endswith("_loops"):
-            found[stem] = stem.replace("/native/", "/algorithms/") + ".py"
+            home = "/" if stem.startswith("modules/") else "/algorithms/"
+            found[stem] = stem.replace("/native/", home) + ".py"
     return found
 
 

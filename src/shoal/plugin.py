@@ -33,6 +33,7 @@ from shoal.node.dataset.types.module_values import (
     data_type,
 )
 from shoal.node.dataset.types.values import Value
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, SetReply, Status
 from shoal.node.server.config.directive_types import Choice, Integer, Text, YesNo
 from shoal.node.server.extensions import Execute, directive, subscribe, timer
@@ -50,4 +51,6 @@ __all__ = [
     "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
     # directives and timers
     "directive", "Integer", "YesNo", "Text", "Choice", "timer", "Execute",
+    # compiled code
+    "IS_COMPILED",
 ]  # fmt: skip

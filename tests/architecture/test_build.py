@@ -22,7 +22,9 @@ pytestmark = [
 ]
 
 NATIVE = "node/resp/native"
-LOOPS, LOOP_TYPES = "node/resp/algorithms/byte_loops.py", f"{NATIVE}/byte_loops.pxd"
+MODULE = "node/modules/bytes"
+LOOPS, LOOP_TYPES = f"{MODULE}/byte_loops.py", f"{MODULE}/native/byte_loops.pxd"
+PACKAGES = (*PRODUCT, "node/resp", NATIVE, "node/modules", MODULE, f"{MODULE}/native")
 COPIED = (
     "setup.py",
     "pyproject.toml",
@@ -32,7 +34,7 @@ COPIED = (
     "node/implementation.py",
 )
 WRITTEN = {
-    **{f"{package}/__init__.py": "" for package in (*PRODUCT, "node/resp", "node/resp/algorithms", NATIVE)},
+    **{f"{package}/__init__.py": "" for package in PACKAGES},
     "src/shoal/__init__.py": '__version__ = "1"\n',
     f"{NATIVE}/constants.pxd": "cdef enum:\n    ANSWER = 42\n",
     f"{NATIVE}/first.pyx": "from shoal.node.resp.native cimport constants\nanswer = constants.ANSWER\n",
@@ -109,8 +111,8 @@ def test_an_editable_install_is_compiled_unless_the_user_asks_for_pure_python(ed
 
 
 def test_loops_are_compiled_with_their_types_and_do_not_shadow_their_source(editable: Path) -> None:
-    for package, expected in (("native", "144"), ("algorithms", "400")):
-        program = f"from shoal.node.resp.{package}.byte_loops import twice; print(twice(200))"
+    for package, expected in (("bytes.native", "144"), ("bytes", "400")):
+        program = f"from shoal.node.modules.{package}.byte_loops import twice; print(twice(200))"
         assert python(editable / "src", "-S", "-c", program) == expected
 
 
