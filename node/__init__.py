@@ -9,6 +9,7 @@ scripting/    the Lua sandbox
 dataset/      keys, values and expiry
 resp/         the client protocol
 
+`modules/` has JSON, search and the other types of Redis 8. They are written like plug-ins.
 `compatibility/` stands apart: it keeps the names of earlier releases working for plug-ins.
 
 Start with `runtime/startup.py`, or follow one of the paths in ARCHITECTURE.md.

@@ -6,6 +6,8 @@ import os
 from functools import cache
 from importlib import import_module
 
+from shoal.node.modules import BUILT_IN
+
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 
 
@@ -14,6 +16,8 @@ def load() -> None:
     """Register every built-in command. A second call changes nothing."""
     for package in PACKAGES:
         _import_all(package)
+    for name in BUILT_IN:
+        import_module(f"shoal.node.modules.{name}.declarations")
 
 
 def _import_all(name: str) -> None:

@@ -19,6 +19,10 @@ VALKEY8_CLI = ROOT / "valkey8" / "bin" / "valkey-cli"
 VALKEY8_SERVER = ROOT / "valkey8" / "bin" / "valkey-server"
 VALKEY9_CLI = ROOT / "valkey9" / "bin" / "valkey-cli"
 VALKEY9_SERVER = ROOT / "valkey9" / "bin" / "valkey-server"
+STACK74_SERVER = ROOT / "stack74" / "bin" / "redis-server"
+"""Redis 7.4 with the modules for JSON, probabilistic types, time series and search."""
+STACK88_SERVER = ROOT / "stack74" / "bin" / "redis88-server"
+"""The same modules in Redis 8.8, which adds vector sets."""
 
 PROMETHEUS = ROOT / "monitoring" / "usr" / "bin" / "prometheus"
 PROMTOOL = PROMETHEUS.with_name("promtool")

@@ -122,7 +122,7 @@ def plug_in_name(spec: CommandSpec) -> str | None:
 
 
 def _file_of(module: str) -> str:
-    return getattr(sys.modules[module], "__file__", None) or ""
+    return getattr(sys.modules.get(module), "__file__", None) or ""
 
 
 def find(words: list[bytes]) -> CommandSpec | None:

@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeAlias
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.storage.records import StringBatch
-from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
+from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData, import_type
 from shoal.node.dataset.types.values import Value, is_empty, type_name
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
@@ -285,6 +285,7 @@ class RdbReader:
         """Data of an unknown module is skipped, because the keys can be used without it."""
         name, version = decode_id(source.length())
         _, when = source.length(), source.length()
+        import_type(name)
         cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
         if cls is None:
             self._events.append(SkippedData(name))

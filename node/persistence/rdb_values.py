@@ -13,7 +13,7 @@ from struct import unpack
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_float, parse_integer
 from shoal.node.dataset.types.hashes import HashValue, hash_of
 from shoal.node.dataset.types.lists import ListValue
-from shoal.node.dataset.types.module_values import VALUE_CLASSES, ModuleValue
+from shoal.node.dataset.types.module_values import VALUE_CLASSES, ModuleValue, import_type
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue, Value
 from shoal.node.implementation import IS_COMPILED
@@ -88,6 +88,8 @@ class ValueReader:
 
 def _module_reader(source: RdbSource) -> SavedReader[ModuleValue]:
     name, version = decode_id(source.length())
+    if name not in VALUE_CLASSES:
+        import_type(name)
     if name not in VALUE_CLASSES:
         raise UnknownModuleError(name)
     return SavedReader(VALUE_CLASSES[name], version)

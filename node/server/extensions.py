@@ -17,6 +17,9 @@ from shoal.node.server.config.directive_types import Directive
 T = TypeVar("T")
 S = TypeVar("S", bound=type[KeyObserver] | type[KeyIndex])
 
+REDIS_8_PREFIXES = ("bf-", "cf-", "ts-", "search-", "vset-")
+"""The directives of Redis 8's own modules have no dot."""
+
 SUBSCRIBERS: list[type[KeyObserver] | type[KeyIndex]] = []
 
 
@@ -52,7 +55,7 @@ def directive(name: str, declaration: Directive[T]) -> Setting[T]:
 
     As for a module of Redis, its name has a dot: `tags.max-length`.
     """
-    if not re.fullmatch(PLUG_IN_NAME, name):
+    if not name.startswith(REDIS_8_PREFIXES) and not re.fullmatch(PLUG_IN_NAME, name):
         raise ValueError(f"the name of a plug-in's directive is in lower case and has a dot: {name!r}")
     if name in DIRECTIVES:
         raise ValueError(f"the directive {name} is declared twice")

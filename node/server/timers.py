@@ -12,6 +12,7 @@ from __future__ import annotations
 from traceback import format_exc
 
 from shoal.cluster.effects import Level
+from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.dataset.subscriptions import ObserverError
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -59,6 +60,8 @@ class Timers:
         self.next_ms = min(self._due_ms.values())
 
     def _call(self, timer: Timer) -> bool:
+        if isinstance(timer.function, LazyFunction) and not timer.function.is_imported:
+            return False
         self._session.db, self._changes = self._keyspace.databases[0], self._keyspace.changes
         has_more = False
         try:

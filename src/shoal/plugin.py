@@ -5,6 +5,7 @@ timers with the functions here.
 """
 
 from shoal.node.commands.call import Call, KeyWait
+from shoal.node.commands.lazy_functions import lazy
 from shoal.node.commands.registry import command, container, describe_plug_in
 from shoal.node.commands.spec import (
     Arg,
@@ -31,6 +32,7 @@ from shoal.node.dataset.types.module_values import (
     ModuleData,
     ModuleValue,
     data_type,
+    lazy_type,
 )
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
@@ -51,6 +53,8 @@ __all__ = [
     "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
     # directives and timers
     "directive", "Integer", "YesNo", "Text", "Choice", "timer", "Execute",
+    # code that is imported on first use
+    "lazy", "lazy_type",
     # compiled code
     "IS_COMPILED",
 ]  # fmt: skip

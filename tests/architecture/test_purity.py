@@ -21,6 +21,7 @@ PURE_PACKAGES = (
     "node/scripting",
     "node/commands",
     "node/server",
+    "node/modules",
 )
 FORBIDDEN_CALLS = {"open", "print", "input", "eval", "exec", "__import__", "hash"}
 SEEDED_ONLY = {"Random"}

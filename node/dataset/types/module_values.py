@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator
+from importlib import import_module
 from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from shoal.node.dataset.algorithms.digests import chain_all
@@ -153,6 +154,8 @@ class ModuleData(Saved):
 VALUE_CLASSES: dict[str, type[ModuleValue]] = {}
 DATA_CLASSES: dict[tuple[str, bool], type[ModuleData]] = {}
 """By name and `follows_keys`."""
+LAZY_TYPES: dict[str, str] = {}
+"""The Python module that declares a type, if it is imported only when needed."""
 
 C = TypeVar("C", bound=type[ModuleValue] | type[ModuleData])
 
@@ -176,6 +179,17 @@ def data_type(name: str, *, version: int = 0, also_loads: Iterable[int] = ()) ->
         return cls
 
     return register_class
+
+
+def lazy_type(name: str, module: str) -> None:
+    """Name the module that has a `data_type`. It is imported when a file or payload contains the type."""
+    LAZY_TYPES[name] = module
+
+
+def import_type(name: str) -> None:
+    """Register a type, if it is lazy."""
+    if name in LAZY_TYPES:
+        import_module(LAZY_TYPES[name])
 
 
 def _register_value(name: str, cls: type[ModuleValue]) -> None:

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
+from shoal.node.commands.call import Call
+from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.commands.spec import CommandSpec, Flag, Handler, KeyUse
+from shoal.node.resp.replies import CommandError, Reply
 
 NO_SINGLE_KEY = -1
 """The `key_position` of a command that has several keys, or whose arguments decide where its key is."""
@@ -76,7 +79,7 @@ class CommandEntry:
 
     def __init__(self, spec: CommandSpec, handler: Handler) -> None:
         self.spec = spec
-        self.handler = handler
+        self.handler: Handler = self._import_and_call if isinstance(handler, LazyFunction) else handler
         self.skip = 2 if "|" in spec.name else 1
         self.min_args = spec.min_args
         self.max_args = spec.max_args
@@ -120,6 +123,20 @@ class CommandEntry:
         self.reads_server_state = not spec.keys or bool(self.script_at)
         """Whether it may read state other than its keys, such as the replication offset."""
         self.reset_statistics()
+
+    def _import_and_call(self, call: Call, *arguments: bytes) -> Reply:
+        """Import a lazy handler, so that later calls reach it directly."""
+        assert isinstance(self.spec.handler, LazyFunction)
+        try:
+            handler = self.spec.handler.imported()
+        except (ImportError, OSError) as error:
+            if call.obeys_stream:  # a replica must not skip the write
+                raise
+            raise CommandError(f"ERR cannot load the code of '{self.spec.full_name}': {error}") from None
+        if self.handler == self._import_and_call:  # a plug-in's handler keeps its guard
+            self.handler = handler
+        reply: Reply = handler(call, *arguments)
+        return reply
 
     def slot(self, argv: Sequence[bytes]) -> int:
         """The slot of all keys or shard channels that a command names."""

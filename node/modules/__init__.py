@@ -1,0 +1,8 @@
+"""The data types and the search of Redis 8's modules. Each is a package that imports only `shoal.plugin`.
+
+A node imports just the `declarations.py` of each at startup. The code follows when it is first used.
+"""
+
+BUILT_IN: tuple[str, ...] = (
+    # one package per line
+)
