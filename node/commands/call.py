@@ -7,6 +7,7 @@ from random import Random
 from typing import Any, TypeVar, cast
 
 from shoal.lazy_dataclasses import dataclass
+from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
@@ -123,6 +124,22 @@ class Call:
     def may_read_every_key(self, *args: bytes) -> bool:
         """Whether the client's ACL rules let this command read any key, as SORT BY needs to."""
         return True
+
+    def key_filter(self, *, writes: bool = False) -> Callable[[bytes], bool] | None:
+        """Return a test for the keys that a command finds by itself, or None if it may use them all.
+
+        A key passes if the client's ACL rules let the command read it, or with `writes` change it, and if
+        this node answers for its slot.
+        """
+        return None
+
+    def ask_shards(self, query: ShardQuery) -> Reply:
+        """Run a query on all shards and merge their answers. The command must return the result."""
+        return query.merge(Answers([query.part()]))
+
+    def clock_ns(self) -> int:
+        """Read a monotonic clock that also moves during a command. Use it only for time limits."""
+        return self.keyspace.steady_ms * 1_000_000
 
     def wait_for_keys(self, wait: KeyWait) -> Reply:
         """Block the client if that is allowed. The command must return the result."""

@@ -387,9 +387,11 @@ class Database(StoredKeys):
         if removed:
             old = StoredKeys(self.keyspace)
             self.exchange_keys(old)
-            self.keyspace.data_bytes -= old.store.data_bytes
+            self.keyspace.data_bytes -= old.data_bytes
             if lazily:
                 self.keyspace.discarded.append(old.store.discard())
+                for index in old.indexes.by_factory.values():
+                    self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
         self.keyspace.changes += removed
         self.keyspace.flushes += 1
         return removed
@@ -403,9 +405,9 @@ class Database(StoredKeys):
         """`drop` leading keys until they have freed this much. Returns how many."""
         if not self._needs_dropped_keys:
             return self.store.remove_some(keys, wanted_bytes)
-        left_bytes = self.store.data_bytes - wanted_bytes
+        left_bytes = self.data_bytes - wanted_bytes
         for done, key in enumerate(keys):
-            if self.store.data_bytes <= left_bytes:
+            if self.data_bytes <= left_bytes:
                 return done
             self.drop(key, "evicted")
         return len(keys)

@@ -18,7 +18,7 @@ def check_dataset(keyspace: Keyspace) -> None:
 
     This takes about as long as saving a snapshot.
     """
-    counted = sum(database.store.data_bytes for database in keyspace.databases)
+    counted = sum(database.data_bytes for database in keyspace.databases)
     ensure(counted == keyspace.data_bytes, "the bytes of all databases are counted")
     for database in keyspace.databases:
         try:

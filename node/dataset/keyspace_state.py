@@ -45,7 +45,7 @@ class KeyspaceState:
         """For INFO, see `types/lazy_freeing.py`."""
 
         self.data_bytes = 0
-        """The memory of all keys and values. The stores keep it current."""
+        """The memory of all keys, values and indexes. The stores and the indexes keep it current."""
         self.max_data_bytes = NO_LIMIT
         """What `maxmemory` allows."""
         self.is_defragmenting = False
@@ -80,6 +80,8 @@ class KeyspaceState:
         self.module_data_changes = 0
         self.index_factories: list[IndexFactory] = []
         """Each store has one index from each. See `Keyspace.add_index`."""
+        self.fills_indexes = False
+        """Whether an index may still lack some of the older keys. The server then fills it in each turn."""
 
     @property
     def is_over_limit(self) -> bool:

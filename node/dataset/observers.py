@@ -91,12 +91,14 @@ class KeyIndex:
     full sync fills a new one while it loads. So none of these takes a pause to rebuild it.
 
     It lists every stored key, also those that are expired but not yet deleted, or in a hidden slot. A query
-    must skip these: see `Database.peek` and `Database.is_visible`.
+    must skip these: see `Database.peek` and `Call.key_filter`.
     """
 
     prefixes: Collection[bytes] = (b"",)
     types: tuple[type, ...] | None = None
     """The classes of the values to index, or None for all."""
+    fills_in_background = False
+    """Whether a new index gets the existing keys in short steps. See `Database.index_progress`."""
 
     def put(self, key: bytes, value: Value) -> None:
         """A key is new or has changed. A container may be empty just before it is removed."""
@@ -105,6 +107,17 @@ class KeyIndex:
     def remove(self, key: bytes) -> None:
         """A key is gone, or has a value of another class. It may be one that the index does not list."""
         raise NotImplementedError
+
+    def memory_bytes(self) -> int:
+        """Return the memory of the index, for `maxmemory`. It is called after each `put` and `remove`.
+
+        It must fall as keys are removed, because eviction goes on until it has.
+        """
+        return 0
+
+    def pieces(self) -> list[object]:
+        """Return the parts of a dropped index, to be freed one at a time. See `ModuleValue.pieces`."""
+        return []
 
     def slots_hidden(self, slots: Set[int]) -> None:
         """Called with all hidden slots when they change."""

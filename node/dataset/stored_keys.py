@@ -12,7 +12,8 @@ from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
-from shoal.node.dataset.subscriptions import Indexes, IndexFactory
+from shoal.node.dataset.subscriptions import IndexFactory
+from shoal.node.dataset.indexes import Indexes
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 
@@ -23,6 +24,7 @@ else:
 
 Index = TypeVar("Index", bound=KeyIndex)
 
+MAX_KEYS_FILLED_AT_ONCE = 256
 MAX_DRAWS = 16
 """How often a sample tries to replace a hidden key."""
 
@@ -33,23 +35,29 @@ class StoredKeys:
     def __init__(self, keyspace: KeyspaceState) -> None:
         self.keyspace = keyspace
         self.store = KeyStore(keyspace)
-        self.indexes = Indexes(self._index_factories())
+        self.indexes = Indexes(keyspace, self._index_factories())
         self._hidden: frozenset[int] = frozenset()
 
     def exchange_keys(self, other: StoredKeys) -> None:
         """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
-        moved = other.store.data_bytes - self.store.data_bytes
+        moved = other.data_bytes - self.data_bytes
         self.keyspace.data_bytes += moved
         other.keyspace.data_bytes -= moved
         self.store, other.store = other.store, self.store
         self.indexes, other.indexes = other.indexes, self.indexes
         for database in (self, other):
-            database.store.keyspace = database.keyspace
+            database.store.keyspace = database.indexes.account = database.keyspace
+            database.keyspace.fills_indexes |= bool(database.indexes.filling)
             if self._hidden != other._hidden:
                 database._apply_hidden()
 
     def __len__(self) -> int:
         return len(self.store)
+
+    @property
+    def data_bytes(self) -> int:
+        """The memory of the keys and their indexes."""
+        return self.store.data_bytes + self.indexes.data_bytes
 
     def stored(self, key: bytes) -> Value | None:
         """Return the key's value even if it is expired."""
@@ -65,6 +73,11 @@ class StoredKeys:
         """Return an index of the present keys. Do not keep it: a flush or SWAPDB replaces it."""
         return cast(Index, self.indexes.by_factory[factory])
 
+    def index_progress(self, factory: IndexFactory) -> float:
+        """Return the share of the existing keys that a new index has read. Only a complete one has 1.0."""
+        scan = self.indexes.filling.get(factory)
+        return 1.0 if scan is None else scan.progress
+
     @property
     def expiring_hashes(self) -> ExpiringHashes:
         return self.index_of(ExpiringHashes)
@@ -74,15 +87,24 @@ class StoredKeys:
         return [ExpiringHashes, *self.keyspace.index_factories, *defined]
 
     def build_indexes(self) -> None:
-        """Bring the indexes in line with the keyspace's factories. A new index reads all keys at once."""
-        wanted, present = self._index_factories(), self.indexes.by_factory
-        added = Indexes(factory for factory in wanted if factory not in present)
-        for index in added.by_factory.values():
-            index.slots_hidden(self._hidden)
-        for key, value in self.items() if added.filters else ():
-            added.put(key, value)
-        self.indexes.by_factory = {factory: (present | added.by_factory)[factory] for factory in wanted}
-        self.indexes.refresh()
+        """Bring the indexes in line with the keyspace's factories."""
+        wanted, indexes = dict.fromkeys(self._index_factories()), self.indexes
+        for factory, index in indexes.by_factory.items():
+            if factory not in wanted:
+                indexes.drop(factory)
+                self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
+        for factory in wanted:
+            if factory not in indexes.by_factory:
+                self._add_index(factory)
+
+    def _add_index(self, factory: IndexFactory) -> None:
+        index = self.indexes.add(factory, len(self))
+        index.slots_hidden(self._hidden)
+        if index.fills_in_background and len(self) > MAX_KEYS_FILLED_AT_ONCE:
+            self.keyspace.fills_indexes = True
+        else:
+            while factory in self.indexes.filling:
+                self.indexes.fill_one(self.store, factory)
 
     def update_indexes(self, keys: Iterable[bytes]) -> None:
         """Report keys that compiled handlers may have changed."""

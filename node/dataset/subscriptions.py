@@ -1,8 +1,8 @@
-"""Finds the observers and indexes that a key concerns, and calls them. `Database` feeds both."""
+"""Finds the observers that a key concerns, and calls them. `indexes.py` does the same for indexes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Sequence
 from typing import NamedTuple
 
 from shoal.node.dataset.observers import Change, KeyEvent, KeyIndex, KeyObserver, ObservedDatabase
@@ -95,59 +95,17 @@ class Observers:
                 try:
                     observer.key_changed(KeyEvent(database, key, change, name, fields))
                 except Exception as error:
-                    raise _failure(observer, error) from error
+                    raise failure_of(observer, error) from error
 
     def report_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
         for observer in list(self._filters):
             try:
                 observer.keys_replaced(databases, cause)
             except Exception as error:
-                raise _failure(observer, error) from error
+                raise failure_of(observer, error) from error
 
 
-class Indexes:
-    """The indexes of one store."""
-
-    def __init__(self, factories: Iterable[IndexFactory]) -> None:
-        self.by_factory = {factory: factory() for factory in factories}
-        self.refresh()
-
-    def refresh(self) -> None:
-        """Call this after `by_factory` or the attributes of an index have changed."""
-        indexes = [index for index in self.by_factory.values() if index.types != ()]
-        self.filters = tuple(KeyFilter.of(index.types, index.prefixes) for index in indexes)
-        self._subscribed = tuple(zip(indexes, self.filters, strict=True))
-
-    def put(self, key: bytes, value: Value) -> None:
-        """Report a key's current value."""
-        for index, keys in self._subscribed:
-            if keys.has_value(value) and keys.has_key(key):
-                _update(index, key, value)
-
-    def remove(self, key: bytes, old: Value | None, new: Value | None = None) -> None:
-        """Report that a key loses its value. The indexes that also take the new one get a `put` later."""
-        for index, keys in self._subscribed:
-            if keys.has_value(old) and not keys.has_value(new) and keys.has_key(key):
-                _update(index, key, None)
-
-    def update(self, key: bytes, value: Value | None) -> None:
-        """Report a key's current value or its absence, when its old value is unknown."""
-        for index, keys in self._subscribed:
-            if keys.has_key(key):
-                _update(index, key, value if keys.has_value(value) else None)
-
-
-def _update(index: KeyIndex, key: bytes, value: Value | None) -> None:
-    try:
-        if value is None:
-            index.remove(key)
-        else:
-            index.put(key, value)
-    except Exception as error:
-        raise _failure(index, error) from error
-
-
-def _failure(subscriber: object, error: Exception) -> Exception:
+def failure_of(subscriber: object, error: Exception) -> Exception:
     if isinstance(error, MemoryError):
         return MemoryError()
     return ObserverError(f"{type(subscriber).__name__} has raised {error!r}")

@@ -42,6 +42,7 @@ from shoal.node.server.dispatch import Compiled, Dispatcher
 from shoal.node.server.eviction import Eviction
 from shoal.node.server.extensions import add_subscribers
 from shoal.node.server.gate_checks import GateChecks
+from shoal.node.server.index_filling import fill_indexes
 from shoal.node.server.memory_usage import MemoryUsage
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.monitoring.command_timing import CommandTimer
@@ -222,6 +223,8 @@ class Server:
                 self.active_expiry.run(steady_ms)
             if steady_ms >= self.timers.next_ms:
                 self.timers.run(steady_ms)
+            if keyspace.fills_indexes:
+                fill_indexes(self.context)
             if self.eviction.limit:
                 self.eviction.make_room()
         if self.pause.until_ms and self.pause.expire(steady_ms):
@@ -244,6 +247,7 @@ class Server:
             or self.suspension.wants_turn
             or self.active_expiry.is_behind
             or self.timers.is_behind
+            or self.keyspace.fills_indexes
         )
 
     def _tick(self) -> None:

@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.node.commands.call import KeyWait
 from shoal.node.commands.registry import find
+from shoal.node.dataset.algorithms.glob import compile_glob
+from shoal.node.server.acl.permissions import AccessRequest, key_patterns
+from shoal.node.server.acl.selectors import Access
 from shoal.node.resp.replies import NO_REPLY, Reply
 from shoal.node.server.acl.users import default_user
 from shoal.node.server.config.directive_types import ULONG_MAX
@@ -80,6 +83,25 @@ class ServerSession(Session):
             return True
         spec = find(list(args))
         return spec is not None and self.server.acl.may_read_every_key(self.user, spec, args)
+
+    def key_patterns(self, access: Access) -> list[bytes]:
+        """The patterns of the keys that the running command may use in this way."""
+        if not self.restricted or self.last_entry is None:
+            return [b"*"]
+        request = AccessRequest(self.last_entry.spec, (), self.server.acl.catalog)
+        return key_patterns(self.user, request, access)
+
+    def key_filter(self, *, writes: bool = False) -> Callable[[bytes], bool] | None:
+        tests: list[Callable[[bytes], bool]] = []
+        if b"*" not in (patterns := self.key_patterns(Access.WRITE if writes else Access.READ)):
+            matchers = list(map(compile_glob, patterns))
+            tests.append(lambda key: any(matches(key) for matches in matchers))
+        if self.db.has_hidden_slots:
+            tests.append(lambda key: not self.db.is_hidden(key))
+        return (lambda key: all(test(key) for test in tests)) if tests else None
+
+    def clock_ns(self) -> int:
+        return self.server.context.clock_ns()
 
     def wait_for_keys(self, wait: KeyWait) -> Reply:
         if self.in_exec or self.is_primary_link:

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from functools import partial
 
+from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, type_of
 
@@ -24,11 +25,14 @@ class _Remains:
 
     __slots__ = ("pieces", "size", "value_id")
 
-    def __init__(self, value: Value) -> None:
-        self.pieces: list[object] = [partial(type_of(value).pieces, value)]
-        self.size = value_bytes(value)
-        self.value_id: int | None = id(value)
+    def __init__(self, pieces: list[object], size: int, value_id: int | None = None) -> None:
+        self.pieces, self.size = pieces, size
+        self.value_id = value_id
         """None once the value itself is dropped."""
+
+    @classmethod
+    def of(cls, value: Value) -> _Remains:
+        return cls([partial(type_of(value).pieces, value)], value_bytes(value), id(value))
 
     def free_piece(self) -> None:
         piece, self.value_id = self.pieces.pop(), None
@@ -55,14 +59,20 @@ class DiscardedValues:
 
     def add(self, values: Iterable[Value], data_bytes: int, held_values: Container[int]) -> None:
         """Take values that have just left the data. `held_values` has the ids of those in snapshots."""
-        added = list(map(_Remains, values))
+        added = list(map(_Remains.of, values))
         self.keep_up(data_bytes + sum(each.size for each in added if each.value_id not in held_values))
         self._data_bytes = data_bytes
         self._place(added, held_values)
 
+    def add_index(self, index: KeyIndex, data_bytes: int) -> None:
+        """Take an index that was just dropped or flushed."""
+        if pieces := index.pieces():
+            self._data_bytes = data_bytes
+            self._place([_Remains(pieces, index.memory_bytes())], ())
+
     def add_flushed(self, values: Iterable[Value]) -> None:
         """Take values that left the data some time ago. They wait for `resume`."""
-        self._in_snapshots += map(_Remains, values)
+        self._in_snapshots += map(_Remains.of, values)
 
     def resume(self, held_values: Container[int]) -> None:
         """Go on with the values that no snapshot holds now."""

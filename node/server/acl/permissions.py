@@ -59,7 +59,7 @@ class AccessRequest:
 
     def denied_by(self, selector: Selector) -> Denial | None:
         """Return why a selector denies the request, or None if it allows it."""
-        if not (selector.all_commands or self._allows_command(selector)):
+        if not (selector.all_commands or self.is_command_allowed_by(selector)):
             return Denial(Reason.COMMAND)
         if self.spec.keys and not selector.all_keys:
             for position, access in self.keys:
@@ -72,7 +72,7 @@ class AccessRequest:
                     return Denial(Reason.CHANNEL, position)
         return None
 
-    def _allows_command(self, selector: Selector) -> bool:
+    def is_command_allowed_by(self, selector: Selector) -> bool:
         if selector.commands & self.bit or self.spec.flags & Flag.NO_AUTH:
             return True
         allowed = selector.first_arguments.get(self.spec.full_name, ())
@@ -100,6 +100,17 @@ def may_read_every_key(user: User, request: AccessRequest) -> bool:
         and (selector.all_keys or bool(selector.keys.get(b"*", 0) & Access.READ))
         for selector in user.selectors
     )
+
+
+def key_patterns(user: User, request: AccessRequest, access: Access) -> list[bytes]:
+    """Return the patterns of the keys that a command may use although they are not among its arguments."""
+    patterns = []
+    for selector in user.selectors:
+        if selector.all_commands or request.is_command_allowed_by(selector):
+            if selector.all_keys:
+                return [b"*"]
+            patterns += [pattern for pattern, given in selector.keys.items() if access in given]
+    return patterns
 
 
 @cache

@@ -1,0 +1,37 @@
+"""What a command gives to `Call.ask_shards`. `docs/internals/shard-queries.md` has the design."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from shoal.lazy_dataclasses import dataclass
+from shoal.node.resp.replies import Reply
+
+
+class Answers(list[Any]):
+    """The answers to a `ShardQuery`, in any order. No two are about the same key."""
+
+    is_complete = True
+    """False if some slots or shards have not answered, which `allows_partial` permits."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShardQuery:
+    """A command without keys, split into the work of each shard and the merge of the results."""
+
+    command: Sequence[bytes]
+    """What the shards run, usually the running command. There, `ask_shards` returns the result of `part`."""
+    part: Callable[[], Any]
+    """Answers for the keys that pass `Call.key_filter`.
+
+    The answer consists of None, numbers, bytes, lists, and dicts with bytes as keys.
+    """
+    merge: Callable[[Answers], Reply]
+    """Returns the reply. It may run in a later turn, and must not use keys."""
+    timeout_ms: int = 0
+    """How long the client waits for other shards. 0 means `cluster-node-timeout`."""
+    allows_partial: bool = False
+    """Whether to merge what has arrived if a shard fails or is late. Otherwise the reply is an error."""
+    by_slot: bool = True
+    """If False, the command is not about keys. Each primary then runs it once, even one without slots."""

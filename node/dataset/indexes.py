@@ -1,0 +1,154 @@
+"""The indexes of one store: feeds them, fills them in steps, and counts their memory.
+
+How it arises: a new index needs all existing keys, and reading them at once would stall the clients.
+The rule: it gets every change from its first moment. Meanwhile a scan gives it the value that each key has
+when the scan arrives there.
+Why it is right: a key that changes reaches the index with that change. The scan finds every other key. The
+scan belongs to the store, like the index, so SWAPDB moves it along and a flush ends it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from shoal.node.dataset.observers import KeyIndex
+from shoal.node.dataset.subscriptions import IndexFactory, KeyFilter, failure_of
+from shoal.node.dataset.types.values import Value
+
+KEYS_PER_SCAN = 64
+MAX_UNFINISHED = 0.99
+
+
+class Account(Protocol):
+    """The keyspace, which adds the memory of indexes to that of the keys."""
+
+    data_bytes: int
+
+
+class Store(Protocol):
+    def __len__(self) -> int: ...
+    def get(self, key: bytes, /) -> Value | None: ...
+    def next_slot(self, slot: int, /) -> int | None: ...
+    def scan_slot(self, slot: int, cursor: int, count: int, /) -> tuple[int, list[bytes]]: ...
+
+
+class _Scan:
+    """A position among the keys of a store, hidden slots included."""
+
+    def __init__(self, total: int) -> None:
+        self._total, self._done = total, 0
+        self._slot = self._cursor = 0
+        self._keys: list[bytes] = []
+
+    @property
+    def progress(self) -> float:
+        """An estimate, because keys come and go."""
+        return min(self._done / self._total, MAX_UNFINISHED)
+
+    def next_key(self, store: Store) -> bytes | None:
+        while not self._keys:
+            if (slot := store.next_slot(self._slot)) is None:
+                return None
+            cursor = self._cursor if slot == self._slot else 0
+            self._cursor, self._keys = store.scan_slot(slot, cursor, KEYS_PER_SCAN)
+            self._slot = slot if self._cursor else slot + 1
+        self._done += 1
+        return self._keys.pop()
+
+
+class _Entry:
+    __slots__ = ("counted_bytes", "index", "keys")
+
+    def __init__(self, index: KeyIndex) -> None:
+        self.index = index
+        self.keys = KeyFilter.of(index.types, index.prefixes)
+        self.counted_bytes = 0
+
+
+class Indexes:
+    """An index that has never had a key counts as 0 bytes, so unused databases cost nothing."""
+
+    def __init__(self, account: Account, factories: Iterable[IndexFactory]) -> None:
+        self.account = account
+        self.data_bytes = 0
+        """The memory of all indexes. Each change of it is also added to the account."""
+        self._entries = {factory: _Entry(factory()) for factory in factories}
+        self.filling: dict[IndexFactory, _Scan] = {}
+        """The indexes that still lack some of the older keys."""
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Call this after the attributes of an index have changed."""
+        self.by_factory = {factory: entry.index for factory, entry in self._entries.items()}
+        self._subscribed = tuple(entry for entry in self._entries.values() if entry.index.types != ())
+        for entry in self._subscribed:
+            entry.keys = KeyFilter.of(entry.index.types, entry.index.prefixes)
+        self.filters = tuple(entry.keys for entry in self._subscribed)
+
+    # --- whole indexes -----------------------------------------------------------------------------
+
+    def add(self, factory: IndexFactory, key_count: int) -> KeyIndex:
+        """Create an index. If the store has keys, call `fill_one` until it is complete."""
+        index = factory()
+        self._entries[factory] = _Entry(index)
+        if key_count:
+            self.filling[factory] = _Scan(key_count)
+        self.refresh()
+        return index
+
+    def drop(self, factory: IndexFactory) -> None:
+        self.filling.pop(factory, None)
+        self._count(-self._entries.pop(factory).counted_bytes)
+        self.refresh()
+
+    def fill_one(self, store: Store, factory: IndexFactory | None = None) -> bool:
+        """Give one key to this index, or to the oldest that needs one. Returns False once it is complete."""
+        factory = next(iter(self.filling)) if factory is None else factory
+        key = self.filling[factory].next_key(store)
+        if key is None:
+            del self.filling[factory]
+            return False
+        entry = self._entries[factory]
+        if entry.keys.has_key(key) and entry.keys.has_value(value := store.get(key)):
+            self._update(entry, key, value)
+        return True
+
+    # --- single keys -------------------------------------------------------------------------------
+
+    def put(self, key: bytes, value: Value) -> None:
+        """Report a key's current value."""
+        for entry in self._subscribed:
+            if entry.keys.has_value(value) and entry.keys.has_key(key):
+                self._update(entry, key, value)
+
+    def remove(self, key: bytes, old: Value | None, new: Value | None = None) -> None:
+        """Report that a key loses its value. The indexes that also take the new one get a `put` later."""
+        for entry in self._subscribed:
+            keys = entry.keys
+            if keys.has_value(old) and not keys.has_value(new) and keys.has_key(key):
+                self._update(entry, key, None)
+
+    def update(self, key: bytes, value: Value | None) -> None:
+        """Report a key's current value or its absence, when its old value is unknown."""
+        for entry in self._subscribed:
+            if entry.keys.has_key(key):
+                self._update(entry, key, value if entry.keys.has_value(value) else None)
+
+    def _update(self, entry: _Entry, key: bytes, value: Value | None) -> None:
+        index = entry.index
+        try:
+            if value is None:
+                index.remove(key)
+            else:
+                index.put(key, value)
+            added = index.memory_bytes() - entry.counted_bytes
+        except Exception as error:
+            raise failure_of(index, error) from error
+        if added:
+            entry.counted_bytes += added
+            self._count(added)
+
+    def _count(self, added: int) -> None:
+        self.data_bytes += added
+        self.account.data_bytes += added
