@@ -1,4 +1,4 @@
-"""What a command gives to `Call.ask_shards`. `docs/internals/shard-queries.md` has the design."""
+"""What a command gives to `Call.ask_shards`."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ Each layer imports only those listed after it:
 - `storage`, `native`: the key store in pure Python, and compiled.
 - `expiry`: finding expired keys and hash fields.
 - `keyspace_state.py`: shared state.
-- `subscriptions.py`, `observers.py`: who hears of changes to keys.
+- `indexes.py`, `subscriptions.py`, `observers.py`: who hears of changes to keys.
 - `types`, then `structures`, then `algorithms`: the value types and their building blocks.
 
 May import `node.resp` and `cluster.slots`.

@@ -8,12 +8,12 @@ from typing import TypeVar, cast
 
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
 from shoal.node.dataset.expiry.field_expiry import ExpiringHashes
+from shoal.node.dataset.indexes import Indexes
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.structures.extendible_hashing import CURSOR_BITS
 from shoal.node.dataset.structures.long_calls import BATCH_SIZE
 from shoal.node.dataset.subscriptions import IndexFactory
-from shoal.node.dataset.indexes import Indexes
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 

@@ -343,6 +343,7 @@ class NodeRuntime:
         return (
             self.server.active_expiry.is_behind
             or self.server.timers.is_behind
+            or self.server.keyspace.fills_indexes
             or self.server.suspension.wants_turn
         )
 

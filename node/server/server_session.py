@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 from shoal.node.commands.call import KeyWait
 from shoal.node.commands.registry import find
 from shoal.node.dataset.algorithms.glob import compile_glob
+from shoal.node.resp.replies import NO_REPLY, Reply
 from shoal.node.server.acl.permissions import AccessRequest, key_patterns
 from shoal.node.server.acl.selectors import Access
-from shoal.node.resp.replies import NO_REPLY, Reply
 from shoal.node.server.acl.users import default_user
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason

@@ -7,6 +7,7 @@ timers with the functions here.
 from shoal.node.commands.call import Call, KeyWait
 from shoal.node.commands.lazy_functions import lazy
 from shoal.node.commands.registry import command, container, describe_plug_in
+from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.commands.spec import (
     Arg,
     Flag,
@@ -45,6 +46,8 @@ __all__ = [
     "command", "container", "describe_plug_in", "Call", "Database", "KeyWait", "Flag", "KeyUse",
     "one_key", "all_keys", "key_at", "counted_keys", "Arg", "key_arg", "token", "one_of", "block",
     "require_integer", "require_float",
+    # commands for all shards
+    "ShardQuery", "Answers",
     # replies
     "Reply", "CommandError", "OK", "NO_REPLY", "Status", "SetReply",
     # types

@@ -18,9 +18,9 @@ from typing import Protocol
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
 from shoal.node.dataset.expiry.live_fields import LiveFields
+from shoal.node.dataset.indexes import Indexes
 from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Change, KeyIndex
-from shoal.node.dataset.indexes import Indexes
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.values import Value
 

@@ -10,7 +10,7 @@ from shoal import plugin
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.server import index_filling
 from tests.unit.dataset.mirrors import Mirror, rebuilt
-from tests.unit.server.client import World
+from tests.unit.server.client import Client, World
 from tests.unit.server.replication.test_replication import Pair
 
 ENTRY_BYTES = 1000
@@ -159,9 +159,11 @@ def test_a_command_finds_only_the_keys_that_its_user_may_use():
 
 def test_a_full_sync_brings_the_index_and_its_memory():
     pair = Pair()
-    fill(pair.writer, 600)
-    pair.writer("TOY.INDEX", "on")
-    pair.sync()
+    for server, count in ((pair.primary, 600), (pair.replica, 900)):
+        fill(Client(server, "127.0.0.1:1"), count)
+        Client(server, "127.0.0.1:2")("TOY.INDEX", "on")
+    pair.replica.follow_primary("127.0.0.1", 6379)
+    pair.catch_up()
     while pair.replica.keyspace.fills_indexes:
         pair.replica.begin_turn(pair.replica.keyspace.now_ms)
     assert pair.replica.keyspace.databases[0].indexes.data_bytes == 600 * ENTRY_BYTES
