@@ -11,6 +11,7 @@ from shoal.cluster.effects import AnswerAdmin, Level, ResetDataset
 from shoal.cluster.events import (
     AddSlots,
     AdminRequest,
+    AskToTakeOver,
     BumpEpoch,
     DelSlots,
     Failover,
@@ -72,6 +73,8 @@ def _execute(context: Context, request: AdminRequest) -> str:
             _replicate(context, node_id)
         case Failover(mode):
             _failover(context, mode)
+        case AskToTakeOver(node_id):
+            manual_failover.ask_to_take_over(context, _known_node(context, node_id))
         case Reset(hard):
             _reset(context, hard=hard)
         case BumpEpoch():

@@ -241,6 +241,13 @@ class Failover:
 
 
 @dataclass(frozen=True, slots=True)
+class AskToTakeOver:
+    """SENTINEL FAILOVER: have this replica start a manual failover."""
+
+    node: str
+
+
+@dataclass(frozen=True, slots=True)
 class Reset:
     """CLUSTER RESET [HARD|SOFT]."""
 
@@ -276,6 +283,7 @@ AdminRequest = (
     | SetSlotNode
     | Replicate
     | Failover
+    | AskToTakeOver
     | Reset
     | BumpEpoch
     | SetConfigEpoch

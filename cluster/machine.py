@@ -124,6 +124,11 @@ class ClusterMachine:
         """The header of this node's packets, or None while it is silent (see empty_restart.py)."""
         return None if self._context.view.awaiting_failover else self._context.header()
 
+    @property
+    def is_in_manual_failover(self) -> bool:
+        """Whether this node is the primary or the replica of one."""
+        return self._context.manual.active
+
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
         return failure_detection.count_reports(node, now_ms, self.settings.node_timeout_ms)
@@ -278,6 +283,8 @@ def _has_keys_of(context: Context, primary: Node) -> bool:
     One that changed shards and stopped before its first full sync has the old shard's keys. Some of their
     slots may have migrated to the new shard, so at least half of the keys must belong there.
     """
+    if primary.slot_count == SLOT_COUNT:
+        return not context.dataset.is_empty()
     count = context.dataset.count_keys_in_slot
     own = sum(map(count, {*primary.slots(), *context.view.importing}))
     return own > 0 and 2 * own >= sum(map(count, range(SLOT_COUNT)))

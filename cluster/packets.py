@@ -77,6 +77,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             election.receive_vote(context, sender, header)
         case Update() as update:
             ownership.receive_update(context, update)
+        case ManualFailoverStart(header) if header.message_flags & MessageFlag.FORCE_ACK:
+            manual_failover.ask_to_take_over(context, context.myself)
         case ManualFailoverStart():
             manual_failover.receive_start(context, sender)
         case Module() as module if module.module == MODULE_ID:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Protocol
 
-from shoal.cluster.slots import key_slot
+from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.lazy_dataclasses import dataclass
 
@@ -31,7 +31,7 @@ class Request:
 
     For EXEC, `keys` and `is_write` cover all queued commands. `asking` is the client's one-shot ASKING flag,
     which RESTORE-ASKING implies. `readonly` is the session's READONLY flag. `is_queued` means that MULTI
-    will only queue the command.
+    will only queue the command. `may_span_slots` is for a single shard that serves plain clients.
     """
 
     keys: Sequence[bytes]
@@ -41,6 +41,7 @@ class Request:
     asking: bool = False
     readonly: bool = False
     is_queued: bool = False
+    may_span_slots: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +116,7 @@ def route(
     owner = view.slot_owner[slot]
     if owner is None:
         return Refusal.UNBOUND
-    if any(key_slot(key) != slot for key in keys[1:]):
+    if not request.may_span_slots and spans_slots(keys):
         return Refusal.CROSS_SLOT
     migrating_to, is_importing = _open_slot(slot, owner, request, view)
     is_open = migrating_to is not None or is_importing
@@ -153,6 +154,20 @@ def route_blocked(key: bytes, *, readonly: bool, is_write: bool, view: ClusterVi
     if _replica_may_serve(Request((key,), is_write=is_write, readonly=readonly), owner, view):
         return SERVE
     return Moved(slot, owner)
+
+
+def spans_slots(keys: Sequence[bytes]) -> bool:
+    """Whether the keys are in more than one slot."""
+    if len(keys) < 2:
+        return False
+    slot = key_slot(keys[0])
+    return any(key_slot(key) != slot for key in keys[1:])
+
+
+def sole_owner(view: ClusterView) -> Node | None:
+    """The primary that owns all slots, if there is one."""
+    owner = view.slot_owner[0]
+    return owner if owner is not None and owner.slot_count == SLOT_COUNT else None
 
 
 def address_of(node: Node, preferred_endpoint_type: str, *, tls: bool = False) -> str:

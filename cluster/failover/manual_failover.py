@@ -9,6 +9,7 @@ election.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
+from shoal.cluster.durable import followers
 from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
@@ -32,6 +33,18 @@ def request(context: Context, *, force: bool) -> None:
     context.log(Level.WARNING, "Manual failover user request accepted.")
     context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER")
     context.send(primary.link, ManualFailoverStart(context.header()))
+
+
+def ask_to_take_over(context: Context, replica: Node) -> None:
+    """SENTINEL FAILOVER, on any node. The replica gets MFSTART with FORCE_ACK, which no other server sends."""
+    if not replica.is_myself:
+        context.send(replica.link, ManualFailoverStart(context.header(MessageFlag.FORCE_ACK)))
+    elif replica.primary is None or context.manual.active:
+        return  # several nodes were asked
+    elif context.has_shard_data and not followers.is_follower(context):
+        request(context, force=replica.primary.fail)
+    else:
+        context.log(Level.WARNING, "This node is not ready to take over, as SENTINEL FAILOVER asks.")
 
 
 def receive_start(context: Context, sender: Node) -> None:

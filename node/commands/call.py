@@ -91,6 +91,15 @@ class Call:
         return False
 
     @property
+    def has_databases(self) -> bool:
+        """Whether databases other than 0 may be used. In a cluster, only a single shard has them."""
+        return True
+
+    def may_cross_slots(self, command: str) -> bool:
+        """Whether this command may use keys of other slots. A single shard allows it, and counts the call."""
+        return True
+
+    @property
     def protocol(self) -> int:
         """The client's version of RESP, for a reply whose shape depends on it."""
         return 2

@@ -27,6 +27,8 @@ EXPECTS_PRIMARY = b"primary-id="
 """The prefix of a capability that names the cluster node which the replica means to follow."""
 EXPECTS_SHARD = b"shard-id="
 """The same for the ID of that node's shard, which is empty if the replica does not know it."""
+HAS_DATABASES = b"databases="
+"""The same for the replica's `cluster-databases`, if that is not 1."""
 PROMISED_TERM = b"durable-term="
 """The prefix of a capability that names the only term in which the replica may follow."""
 
@@ -60,6 +62,7 @@ class Introduction:
     primary_id: str = ""
     shard_id: str = ""
     """In a cluster, the IDs of the replica, of its primary and of that node's shard."""
+    cluster_databases: int = 1
     term: str = ""
 
 
@@ -221,6 +224,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
         expected, node_id = EXPECTS_PRIMARY + introduction.primary_id.encode(), introduction.node_id.encode()
         shard = EXPECTS_SHARD + introduction.shard_id.encode()
         commands.append((b"REPLCONF", b"capa", expected, b"capa", shard, b"set-cluster-node-id", node_id))
+        if introduction.cluster_databases > 1:
+            commands[-1] += (b"capa", HAS_DATABASES + b"%d" % introduction.cluster_databases)
     if introduction.term:
         commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands

@@ -6,7 +6,7 @@ of the `Gates` is closed, or if its slot is not simply served by this node.
 
 from __future__ import annotations
 
-from shoal.cluster.routing import Request, Serve, route
+from shoal.cluster.routing import Request, Serve, route, spans_slots
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
@@ -14,6 +14,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.single_shard.command_check import admit
 from shoal.node.server.durable.command_check import (
     check_can_confirm,
     check_durable,
@@ -57,7 +58,10 @@ class GateChecks:
         self._gates = context.gates
 
     def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int:
-        """Raise CommandError at the first closed gate. Returns the flags of the command or of its script."""
+        """Raise CommandError at the first closed gate. Returns the flags of the command or of its script.
+
+        A single shard may disconnect the client instead. `hold` then keeps the command from running.
+        """
         flags = entry.flag_bits
         if session.must_authenticate and not flags & _NO_AUTH:
             raise CommandError("NOAUTH Authentication required.")
@@ -72,6 +76,8 @@ class GateChecks:
             flags &= ~int(Flag.LOADING | Flag.STALE)  # its conditions read keys
         is_write = bool(flags & _WRITE) or (is_exec and _queued(session, Flag.WRITE))
         if self._context.cluster is not None:
+            if self._gates.serves_any_slot and not admit(self._context, session, entry, is_write=is_write):
+                return flags
             if self._context.cluster.terms is not None:
                 check_durable(self._gates, session, entry)
             if entry.names_keys:
@@ -112,6 +118,8 @@ class GateChecks:
         A pause also holds a command that MULTI would only queue. Unlike in Redis, it never holds CLIENT
         UNPAUSE, so an operator can end a pause that is too long.
         """
+        if session.closing and self._gates.serves_any_slot:
+            return True
         may_write = bool(flags & _ANY_WRITE) or (entry.spec.name == "EXEC" and _queued(session, _MAY_WRITE))
         if (
             not session.is_replica_link
@@ -150,15 +158,19 @@ class GateChecks:
             asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
             readonly=session.readonly,
             is_queued=session.transaction is not None and entry.spec.name != "EXEC",
+            may_span_slots=self._gates.serves_any_slot,
         )
-        database = self._context.keyspace.databases[0]
-        decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
+        decision = route(
+            request, cluster.view, cluster.settings, lambda key: session.db.peek(key) is not None
+        )
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":
                 session.end_transaction()
             raise CommandError(
                 decision.error_text(cluster.settings.preferred_endpoint_type, tls=session.is_tls)
             )
+        if request.may_span_slots and not request.is_queued and spans_slots(keys):
+            self._context.statistics.cross_slot_calls[entry.spec.full_name] += 1
 
     def _touches_migrating_key(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
         """Whether a write names a key in flight, or names none and may change any, as FLUSHALL does."""

@@ -67,6 +67,15 @@ class ServerSession(Session):
         return self.server.cluster is not None
 
     @property
+    def has_databases(self) -> bool:
+        return self.server.gates.has_databases or self.is_primary_link
+
+    def may_cross_slots(self, command: str) -> bool:
+        if self.server.gates.serves_any_slot:
+            self.server.statistics.cross_slot_calls[command] += 1
+        return self.server.gates.serves_any_slot or not self.is_clustered
+
+    @property
     def protocol(self) -> int:
         return self.resp
 

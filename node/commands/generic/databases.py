@@ -82,7 +82,7 @@ def _require_flush_mode(mode: tuple[bytes, ...]) -> None:
     acl=DANGEROUS,
 )
 def swapdb(call: Call, index1: bytes, index2: bytes) -> Reply:
-    if call.is_clustered and not call.obeys_stream:
+    if not call.has_databases:
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
     first = parse_int32(index1, "ERR invalid first DB index")
     second = parse_int32(index2, "ERR invalid second DB index")

@@ -201,7 +201,8 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
             case b"REPLACE":
                 replace = True
             case b"DB" if (number := next(rest, None)) is not None:
-                target = call.keyspace.databases[parse_database(number, len(call.keyspace.databases))]
+                count = len(call.keyspace.databases) if call.has_databases else 1
+                target = call.keyspace.databases[parse_database(number, count)]
             case _:
                 raise CommandError(SYNTAX_ERROR)
     if target is call.db and source == destination:
@@ -226,7 +227,7 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
     arguments=(key_arg(), Arg("db", "integer")),
 )
 def move(call: Call, key: bytes, database: bytes) -> Reply:
-    if call.is_clustered:
+    if not call.has_databases:
         raise CommandError("ERR MOVE is not allowed in cluster mode")
     databases = call.keyspace.databases
     source, target = call.db, databases[parse_database(database, len(databases))]

@@ -158,7 +158,10 @@ def _check_pattern(
     option: str, pattern: bytes, call: Call, key: bytes, may_read_every_key: Callable[[], bool]
 ) -> None:
     """Reject a pattern whose keys may be on another node or forbidden to this client."""
-    if call.is_clustered and pattern != THE_ELEMENT and _pattern_slot(pattern) != key_slot(key):
+    may_be_elsewhere = (
+        call.is_clustered and pattern != THE_ELEMENT and _pattern_slot(pattern) != key_slot(key)
+    )
+    if may_be_elsewhere and not call.may_cross_slots("sort"):
         raise CommandError(
             f"ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in"
             " different slots."

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 
@@ -9,7 +10,7 @@ from shoal.http_server import HttpServer, Page, Response
 from shoal.node.runtime.http.metrics_page import MetricsPage
 from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.metrics.readiness import why_not_ready
+from shoal.node.server.metrics.readiness import why_not_primary, why_not_ready
 from shoal.node.server.server import Server
 
 
@@ -17,7 +18,8 @@ def build_http_server(server: Server, log: Log) -> HttpServer:
     routes: dict[str, Page] = {
         "/metrics": MetricsPage(server).get,
         "/health": _health,
-        "/ready": partial(_ready, server),
+        "/ready": partial(_probe, why_not_ready, server),
+        "/primary": partial(_probe, why_not_primary, server),
     }
     return HttpServer(routes, partial(_refusal, server), log.warning, MAX_HTTP_CONNECTIONS)
 
@@ -27,8 +29,8 @@ async def _health() -> Response:
     return Response(b"ok\n")
 
 
-async def _ready(server: Server) -> Response:
-    if reason := why_not_ready(server):
+async def _probe(why_not: Callable[[Server], str | None], server: Server) -> Response:
+    if reason := why_not(server):
         return Response(f"{reason}\n".encode(), HTTPStatus.SERVICE_UNAVAILABLE)
     return Response(b"ok\n")
 

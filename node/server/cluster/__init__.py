@@ -4,6 +4,7 @@
 - `served_slots` maintains the table of slots that the fast path reads.
 - `settings` turns directives into the state machine's settings.
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
+- `single_shard/` serves plain clients and answers as a Sentinel.
 - `migration/` moves whole slots atomically.
 
 These modules may import `shoal.cluster` and the parts of a server, but not `Server`.

@@ -54,6 +54,7 @@ from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
+from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
@@ -70,13 +71,13 @@ class KeyCounts:
     """The state machine's view of the dataset."""
 
     def __init__(self, keyspace: Keyspace) -> None:
-        self._database = keyspace.databases[0]
+        self._keyspace = keyspace
 
     def count_keys_in_slot(self, slot: int) -> int:
-        return self._database.count_in_slot(slot)
+        return sum(database.count_in_slot(slot) for database in self._keyspace.databases)
 
     def is_empty(self) -> bool:
-        return not len(self._database)
+        return not len(self._keyspace)
 
 
 class ClusterMode:
@@ -101,6 +102,9 @@ class ClusterMode:
         self.link_buffer_limit_exceeded = 0
         self.dropped_message_type: int | None = None
         """Incoming packets of this type are dropped (DEBUG DROP-CLUSTER-PACKET-FILTER)."""
+        self._single_shard: SingleShard | None = None
+        if context.config.cluster_single_shard:  # first, because its hook may refuse a change
+            self._single_shard = SingleShard(context, machine.view, blocked_on_keys.clients, pubsub)
         self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
         """Whether the machine has handled an event since the runtime last read its deadline."""
@@ -133,7 +137,8 @@ class ClusterMode:
         """
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)
-        slots = tuple(self._context.keyspace.databases[0].occupied_slots())
+        databases = self._context.keyspace.databases
+        slots = tuple(sorted({slot for database in databases for slot in database.occupied_slots()}))
         # Also without keys: an empty primary must go silent before a replica can send PSYNC.
         self.step(DataLoaded(slots))
         self.update_gates()
@@ -151,6 +156,7 @@ class ClusterMode:
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
             self._host_problems.check(self.save_error)
+            self._publish_sentinel_events()
 
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True
@@ -158,10 +164,17 @@ class ClusterMode:
         effects = self.machine.step(event, keyspace.steady_ms, keyspace.now_ms)
         if was_durable != (self.machine.terms is not None):
             self.on_durable_mode_changed()
-        if self.view.myself.is_replica and any(isinstance(effect, TopologyChanged) for effect in effects):
+        has_changed = any(isinstance(effect, TopologyChanged) for effect in effects)
+        if has_changed and self._single_shard is not None:
+            self._single_shard.update()
+        if has_changed and self.view.myself.is_replica:
             # The stream may open a slot and delete its keys within one turn. Reads must get ASK at once.
             self._served_slots.update(self.view, self._context.gates.paused_slots)
         return effects
+
+    def _publish_sentinel_events(self) -> None:
+        if self._single_shard is not None:
+            self._single_shard.events.publish_changes()
 
     def _is_dropped(self, event: Event) -> bool:
         return isinstance(event, MessageReceived) and message_type(event.message) == self.dropped_message_type
@@ -183,6 +196,8 @@ class ClusterMode:
         """Handle an operator's request. The reply is sent after all of its effects."""
         if self.save_error and isinstance(request, NEED_A_SAVE):
             raise CommandError(f"{NOT_SAVED}: {self.save_error}")
+        if isinstance(request, SetSlotMigrating) and self.view.myself.is_primary:
+            check_slots_may_move(self._context)
         if not (isinstance(request, SetSlot) and self.view.myself.is_primary and self.machine.terms is None):
             self.report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         if isinstance(request, SetSlotMigrating) and self.machine.terms is not None:
@@ -234,6 +249,7 @@ class ClusterMode:
                 self._blocked_on_keys.redirect_clients()
                 self._pubsub.leave_slots(self._is_ours)
                 self.releases.end_waits()
+                self._publish_sentinel_events()
                 self.on_topology_changed()
             case BecomePrimary():
                 self._followed = None
@@ -266,6 +282,8 @@ class ClusterMode:
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
         self._served_slots.update(view, gates.exported_slots | gates.paused_slots)
+        if self._single_shard is not None:
+            self._single_shard.update()
 
     def _apply_handoffs(self) -> None:
         gates, keyspace = self._context.gates, self._context.keyspace

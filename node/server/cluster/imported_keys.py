@@ -56,7 +56,7 @@ class ImportedKeys(KeyObserver):
             self._context.keyspace.observers.add(self)
 
     def key_changed(self, event: KeyEvent) -> None:
-        if (value := event.database.stored(event.key)) is not None:
+        if not event.database.index and (value := event.database.stored(event.key)) is not None:
             self.record(key_slot(event.key), {event.key: value})
 
     def record(self, slot: int, values: Mapping[bytes, Value]) -> None:

@@ -88,9 +88,9 @@ class KeysInFlight:
         elif not request.copy and restored and (self._context.gates.pause.failover_until_ms or not held):
             error = error or FAILOVER_ERROR
         elif not request.copy and restored:
-            gone = (
+            gone = (  # in other clusters, all keys of a command are in one slot
                 database.delete_all(key_slot(restored[0]), restored)
-                if self._context.cluster is not None  # all keys of a command are in one slot
+                if self._context.cluster is not None and not self._context.config.cluster_single_shard
                 else [key for key in restored if database.delete(key)]
             )
             for key in gone:

@@ -55,7 +55,20 @@ def cluster_info(session: ServerSession) -> Reply:
 def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     text = reports.cluster_info(cluster.view, link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded)
     assert server.slot_migrations is not None
-    return text + b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
+    text += b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
+    return text + _single_shard_info(server) if server.config.cluster_single_shard else text
+
+
+def _single_shard_info(server: Server) -> bytes:
+    calls = server.statistics.cross_slot_calls
+    fields = {
+        "cluster_single_shard": int(server.gates.serves_any_slot),
+        "cluster_databases": server.config.cluster_databases,
+        "cluster_sentinel_name": server.config.cluster_sentinel_name,
+        "cluster_cross_slot_commands": calls.total(),
+        "cluster_cross_slot_calls": ",".join(f"{name}={count}" for name, count in calls.most_common()),
+    }
+    return "".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode()
 
 
 @command(
@@ -242,7 +255,7 @@ def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
         raise CommandError("ERR Invalid slot")
     if cluster.hidden_slots >> number & 1:
         return 0
-    return session.keyspace.databases[0].count_in_slot(number)
+    return session.db.count_in_slot(number)
 
 
 @command(
@@ -265,7 +278,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
         raise CommandError(f"ERR {RESTARTED_EMPTY}")  # a tool would take the slot for moved, and give it away
     if cluster.hidden_slots >> number & 1:
         return []
-    _cursor, keys = session.keyspace.databases[0].scan_slot(number, 0, limit)
+    _cursor, keys = session.db.scan_slot(number, 0, limit)
     del keys[limit:]
     return keys
 

@@ -12,6 +12,7 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.cluster.single_shard.single_shard import check_slots_may_move
 from shoal.node.server.commands.cluster import DISABLED, cluster_of
 from shoal.node.server.commands.cluster_slots import parse_slot
 from shoal.node.server.server_session import ServerSession
@@ -232,6 +233,7 @@ def check_can_export(session: ServerSession, slots: int) -> None:
     check_can_migrate(view, slots)
     if slots & ~view.myself.slot_bits:
         raise CommandError("ERR Slots are not served by this node.")
+    check_slots_may_move(session.server.context)
     for job in migrations_of(session).running:
         if job.is_export and job.outcome is None and job.slots & slots:
             raise CommandError(f"ERR I am already migrating slot {next(slots_of(job.slots & slots))}.")

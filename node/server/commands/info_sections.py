@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from shoal import __version__
 from shoal.node import implementation
 from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS
+from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
 from shoal.node.server.commands.info_constants import constant_fields
 from shoal.node.server.commands.job_accounts import held_by_jobs
 from shoal.node.server.memory_usage import EMPTY_SERVER_BYTES
@@ -39,7 +40,7 @@ def info_text(server: Server, wanted: Iterable[str]) -> str:
         f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n"
         + "".join(f"{field}:{value}\r\n" for field, value in fields(server) + constant_fields(name))
         for name, fields in SECTIONS.items()
-        if name in names
+        if name in names and (name != "sentinel" or server.config.cluster_single_shard)
     ]
     return "\r\n".join(parts)
 
@@ -413,6 +414,17 @@ def _cluster(server: Server) -> Fields:
     return [("cluster_enabled", int(server.config.cluster_enabled))]
 
 
+def _sentinel(server: Server) -> Fields:
+    shard = SentinelView(server.context) if server.cluster is not None else None
+    if shard is None or shard.primary is None:
+        return [("sentinel_masters", 0), ("sentinel_tilt", 0)]
+    primary = shard.primary
+    status = "odown" if primary.fail else "sdown" if shard.is_down(primary) else "ok"
+    counts = f"slaves={len(primary.replicas)},sentinels={len(shard.sentinels) + 1}"
+    summary = f"name={shard.name},status={status},address={shard.host_and_port(primary)},{counts}"
+    return [("sentinel_masters", 1), ("sentinel_tilt", 0), ("master0", summary)]
+
+
 def _keyspace(server: Server) -> Fields:
     return [
         (
@@ -460,6 +472,7 @@ SECTIONS: dict[str, Callable[[Server], Fields]] = {
     "errorstats": _errorstats,
     "latencystats": _latencystats,
     "cluster": _cluster,
+    "sentinel": _sentinel,
     "keyspace": _keyspace,
 }
 """Every section, in the order in which INFO prints them."""

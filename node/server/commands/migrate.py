@@ -112,7 +112,7 @@ def migrate(
     database = session.db
     existing = (
         database.peek_all(slot, keys)
-        if session.is_clustered  # all keys of a command are in one slot
+        if session.is_clustered and not session.server.gates.serves_any_slot  # all keys are in one slot
         else [(key, value) for key in keys if (value := database.peek(key)) is not None]
     )
     if not existing:

@@ -9,11 +9,13 @@ from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.replication.psync_client import (
     EXPECTS_PRIMARY,
     EXPECTS_SHARD,
+    HAS_DATABASES,
     PROMISED_TERM,
     READS_PADDED,
     READS_REDIS_8,
 )
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
+from shoal.node.server.cluster.single_shard.outside_primary import check_may_follow
 from shoal.node.server.replication import marker_log
 from shoal.node.server.replication.failover import FailoverState
 from shoal.node.server.server_session import ServerSession
@@ -43,11 +45,12 @@ _PRIMARY = one_of(
 )
 def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     server = session.server
+    is_no_one = host.lower() == b"no" and port.lower() == b"one"
     if server.cluster is not None:
-        raise CommandError("ERR REPLICAOF not allowed in cluster mode.")
+        check_may_follow(server.context, is_no_one=is_no_one)
     if server.replication.failover.state is not FailoverState.NONE:
         raise CommandError("ERR REPLICAOF not allowed while failing over.")
-    if host.lower() == b"no" and port.lower() == b"one":
+    if is_no_one:
         server.become_primary()
         return OK
     if session.is_replica_link:
@@ -273,6 +276,8 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
         elif value.startswith(EXPECTS_SHARD):
             replica.expected_shard = value.removeprefix(EXPECTS_SHARD).decode("latin-1")
+        elif value.startswith(HAS_DATABASES):
+            replica.cluster_databases = require_integer(value.removeprefix(HAS_DATABASES))
         elif value.startswith(PROMISED_TERM):
             try:
                 replica.term = parse_term(value.removeprefix(PROMISED_TERM).decode("latin-1"))

@@ -28,7 +28,7 @@ PLUG_IN_NAME = r"[a-z0-9_-]+\.[a-z0-9_.-]+"
 _RETIRED = frozenset({"list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"})
 """Directives of old Redis versions that Redis 7 silently ignores."""
 
-NO_SENTINEL = "There is no Sentinel mode. The nodes of a cluster replace a failed primary by themselves"
+NO_SENTINEL = "There is no Sentinel mode. With cluster-single-shard yes, every node answers as a Sentinel"
 _UNSUPPORTED = {
     "loadmodule": "Modules are compiled for Redis and cannot be loaded",
     "sentinel": NO_SENTINEL,
@@ -145,6 +145,10 @@ def check_combinations(config: Config) -> None:
     """Reject directives that conflict, regardless of their order."""
     if config.cluster_enabled and config.replicaof is not None:
         raise DirectiveError("replicaof directive not allowed in cluster mode")
+    if config.cluster_single_shard and not config.cluster_enabled:
+        raise DirectiveError("cluster-single-shard needs cluster-enabled yes")
+    if config.cluster_databases > 1 and not config.cluster_single_shard:
+        raise DirectiveError("cluster-databases can be more than 1 only with cluster-single-shard yes")
 
 
 def split_line(line: str) -> list[str]:

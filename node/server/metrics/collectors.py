@@ -95,7 +95,7 @@ def _databases(server: Server) -> Iterator[Metric]:
     keys = _gauge("db_keys", "The number of keys.")
     expiring = _gauge("db_keys_expiring", "The number of keys with a TTL.")
     ttls = _gauge("db_avg_ttl_seconds", "The estimated mean TTL of those keys.")
-    always_listed = 1 if server.config.cluster_enabled else _ALWAYS_LISTED_DATABASES
+    always_listed = _ALWAYS_LISTED_DATABASES
     for database in server.keyspace.databases:
         name = f"db{database.index}"
         if len(database) or database.index < always_listed:

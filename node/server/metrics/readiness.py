@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.server.cluster.single_shard.command_check import why_unavailable
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.server import Server
 
@@ -33,3 +34,15 @@ def why_not_ready(server: Server) -> str | None:
         # If this replica took over now and then crashed, it would restart from outdated files.
         return "writing the AOF after a full sync"
     return None
+
+
+def why_not_primary(server: Server) -> str | None:
+    """Return why a load balancer should not send writes here, or None."""
+    cluster = server.cluster
+    if not server.is_primary or (cluster is not None and cluster.view.myself.is_replica):
+        return "a replica"
+    if cluster is None:
+        return why_not_ready(server)
+    if not cluster.view.myself.slot_count:
+        return "owns no slots"
+    return why_not_ready(server) or why_unavailable(server.context, is_write=True).lower() or None

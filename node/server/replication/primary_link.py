@@ -161,6 +161,7 @@ class PrimaryLink:
                 node_id=me.id if me is not None else "",
                 primary_id=primary.id if primary is not None else "",
                 shard_id=primary.shard_id if primary is not None else "",
+                cluster_databases=config.cluster_databases,
                 term=str(self._term or ""),
             )
         )

@@ -80,6 +80,9 @@ class PsyncServer:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.terms is not None:
             self._check_term(replica, cluster.terms.leading)
+        if expected and replica.cluster_databases < (databases := self._context.config.cluster_databases):
+            # Its SELECT would fail, and the following writes would go to another database.
+            raise CommandError(f"NOMASTERLINK Can't SYNC: the replica needs cluster-databases {databases}")
         if self._context.gates.is_primary_link_down:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:

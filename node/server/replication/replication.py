@@ -241,7 +241,8 @@ class Replication:
 
     def take_over(self, replid: str) -> None:
         """Handle PSYNC … FAILOVER, with which the primary asks to swap roles."""
-        if self.primary_link is None or self._context.cluster is not None:
+        cluster = self._context.cluster
+        if self.primary_link is None or (cluster is not None and cluster.view.myself.is_replica):
             raise CommandError("ERR PSYNC FAILOVER can't be sent to a master.")
         if replid != self.history.replid:
             raise CommandError("ERR PSYNC FAILOVER replid must match my replid.")

@@ -6,7 +6,7 @@ from binascii import crc_hqx
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from shoal.cluster.routing import Refusal, Request, Serve, route
+from shoal.cluster.routing import Refusal, Request, Serve, route, spans_slots
 from shoal.cluster.slots import BRACE, key_slot
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply
@@ -206,9 +206,10 @@ class ScriptCalls:
             keys,
             is_write=entry.changes_data,
             asking=run.caller.asking or bool(entry.spec.flags & Flag.ASKING),
-            readonly=run.caller.readonly,
+            readonly=run.caller.readonly or self._context.gates.serves_any_slot,
+            may_span_slots=self._context.gates.serves_any_slot,
         )
-        database = self._context.keyspace.databases[0]
+        database = self.session.db
         decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
         if decision is Refusal.DOWN_FOR_WRITES:
             raise CommandError(
@@ -221,8 +222,16 @@ class ScriptCalls:
         slot = key_slot(keys[0])
         if run.slot is None:
             run.slot = slot
-        elif run.slot != slot and not run.may_cross_slots:
+        if not run.spans_slots and (run.slot != slot or spans_slots(keys)):
+            self._cross_slots(run)
+
+    def _cross_slots(self, run: ScriptRun) -> None:
+        """The dispatcher has already counted a script whose declared keys are in several slots."""
+        name = "fcall" if run.script.is_function else "eval"
+        is_declared = self._context.gates.serves_any_slot and spans_slots(run.arguments[: run.key_count])
+        if not (is_declared or run.caller.may_cross_slots(name) or run.may_cross_slots):
             raise CommandError("ERR Script attempted to access keys that do not hash to the same slot")
+        run.spans_slots = True
 
 
 def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> bool:
@@ -236,4 +245,4 @@ def _is_served(served: bytearray, run: ScriptRun, entry: CommandEntry, argv: Seq
         return slot == ANY_SLOT
     if run.slot is None:
         run.slot = slot
-    return run.slot == slot or run.may_cross_slots
+    return run.slot == slot or run.spans_slots

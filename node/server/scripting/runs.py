@@ -62,6 +62,7 @@ class ScriptRun:
         "read_only",
         "script",
         "slot",
+        "spans_slots",
         "started_ns",
         "targets",
         "was_out_of_memory",
@@ -94,6 +95,8 @@ class ScriptRun:
         self.targets = EVERYWHERE
         self.slot: int | None = None
         """In cluster mode, the one slot that the script may access, once that is known."""
+        self.spans_slots = False
+        """Whether it is known to use several slots, and may."""
 
     @property
     def allows_out_of_memory(self) -> bool:

@@ -44,7 +44,7 @@ class ServerContext:
         self.host: Host = NoHost()
         self.stop: Callable[[str, BaseException], NoReturn] = _raise_stopped
         """Ends the node at once, given where an error arose. See `failed_writes.py`."""
-        self.keyspace = Keyspace(1 if config.cluster_enabled else config.databases)
+        self.keyspace = Keyspace(config.cluster_databases if config.cluster_enabled else config.databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(config, self.keyspace)

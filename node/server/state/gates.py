@@ -25,6 +25,7 @@ _DIRECTIVES = (
 )
 """The directives that the flags depend on."""
 
+READ_ONLY_REPLICA = "READONLY You can't write against a read only replica."
 _MISCONF = (
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
     "Commands that may modify the data set are disabled, because this instance is configured to report "
@@ -86,6 +87,12 @@ class Gates:
         """Counts for `min-replicas-to-write`. The result depends on the time, so it cannot be cached."""
         self.served = nothing_served() if config.cluster_enabled else None
         """In cluster mode, a level from NOT_SERVED to SERVED for each slot. `ClusterMode` maintains it."""
+        self.serves_any_slot = False
+        """Whether this single shard owns all slots and none is moving, so that a command may span slots."""
+        self.has_databases = not config.cluster_enabled or config.cluster_single_shard
+        """Whether clients may use databases other than 0."""
+        self.demoted_ms: int | None = None
+        """When this node last stopped being the primary of a single shard."""
 
         self.open_for = [True, True]
         """Whether READS and WRITES may take the fast path. The list is updated in place."""
@@ -145,7 +152,7 @@ class Gates:
         """Raise CommandError if the node's role, its disk or a lack of replicas forbids writes."""
         if not self._is_primary:
             if self._config.replica_read_only:
-                raise CommandError("READONLY You can't write against a read only replica.")
+                raise CommandError(READ_ONLY_REPLICA)
         elif self.cannot_save:
             raise CommandError(_MISCONF)
         elif self._aof_error is not None:

@@ -89,6 +89,7 @@ class Session(Call, ABC):
         "resp",
         "restricted",
         "time_us",
+        "told_readonly_ms",
         "watched",
         "watched_changed",
         "write_offset",
@@ -144,6 +145,8 @@ class Session(Call, ABC):
         self.last_entry: CommandEntry | None = None
         self.write_offset = 0
         """The replication offset after this client's last write, for WAIT."""
+        self.told_readonly_ms = 0
+        """When a replica of a single shard first refused a write of this client."""
         self.has_silent_command = False
         """In durable mode: whether CLIENT REPLY suppressed the reply to its last command on the dataset."""
         self.in_exec = False

@@ -47,7 +47,7 @@ class Statistics:
         self.input_rate = Rate()
         self.output_rate = Rate()
         self.turns_rate = Rate()
-        self.next_sample_ms = 0
+        self.next_sample_ms = self.next_outage_log_ms = 0
         self.migrate_links = 0
         """The number of cached MIGRATE connections. CONFIG RESETSTAT keeps it."""
         self.defrag_effort = 0
@@ -75,6 +75,8 @@ class Statistics:
         self.reads = 0
         self.writes = 0
         self.error_counts: Counter[str] = Counter()
+        self.cross_slot_calls: Counter[str] = Counter()
+        """The commands that a single shard ran although their keys were in several slots, by full name."""
 
     def time_turns(self, total_ns: int, longest_ns: int) -> None:
         """Record how long one or more turns took."""

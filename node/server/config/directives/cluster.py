@@ -38,14 +38,9 @@ def _human_name(name: str) -> None:
         raise DirectiveError("Announced human node name contained invalid character")
 
 
-class _OneDatabase(Integer):
-    """How many databases a cluster has. Valkey 9 allows several, and its admin tools ask for the number."""
-
-    def parse(self, arg: str) -> int:
-        value = super().parse(arg)
-        if value != 1:
-            raise DirectiveError("a cluster of Shoal nodes has one database, so only 1 is possible")
-        return value
+def _sentinel_name(name: str) -> None:
+    if not name or not all("!" <= char <= "~" and char not in ",=" for char in name):
+        raise DirectiveError("the name must be printable ASCII without spaces, commas or equals signs")
 
 
 class _Secrets(Words):
@@ -66,8 +61,10 @@ class ClusterDirectives:
     cluster_node_timeout = Integer(15000, 0, LONG_MAX, cluster_field="node_timeout_ms")
     cluster_port = Integer(0, 0, 65535, mutable=False)
     cluster_secret = _Secrets((), sensitive=True, origin="shoal")
-    cluster_databases = _OneDatabase(
-        1, 1, mutable=False, caveat="always 1: a cluster has only database 0", origin="newer"
+    cluster_single_shard = YesNo(False, mutable=False, origin="shoal")
+    cluster_sentinel_name = Text("mymaster", _sentinel_name, origin="shoal")
+    cluster_databases = Integer(
+        1, 1, mutable=False, caveat="differs: more than 1 only with cluster-single-shard", origin="newer"
     )
     cluster_announce_ip = Text(cluster_field="announce_ip")
     cluster_announce_port = Integer(0, 0, 65535)

@@ -136,7 +136,7 @@ def test_renamed_commands_are_kept_in_order() -> None:
         ("user alice (~a", "Error in user declaration '(~a': Unmatched parenthesis in selector definition"),
         (
             "sentinel monitor a b 1 2",
-            "There is no Sentinel mode. The nodes of a cluster replace a failed primary by themselves",
+            "There is no Sentinel mode. With cluster-single-shard yes, every node answers as a Sentinel",
         ),
         ("include /nowhere", "Can't open the included file: No such file or directory"),
         ("appendonly perhaps", "argument must be 'yes' or 'no'"),

@@ -1,0 +1,84 @@
+"""Tells a client of a single shard that it has reached the wrong node, in a way that it understands.
+
+How it arises: plain clients and cluster clients send the same commands, so a node cannot tell them apart.
+Why it matters: after READONLY, a Sentinel client looks for the primary, but a cluster client keeps its slot
+map for ever. MOVED and CLUSTERDOWN are the other way around: they end a Celery worker, for example.
+The rule: both kinds look again after a lost connection. So a node closes the connection, without running the
+command, wherever a client may have had good reason to take it for a working primary:
+
+1. The node was the primary when the client connected. For a write, it is enough that it was a moment ago.
+2. The node cannot serve, and the shard may have a new primary elsewhere.
+
+Any other write on a replica gets READONLY. A client that keeps writing cannot be one that understands this,
+so it then gets MOVED.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import Level
+from shoal.node.commands.spec import Flag
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.gates import READ_ONLY_REPLICA
+from shoal.node.server.state.session import Session
+
+JUST_DEMOTED_MS = 5000
+"""Covers the time that a load balancer needs to notice a failover."""
+READONLY_PATIENCE_MS = 1000
+"""Covers the rest of a pipeline."""
+LOG_INTERVAL_MS = 10_000
+
+_READS = int(Flag.READONLY)
+
+
+def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
+    """Why this node cannot serve although the shard may, or an empty string."""
+    cluster, gates = context.cluster, context.gates
+    assert cluster is not None
+    if not cluster.view.state_ok and (is_write or not cluster.settings.allow_reads_when_down):
+        return "The cluster is down"
+    if is_write and gates.lacks_durable_replicas:
+        # FAIL comes from a majority. Without it, this node may be the one that is cut off.
+        is_cut_off = not any(replica.fail for replica in cluster.view.myself.replicas)
+        if is_cut_off and cluster.view.myself.replicas:
+            return "Too few replicas are connected"
+    return gates.durability_problem
+
+
+def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_write: bool) -> bool:
+    """Returns False if the client is disconnected instead. Raises CommandError for a write on a replica."""
+    assert context.cluster is not None
+    is_read = (entry.names_keys or entry.flag_bits & _READS) and not entry.spec.names_shard_channels
+    if not (is_write or is_read) or entry.spec.name == "DBSIZE" or session.id not in context.sessions:
+        return True
+    is_replica = context.cluster.view.myself.is_replica
+    if is_replica and _expects_primary(context, session, is_write=is_write):
+        session.close_after_reply()
+        return False
+    if reason := why_unavailable(context, is_write=is_write):
+        _log_outage(context, reason)
+        session.close_after_reply()
+        return False
+    if is_replica and is_write:
+        now_ms = context.keyspace.steady_ms
+        session.told_readonly_ms = session.told_readonly_ms or now_ms
+        if now_ms - session.told_readonly_ms < READONLY_PATIENCE_MS:
+            raise CommandError(READ_ONLY_REPLICA)
+    if is_replica and not session.readonly:
+        session.readonly = True  # Sentinel clients read from replicas without sending READONLY
+    return True
+
+
+def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:
+    demoted_ms = context.gates.demoted_ms
+    if demoted_ms is None:
+        return False
+    return session.created_ms <= demoted_ms + (JUST_DEMOTED_MS if is_write else 0)
+
+
+def _log_outage(context: ServerContext, reason: str) -> None:
+    statistics, now_ms = context.statistics, context.keyspace.steady_ms
+    if now_ms >= statistics.next_outage_log_ms:
+        statistics.next_outage_log_ms = now_ms + LOG_INTERVAL_MS
+        context.log(Level.WARNING, f"Disconnecting clients, so that they look for the primary. {reason}.")

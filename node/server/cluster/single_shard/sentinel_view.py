@@ -1,0 +1,129 @@
+"""The shard in Sentinel's terms: one primary, its replicas, and every node as a Sentinel.
+
+Source: Redis documentation, "High availability with Redis Sentinel", "Sentinel API".
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.routing import port_of, sole_owner
+from shoal.cluster.state.view import Node
+from shoal.node.server.cluster.single_shard.command_check import why_unavailable
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
+
+Fields = dict[str, str | int]
+
+
+class SentinelView:
+    """What one client is told. Its connection decides between TLS and plain ports."""
+
+    def __init__(self, context: ServerContext, session: Session | None = None) -> None:
+        assert context.cluster is not None
+        self._context, self._session, self._view = context, session, context.cluster.view
+        self.name = context.config.cluster_sentinel_name
+        self.primary = sole_owner(self._view)
+        """None unless one node owns all slots."""
+
+    @property
+    def sentinels(self) -> list[Node]:
+        """The other nodes."""
+        return [node for node in self._view.others() if node.ip and not node.handshake]
+
+    @property
+    def usable_sentinels(self) -> int:
+        """The voters that this node reaches, including itself."""
+        return sum(node.connected and not node.is_failing for node in self._view.nodes.values() if node.votes)
+
+    @property
+    def quorum(self) -> int:
+        return self._view.quorum
+
+    def is_down(self, node: Node) -> bool:
+        """Whether clients should avoid a node. One that is out of touch cannot vouch for the primary."""
+        if node is not self.primary:
+            return node.is_failing
+        if node.is_myself:
+            return bool(why_unavailable(self._context, is_write=True)) or not self._context.gates.is_primary
+        return node.is_failing or not self._view.state_ok
+
+    def address(self, node: Node) -> tuple[str, int]:
+        config, session = self._context.config, self._session
+        host = node.hostname if config.cluster_preferred_endpoint_type == "hostname" else ""
+        # A node learns its own IP address only from its peers.
+        reached_at = session.local_address.rpartition(":")[0].strip("[]") if session else ""
+        return host or node.ip or reached_at, port_of(
+            node, tls=session.is_tls if session else config.tls_cluster
+        )
+
+    def describe_primary(self, primary: Node) -> Fields:
+        return {
+            **self._describe(primary, self.name, "master"),
+            **self._reported_role(primary, "master"),
+            "config-epoch": primary.config_epoch,
+            "num-slaves": len(primary.replicas),
+            "num-other-sentinels": len(self.sentinels),
+            "quorum": self.quorum,
+            "failover-timeout": self._context.config.cluster_manual_failover_timeout,
+            "parallel-syncs": max(len(primary.replicas), 1),
+        }
+
+    def describe_replica(self, replica: Node) -> Fields:
+        host, port = self.address(replica.shard_primary)
+        has_link = replica.replication_offset > 0 and not (replica.is_failing or replica.has_lost_primary)
+        if replica.is_myself:
+            has_link = not self._context.gates.is_primary_link_down
+        return {
+            **self._describe(replica, self.host_and_port(replica), "slave"),
+            **self._reported_role(replica, "slave"),
+            "master-link-down-time": 0 if has_link else self._age_ms(replica.shard_primary),
+            "master-link-status": "ok" if has_link else "err",
+            "master-host": host,
+            "master-port": port,
+            "slave-priority": 0 if replica.nofailover else 100,
+            "slave-repl-offset": replica.replication_offset,
+            "replica-announced": 1,
+        }
+
+    def describe_sentinel(self, node: Node) -> Fields:
+        return {
+            **self._describe(node, node.id, "sentinel"),
+            "last-hello-message": self._age_ms(node),
+            "voted-leader": "?",
+            "voted-leader-epoch": 0,
+        }
+
+    def host_and_port(self, node: Node) -> str:
+        host, port = self.address(node)
+        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+    def _describe(self, node: Node, name: str, role: str) -> Fields:
+        (host, port), now_ms = self.address(node), self._context.keyspace.steady_ms
+        flags = {
+            "s_down": node.is_failing if role == "sentinel" else self.is_down(node),
+            "o_down": node.fail and role == "master",
+            role: True,
+            "disconnected": not node.connected,
+        }
+        return {
+            "name": name,
+            "ip": host,
+            "port": port,
+            "runid": node.id,
+            "flags": ",".join(flag for flag, is_set in flags.items() if is_set),
+            "link-pending-commands": 0,
+            "link-refcount": 1,
+            "last-ping-sent": now_ms - node.ping_sent_ms if node.ping_sent_ms else 0,
+            "last-ok-ping-reply": self._age_ms(node),
+            "last-ping-reply": self._age_ms(node),
+            "down-after-milliseconds": self._context.config.cluster_node_timeout,
+        }
+
+    def _reported_role(self, node: Node, role: str) -> Fields:
+        """Every packet on the bus reports its sender's role."""
+        age_ms = self._age_ms(node)
+        return {"info-refresh": age_ms, "role-reported": role, "role-reported-time": age_ms}
+
+    def _age_ms(self, node: Node) -> int:
+        """The time since the node was last heard."""
+        heard_ms = max(node.data_received_ms, node.pong_received_ms, node.created_ms)
+        return 0 if node.is_myself else max(self._context.keyspace.steady_ms - heard_ms, 0)

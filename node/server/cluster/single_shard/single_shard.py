@@ -1,0 +1,95 @@
+"""Decides when a node behaves like a standalone server, and ends what depends on that when it stops."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from shoal.cluster.routing import Refusal, sole_owner, spans_slots
+from shoal.cluster.state.view import ClusterView
+from shoal.node.resp.replies import CommandError
+from shoal.node.server.clients.blocked_clients import BlockedClients
+from shoal.node.server.clients.blocked_on_keys import WaitingForKeys
+from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.cluster.single_shard.outside_primary import refuse_durable_mode
+from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents, listens_to_events
+from shoal.node.server.state.client_state import BlockReason
+from shoal.node.server.state.context import ServerContext
+
+
+def check_slots_may_move(context: ServerContext) -> None:
+    """Raise CommandError if a migration would leave keys behind.
+
+    How it arises: a slot has keys in every database, but a migration moves those of database 0.
+    Why it matters: the others would stay on a node that no longer serves their slot.
+    The rule: no slot moves while another database has a key, and those databases are closed from the first
+    move until one shard has all slots again.
+    """
+    if context.config.cluster_single_shard and not context.gates.is_primary:
+        raise CommandError("ERR Slots cannot move while this node is a replica")
+    if used := _other_databases_in_use(context):
+        raise CommandError(
+            f"ERR Slots cannot move while database {used[0]} has keys: only a single shard has several"
+            " databases. Move the keys to database 0, or delete them."
+        )
+
+
+def _other_databases_in_use(context: ServerContext) -> list[int]:
+    return [database.index for database in context.keyspace.databases[1:] if len(database)]
+
+
+class SingleShard:
+    """Keeps `serves_any_slot`, `has_databases` and `demoted_ms` of the gates in line with the view."""
+
+    def __init__(
+        self, context: ServerContext, view: ClusterView, blocked: BlockedClients, pubsub: PubSub
+    ) -> None:
+        self._context, self._view, self._blocked = context, view, blocked
+        self.events = SentinelEvents(context, view, pubsub)
+        self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
+        context.config.on_change(["cluster-durable-replicas"], partial(refuse_durable_mode, context))
+
+    def update(self) -> None:
+        """Call this before any command runs under a changed view."""
+        view, gates = self._view, self._context.gates
+        is_still = not (view.migrating or view.importing or view.handoffs or gates.exported_slots)
+        served_any_slot, had_databases = gates.serves_any_slot, gates.has_databases
+        gates.serves_any_slot = is_still and sole_owner(view) is view.myself.shard_primary
+        is_alone = is_still and (sole_owner(view) is not None or not view.assigned_bits)
+        # If an operator has taken a slot by force, the keys must stay within reach.
+        gates.has_databases = is_alone or bool(_other_databases_in_use(self._context))
+        if served_any_slot and not gates.serves_any_slot:
+            self._end_waits_across_slots()
+        if had_databases and not gates.has_databases:
+            self._disconnect_from_other_databases()
+        if gates.serves_any_slot and self._was_primary and view.myself.is_replica:
+            gates.demoted_ms = self._context.keyspace.steady_ms
+            self._disconnect_blocked_clients()
+            self._disconnect_subscribers()
+        elif gates.serves_any_slot and not view.state_ok:
+            self._disconnect_blocked_clients()
+        self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
+
+    def _end_waits_across_slots(self) -> None:
+        for session in self._blocked.waiting_for(BlockReason.KEYS):
+            assert isinstance(session.blocked, WaitingForKeys)
+            wait = session.blocked.wait
+            if spans_slots(wait.keys if wait.destination is None else (*wait.keys, wait.destination)):
+                self._blocked.fail_wait(session, CommandError(Refusal.CROSS_SLOT.value))
+
+    def _disconnect_from_other_databases(self) -> None:
+        for session in self._context.sessions.values():
+            if session.db.index and not session.closing:
+                self._blocked.forget(session)
+                session.close_after_reply()
+
+    def _disconnect_blocked_clients(self) -> None:
+        """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
+        for session in self._blocked.waiting_for(BlockReason.KEYS):
+            self._blocked.forget(session)
+            session.close_after_reply()
+
+    def _disconnect_subscribers(self) -> None:
+        """They send no command that could tell them of the failover. Clients of the Sentinel role stay."""
+        for session in self._context.sessions.values():
+            if not (session.subscriptions is None or session.closing or listens_to_events(session)):
+                session.close_after_reply()

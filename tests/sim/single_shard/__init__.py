@@ -1,0 +1,1 @@
+"""A single shard with plain clients, on simulated nodes."""

@@ -1,0 +1,63 @@
+"""What clients are told by a replica, a demoted primary and one that is cut off."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.slots import key_slot
+from shoal.node.server.metrics.readiness import why_not_primary
+from tests.sim.single_shard.shard import CLOSED, Shard
+
+READONLY = "READONLY You can't write against a read only replica."
+
+
+@pytest.fixture(params=[0, 1], ids=["asynchronous", "durable"])
+def shard(request) -> Shard:
+    return Shard(cluster_durable_replicas=request.param)
+
+
+def test_a_replica_serves_reads_and_redirects_only_a_client_that_ignores_readonly(shard) -> None:
+    shard.ask(shard.primary, "MSET", "a", 1, "b", 2)
+    client = shard.open(shard.replica)
+    assert client("MGET", "a", "b") == ["1", "2"]
+    assert client("EVAL", "return redis.call('get', 'b')", 1, "a") == "2"
+    assert client("EVAL", "return redis.call('del', 'b')", 0).startswith("READONLY")
+    assert client("SET", "a", 3) == client("BRPOP", "a", "b", 0) == client("FLUSHALL") == READONLY
+    shard.run(1000)
+    assert client("SET", "a", 3) == f"MOVED {key_slot(b'a')} {shard.primary.host}:{shard.primary.address[1]}"
+
+
+def test_a_demoted_primary_disconnects_those_who_took_it_for_the_primary(shard) -> None:
+    former = shard.primary
+    writer, reader, worker, subscriber, watcher, operator = (shard.open(former) for _ in range(6))
+    worker.send("BRPOP", "a", "b", 0)
+    subscriber("SUBSCRIBE", "results")
+    watcher("PSUBSCRIBE", "[-+]sdown")
+    shard.fail_over()
+    assert worker.receive() == subscriber.receive() == writer("SET", "a", 1) == reader("GET", "a") == CLOSED
+    assert watcher.is_open
+    assert operator("ROLE")[0] == "slave"
+
+    assert shard.open(former)("GET", "a") is None
+    assert shard.open(former)("SET", "a", 1) == CLOSED
+    shard.run(5000)
+    assert shard.open(former)("SET", "a", 1) == READONLY
+    assert shard.ask(shard.primary, "DBSIZE") == 0
+
+
+def test_no_write_is_lost_or_redirected_during_a_manual_failover(shard) -> None:
+    client = shard.open(shard.primary)
+    shard.ask(shard.replica, "CLUSTER", "FAILOVER")
+    count = 0
+    while (reply := client("INCR", "a")) != CLOSED:
+        count += 1
+        assert reply == count
+    shard.run_until(shard.is_settled, "the roles change")
+    assert int(shard.ask(shard.primary, "GET", "a") or 0) == count
+
+
+def test_only_the_primary_passes_the_probe(shard) -> None:
+    shard.fail_over()
+    shard.run(200)
+    reasons = {node: why_not_primary(node.server) for node in shard.nodes}
+    assert reasons == {**dict.fromkeys(shard.nodes, "a replica"), shard.primary: None}
