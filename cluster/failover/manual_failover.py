@@ -36,7 +36,7 @@ def request(context: Context, *, force: bool) -> None:
 
 
 def ask_to_take_over(context: Context, replica: Node) -> None:
-    """SENTINEL FAILOVER, on any node. The replica gets MFSTART with FORCE_ACK, which no other server sends."""
+    """SENTINEL FAILOVER. The replica gets MFSTART with FORCE_ACK, which no other server sends."""
     if not replica.is_myself:
         context.send(replica.link, ManualFailoverStart(context.header(MessageFlag.FORCE_ACK)))
     elif replica.primary is None or context.manual.active:
