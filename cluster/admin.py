@@ -37,6 +37,7 @@ from shoal.cluster.state.context import AdminError, Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.view import Node
+from shoal.cluster.voters import agreement
 
 BUS_PORT_OFFSET = 10000
 _OK = AnswerAdmin()
@@ -122,6 +123,7 @@ def _replicate(context: Context, node_id: str) -> None:
         raise AdminError("Can't replicate myself")
     if not node.is_primary:
         raise AdminError("I can only replicate a master, not a replica.")
+    setslot.refuse_witness(me, node)
     if me.is_primary and (me.slot_count or not context.dataset.is_empty()):
         raise AdminError("To set a master the node must be empty and without assigned slots.")
     if me.is_primary:
@@ -160,6 +162,7 @@ def _reset(context: Context, *, hard: bool) -> None:
     context.imported_bits.clear()
     for node in list(view.others()):
         links.forget(context, node)
+    agreement.reset(context)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
     me.migrate_to = view.awaiting_failover = view.spares_replicas = context.probing = False
@@ -177,6 +180,7 @@ def _reset(context: Context, *, hard: bool) -> None:
 def _add_slots(context: Context, slots: Iterable[int]) -> None:
     if context.myself.is_replica:
         raise AdminError("Please use ADDSLOTS only with masters.")
+    setslot.refuse_witness(context.myself)
     bits = _distinct(slots)
     for slot in slots:
         if context.view.slot_owner[slot] is not None:

@@ -24,7 +24,7 @@ from random import Random
 from shoal.cluster import admin, packets
 from shoal.cluster.bus.messages import Header, Publish
 from shoal.cluster.durable import terms
-from shoal.cluster.effects import Effect, TopologyChanged
+from shoal.cluster.effects import Effect, Level, TopologyChanged
 from shoal.cluster.events import (
     ClaimSlots,
     DataLoaded,
@@ -65,6 +65,7 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import History
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node, SavedConfig, restore_view
+from shoal.cluster.voters import agreement
 
 CRON_MS = 100
 
@@ -115,6 +116,11 @@ class ClusterMachine:
     def terms(self) -> TermState | None:
         """The state of durable mode, if it is on."""
         return self._context.terms
+
+    @property
+    def reports_voters(self) -> bool:
+        """Whether CLUSTER INFO names the voters."""
+        return self._context.takes_part_in_voting
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
@@ -251,6 +257,7 @@ class ClusterMachine:
         context.record_changes()
         if context.terms is not None:
             terms.update_nodes(context, context.terms)
+        agreement.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         links.connect_missing(context)
@@ -270,6 +277,8 @@ class ClusterMachine:
         if self._fresh:
             context.persist(fsync=True)
         links.warn_of_announced_ip(context)
+        if context.settings.witness and not context.myself.is_witness:
+            context.log(Level.WARNING, "cluster-witness is ignored while this node has slots or a primary.")
         cluster_state.delay_start(context)
         empty_restart.start_silence_if_empty(context)
         if context.myself.primary is not None:
@@ -342,6 +351,7 @@ def _apply_settings(context: Context) -> None:
     me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
     me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name
     me.nofailover = settings.replica_no_failover
+    me.wants_no_data = settings.witness
     me.light_header_publish = True
     links.apply_announced_ip(context)
     terms.apply_setting(context)

@@ -26,9 +26,10 @@ from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import election, failure_detection, manual_failover, voting
 from shoal.cluster.membership import gossip, links, probes
 from shoal.cluster.slot_owners import epochs, ownership
+from shoal.cluster.state import term_state, voter_list
 from shoal.cluster.state.context import Context, message_type
-from shoal.cluster.state.term_state import MODULE_ID
 from shoal.cluster.state.view import Link, Node
+from shoal.cluster.voters import agreement
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
@@ -81,8 +82,10 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             manual_failover.ask_to_take_over(context, context.myself)
         case ManualFailoverStart():
             manual_failover.receive_start(context, sender)
-        case Module() as module if module.module == MODULE_ID:
+        case Module() as module if module.module == term_state.MODULE_ID:
             terms.receive(context, sender, module)
+        case Module() as module if module.module == voter_list.MODULE_ID:
+            agreement.receive(context, sender, module, link)
 
 
 def _on_ping(

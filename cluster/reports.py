@@ -145,7 +145,7 @@ def _health(node: Node) -> bytes:
     return b"loading" if node.is_replica and node.replication_offset == 0 else b"online"
 
 
-def cluster_info(view: ClusterView, *, link_buffer_limit_exceeded: int = 0) -> bytes:
+def cluster_info(view: ClusterView, *, link_buffer_limit_exceeded: int = 0, voters: bool = False) -> bytes:
     """CLUSTER INFO: `field:value` lines. Message types that never occurred are left out."""
     failed = sum(node.slot_count for node in view.nodes.values() if node.fail)
     suspected = sum(node.slot_count for node in view.nodes.values() if node.pfail and not node.fail)
@@ -163,8 +163,18 @@ def cluster_info(view: ClusterView, *, link_buffer_limit_exceeded: int = 0) -> b
         *_message_lines(view.messages_sent, "sent"),
         *_message_lines(view.messages_received, "received"),
         f"total_cluster_links_buffer_limit_exceeded:{link_buffer_limit_exceeded}",
+        *(_voter_lines(view) if voters else ()),
     ]
     return "".join(f"{line}\r\n" for line in lines).encode("ascii")
+
+
+def _voter_lines(view: ClusterView) -> Iterator[str]:
+    kind = "changing" if len(view.voters.groups) > 1 else "primaries" if view.voters.is_primaries else "all"
+    yield f"cluster_voting:{kind}"
+    yield f"cluster_voters:{','.join(sorted(view.voter_ids))}"
+    yield f"cluster_voters_quorum:{view.quorum}"
+    yield f"cluster_voters_reachable:{len(view.reachable_voters)}"
+    yield f"cluster_witnesses:{','.join(sorted(node.id for node in view.nodes.values() if node.is_witness))}"
 
 
 def _message_lines(counts: Counter[MessageType], direction: str) -> Iterator[str]:

@@ -21,6 +21,8 @@ class ClusterSettings:
     fast_failover: str = "auto"
     has_aof: bool = False
     durable_replicas: int = 0
+    replicas_vote: bool = False
+    witness: bool = False
     migration_barrier: int = 1
     allow_replica_migration: bool = True
     allow_reads_when_down: bool = False

@@ -136,7 +136,7 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Fail:
-    """A majority of the voting primaries cannot reach `node`."""
+    """A majority of the voters cannot reach `node`."""
 
     header: Header
     node: str
@@ -188,7 +188,7 @@ class ManualFailoverStart:
 
 @dataclass(frozen=True, slots=True)
 class Module:
-    """A message between instances of a Redis module. Shoal ignores all but its own (term_state.py).
+    """A message between instances of a Redis module. Shoal ignores all but its own two.
 
     `module` is derived from the module's name, and the module defines `kind`. `header` is None for Valkey's
     light header.

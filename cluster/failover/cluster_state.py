@@ -6,6 +6,7 @@ from shoal.cluster.effects import ClusterStateChanged, Level
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state import changes
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import ClusterView, Node
 
 START_DELAY_MS = 2000
 MINIMUM_REJOIN_MS = 500
@@ -57,9 +58,8 @@ def may_be_replaced(context: Context, now_ms: int) -> bool:
 
 def _is_ok(context: Context) -> bool:
     view = context.view
-    failing = [node for node in view.nodes.values() if node.pfail or node.fail]
-    lost = [node for node in failing if node.votes and node.has_timed_out]
-    if view.size - len(lost) < view.quorum:
+    lost = [node for node in view.nodes.values() if (node.pfail or node.fail) and not node.is_early]
+    if not _reaches_majority(view, lost):
         if view.size:
             context.minority_seen_ms = context.now_ms
         return False
@@ -67,12 +67,19 @@ def _is_ok(context: Context) -> bool:
         return False
     if not context.settings.require_full_coverage:
         return True
-    return view.assigned_bits == ALL_SLOTS and not any(node.fail for node in lost)
+    return view.assigned_bits == ALL_SLOTS and not any(node.fail and node.owns_slots for node in lost)
+
+
+def _reaches_majority(view: ClusterView, lost: list[Node]) -> bool:
+    """This runs after every event, so a large cluster counts only the few nodes that it has lost."""
+    if view.voters.is_primaries:
+        return view.size - sum(node.owns_slots for node in lost) >= view.quorum
+    return view.size > 0 and view.is_majority(view.nodes.keys() - {node.id for node in lost})
 
 
 def delay_start(context: Context) -> None:
     """At startup: make a primary with slots wait before it serves, in case it was replaced."""
-    if context.myself.votes and len(context.view.nodes) > 1:
+    if context.myself.owns_slots and len(context.view.nodes) > 1:
         context.not_writable_until_ms = context.now_ms + START_DELAY_MS
         context.awaits_majority = _has_quick_successor(context)
 
@@ -90,14 +97,9 @@ def _may_seem_exited(context: Context) -> bool:
     The rule: the others do not wait for the node timeout, so neither do we. We stop serving, as at startup.
     """
     view, me = context.view, context.myself
-    if not (me.votes and _has_quick_successor(context)) or all(map(view.is_in_touch, me.replicas)):
+    if not (me.owns_slots and _has_quick_successor(context)) or all(map(view.is_in_touch, me.replicas)):
         return False
-    return view.size - _voters_in_touch(context) >= view.quorum
-
-
-def _voters_in_touch(context: Context) -> int:
-    view = context.view
-    return sum(node.votes and view.is_in_touch(node) for node in view.nodes.values())
+    return view.is_majority_where(lambda node: not view.is_in_touch(node))
 
 
 def _wait_for_majority(context: Context) -> None:
@@ -106,5 +108,6 @@ def _wait_for_majority(context: Context) -> None:
     When a cluster stops node by node, a replica replaces the first primary. If that primary is also the first
     to start, no node can tell it so, and any write that it accepted would be lost.
     """
-    context.awaits_majority = context.myself.votes and _voters_in_touch(context) < context.view.quorum
+    view = context.view
+    context.awaits_majority = context.myself.owns_slots and not view.is_majority_where(view.is_in_touch)
     context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)

@@ -16,11 +16,13 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.durable import followers, terms
 from shoal.cluster.effects import Level
+from shoal.cluster.failover import voting
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import epochs, open_slots, ownership
 from shoal.cluster.state.context import Context, Election, Promotion
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
+from shoal.cluster.voters import agreement
 
 MAXIMUM_BASE_DELAY_MS = 500
 BASE_DELAY_DIVISOR = 30
@@ -115,11 +117,18 @@ def _reason_to_stay(context: Context, is_manual: bool) -> str | None:
     are up. A request that they miss would be repeated only after four node timeouts.
     """
     if is_manual and not followers.is_follower(context):
-        return None
+        return _reason_bound(context)
     if (reason := _reason_ineligible(context)) or context.terms is None or context.election.requested:
         return reason
-    voters = sum(node.votes and node.connected for node in context.view.others())
-    return "a majority of the primaries is not connected" if voters < context.view.quorum else None
+    if context.view.is_majority_where(lambda node: node.connected):
+        return None
+    return f"a majority of the {context.view.voters.name} is not connected"
+
+
+def _reason_bound(context: Context) -> str | None:
+    """Our own vote follows the same rule as any other."""
+    is_bound = context.own_vote and voting.bound_to_sibling_ms(context, context.myself)
+    return "this replica has voted for another one" if is_bound else None
 
 
 def _reason_ineligible(context: Context) -> str | None:
@@ -127,6 +136,8 @@ def _reason_ineligible(context: Context) -> str | None:
         return followers.LACKS_DIRECTIVE
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
+    if reason := _reason_bound(context):
+        return reason
     if context.terms is not None and (context.terms.marker is not None or terms.is_primary_behind(context)):
         return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
@@ -244,7 +255,10 @@ def _shard_rank(context: Context) -> int:
     """Count the failing shards that have a reachable replica and go before ours."""
     mine = context.myself.primary
     return sum(
-        node.votes and node.is_failing and node.id < mine.id and any(not r.is_failing for r in node.replicas)
+        node.owns_slots
+        and node.is_failing
+        and node.id < mine.id
+        and any(not r.is_failing for r in node.replicas)
         for node in context.view.nodes.values()
         if mine is not None and node is not mine
     )
@@ -289,10 +303,11 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     wait_ms = REPEAT_DELAY_MS << len(election.votes)
     election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
     election.requested_ms = election.requested_ms or context.now_ms
-    election.epoch, election.votes[epoch] = epoch, set()
+    election.epoch, election.votes[epoch] = epoch, context.own_vote
     election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
+    agreement.introduce_candidate(context)
     if primary.fail:
         context.broadcast(Fail(context.header(), primary.id))
     context.broadcast(
@@ -301,14 +316,14 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
 
 
 def receive_vote(context: Context, sender: Node, header: Header) -> None:
-    """Count a vote for the current attempt, once per epoch and primary with slots."""
-    if sender.votes and header.current_epoch in context.election.votes:
+    """Count a vote for the current attempt, once per epoch and voter."""
+    if context.view.votes(sender) and header.current_epoch in context.election.votes:
         context.election.votes[header.current_epoch].add(sender.id)
 
 
 def _won_epoch(context: Context, primary: Node) -> int:
     """The greatest epoch with a majority, or 0. A claim with it must beat the primary's, which may be new."""
-    won = [epoch for epoch, voters in context.election.votes.items() if len(voters) >= context.view.quorum]
+    won = [epoch for epoch, voters in context.election.votes.items() if context.view.is_majority(voters)]
     return max((epoch for epoch in won if epoch > primary.config_epoch), default=0)
 
 
@@ -326,7 +341,7 @@ def replace_primary(context: Context, primary: Node) -> None:
     outsiders = frozenset(
         node
         for node in context.view.others()
-        if node.shard_primary.votes and node.shard_primary is not primary
+        if node.shard_primary.owns_slots and node.shard_primary is not primary
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits

@@ -40,7 +40,7 @@ def start_silence_if_empty(context: Context) -> None:
     Durable mode has a stronger rule, for which the node must answer (see terms.py).
     """
     me = context.myself
-    if context.terms is not None or not (me.votes and me.replicas and context.dataset.is_empty()):
+    if context.terms is not None or not (me.owns_slots and me.replicas and context.dataset.is_empty()):
         return
     links.close_all(context)
     context.view.awaiting_failover = context.view.spares_replicas = True

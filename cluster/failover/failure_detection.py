@@ -1,6 +1,6 @@
 """Failure detection: setting and clearing the PFAIL and FAIL flags.
 
-PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voting primaries reported
+PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voters reported
 the same within a short window. Only FAIL starts a failover, so a node in a minority partition cannot cause
 one. For a process that has exited, fast_failover.py sets both flags before the node timeout.
 """
@@ -76,8 +76,9 @@ def _notify_voters(context: Context) -> None:
     reported to all, each would also broadcast the FAIL, and the packets would grow with the square of the
     cluster's size.
     """
-    if context.myself.votes:
-        voters = [node for node in context.view.others() if node.votes and not node.is_failing]
+    view = context.view
+    if view.votes(view.myself):
+        voters = [node for node in view.others() if view.votes(node) and not node.is_failing]
         for node in sorted(voters, key=lambda node: node.id)[:NOTIFIED_VOTERS]:
             gossip.send_ping(context, node)
 
@@ -87,7 +88,7 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
     if sender.primary is not None:
         primary_id = sender.primary.id
         sender.has_lost_primary = any(entry.node == primary_id and entry.flags & FAILING for entry in entries)
-    if not sender.votes:
+    if not context.view.votes(sender):
         return
     for entry in entries:
         node = context.view.nodes.get(entry.node)
@@ -103,18 +104,22 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
 
 def count_reports(node: Node, now_ms: int, node_timeout_ms: int) -> int:
     """How many nodes' failure reports about `node` are still valid; expired ones are dropped."""
-    oldest_ms = now_ms - REPORT_VALIDITY_FACTOR * node_timeout_ms
-    for reporter in [reporter for reporter, at_ms in node.fail_reports.items() if at_ms < oldest_ms]:
-        del node.fail_reports[reporter]
+    _drop_old_reports(node, now_ms, node_timeout_ms)
     return len(node.fail_reports)
 
 
+def _drop_old_reports(node: Node, now_ms: int, node_timeout_ms: int) -> None:
+    oldest_ms = now_ms - REPORT_VALIDITY_FACTOR * node_timeout_ms
+    for reporter in [reporter for reporter, at_ms in node.fail_reports.items() if at_ms < oldest_ms]:
+        del node.fail_reports[reporter]
+
+
 def fail_if_quorum(context: Context, node: Node) -> None:
-    """Change PFAIL to FAIL if a majority of the voting primaries agrees.
+    """Change PFAIL to FAIL if a majority of the voters agrees.
 
     How it arises: a node cannot distinguish a dead peer from a broken network path.
     Why it matters: an isolated node would declare the majority failed and trigger failovers.
-    The rule: we must have marked the node PFAIL ourselves, and a majority of the primaries with slots
+    The rule: we must have marked the node PFAIL ourselves, and a majority of the voters
     (including us, if we are one) must report it. Reports expire after two node timeouts, so they all refer to
     about the same time. The FAIL is broadcast, and receivers accept it without counting again: each node's
     window is different, and a replica gets votes only if the voters agree.
@@ -123,14 +128,12 @@ def fail_if_quorum(context: Context, node: Node) -> None:
     """
     if not node.pfail or node.fail:
         return
-    if (
-        count_reports(node, context.now_ms, context.settings.node_timeout_ms) + context.myself.votes
-        < context.view.quorum
-    ):
+    _drop_old_reports(node, context.now_ms, context.settings.node_timeout_ms)
+    reporters = [*node.fail_reports, *context.own_vote]
+    if not context.view.is_majority(reporters):
         return
     context.log(Level.NOTICE, f"Marking node {name_of(node)} as failing (quorum reached).")
-    own_report = [context.myself.id] if context.myself.votes else []
-    context.record(changes.failed(node.id, [*node.fail_reports, *own_report]))
+    context.record(changes.failed(node.id, reporters))
     _mark_failed(context, node)
     context.broadcast(Fail(context.header(), node.id))
 
@@ -181,7 +184,7 @@ def _clear_failed(context: Context, node: Node) -> None:
     undo_ms = UNDO_FACTOR * context.settings.node_timeout_ms
     if node.is_early:
         undo_ms = min(undo_ms, EARLY_UNDO_MS)
-    if not node.votes:
+    if not node.owns_slots:
         what = "replica" if node.is_replica else "master without slots"
         context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
     elif context.now_ms - node.failed_at_ms > undo_ms:

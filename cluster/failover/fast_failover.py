@@ -49,7 +49,7 @@ def suspect_if_exited(context: Context, node: Node) -> None:
     else:
         failure_detection.suspect(context, node)
     shard = _shard_of(node)
-    if context.myself.votes or context.myself in shard:
+    if context.view.votes(context.myself) or context.myself in shard:
         for member in shard:
             gossip.send_ping(context, member, MessageType.PONG)
 

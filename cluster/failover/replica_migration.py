@@ -17,7 +17,7 @@ ORPHAN_WAIT_MS = 5000
 def watch_orphans(context: Context) -> None:
     """Record when each primary that once had replicas lost its last reachable one."""
     for node in context.view.nodes.values():
-        needs_replica = node.migrate_to and node.votes and not node.fail
+        needs_replica = node.migrate_to and node.owns_slots and not node.fail
         if not needs_replica or not all(replica.has_timed_out for replica in node.replicas):
             node.orphaned_since_ms = 0
         elif not node.orphaned_since_ms:

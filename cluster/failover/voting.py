@@ -1,4 +1,4 @@
-"""The voter's side of an election: a primary grants or denies its vote.
+"""The voter's side of an election: a voter grants or denies its vote.
 
 The candidate's side is in election.py.
 """
@@ -12,9 +12,10 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_sets import bitmap_to_bits
-from shoal.cluster.state.context import Context, name_of
+from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.view import Link, Node
+from shoal.cluster.voters import agreement
 
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
@@ -28,18 +29,20 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     repeatedly.
     Why it matters: two winners of one epoch would have equal claims to the same slots. A replica that missed
     a migration would take back slots that have moved.
-    The rule: only a primary with slots votes, and only if
+    The rule: a voter grants its vote only if
+    - the candidate's list of voters is not older than its own (see agreement.py);
     - the epoch is not older than its own, and it has not voted in that epoch;
     - it has marked the candidate's primary FAIL, or this is a manual failover;
     - it has not voted for another replica of that primary within two node timeouts, which lets a winner
       announce itself. A vote that is older than the primary's config epoch does not count;
     - no slot that the candidate claims has an owner with a greater config epoch.
-    The vote is saved before it is sent, so a voter that restarts cannot vote twice.
+    The vote is saved before it is sent, so a voter that restarts cannot vote twice. A replica that
+    votes for a sibling drops its own attempt. Otherwise both could win, in successive epochs.
 
     Source: Redis Cluster specification, "Replica election and promotion".
     """
     view, me = context.view, context.myself
-    if not me.votes:
+    if not view.votes(me):
         return
     refusal = _reason_to_deny(context, sender, header)
     candidacy = f"{sender.id} in epoch {header.current_epoch}"
@@ -51,6 +54,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     if sender.primary is not None:
         sender.primary.voted_about_ms = context.now_ms
         sender.primary.voted_for, sender.primary.voted_in_epoch = sender.id, view.current_epoch
+    if sender.primary is me.primary:
+        context.election = Election()
     context.persist(fsync=True)
     link = sender.link if sender.connected and not view.awaiting_failover else arrived_on
     context.send(link, FailoverAuthAck(context.header()), despite_silence=True)
@@ -60,6 +65,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:
     view, primary = context.view, sender.primary
+    if agreement.has_older_list(context, sender):
+        return "its list of voters is outdated"
     if header.current_epoch < view.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({view.current_epoch})"
     if view.last_vote_epoch == view.current_epoch:
@@ -70,15 +77,25 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return "I don't know its master"
     if not _has_failed(context, primary) and not header.message_flags & MessageFlag.FORCE_ACK:
         return "its master is up"
-    wait = primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms
-    voted_for_sibling = primary.voted_for not in ("", sender.id)
-    if voted_for_sibling and wait > 0 and primary.voted_in_epoch >= primary.config_epoch:
+    if wait := bound_to_sibling_ms(context, sender):
         return f"can't vote about this master before {wait} milliseconds"
     claimed = bitmap_to_bits(header.slots)
     for owner in view.nodes.values():
         if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
             return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
     return None
+
+
+def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
+    """How much longer our vote for another replica of its primary keeps us from voting for `candidate`."""
+    primary = candidate.primary
+    if (
+        primary is None
+        or primary.voted_for in ("", candidate.id)
+        or primary.voted_in_epoch < primary.config_epoch
+    ):
+        return 0
+    return max(primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms, 0)
 
 
 def _has_failed(context: Context, primary: Node) -> bool:

@@ -350,6 +350,8 @@ def forget_node(context: Context, node: Node, ttl_s: int) -> None:
 
     Otherwise, any peer that still knows the node would add it again.
     """
+    if any(node.id in group for group in context.view.voters.groups):
+        context.view.forgotten_voters |= {node.id}
     links.forget(context, node)
     context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000
     context.changed(announce=True)

@@ -33,9 +33,18 @@ from shoal.cluster.nodes_conf.config_checks import (
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
-from shoal.cluster.state.markers import NO_TERM, Keeping, SavedPosition, parse_position, parse_term
+from shoal.cluster.state.markers import (
+    NO_TERM,
+    Keeping,
+    SavedPosition,
+    format_ids,
+    parse_ids,
+    parse_position,
+    parse_term,
+)
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.state.view import SavedConfig, SavedNode
+from shoal.cluster.state.voter_list import FIRST_LIST, parse_voter_list
 
 __all__ = [
     "NodesConfError",
@@ -54,6 +63,8 @@ _TERM = "durableTerm"
 """A variable that is written only in durable mode. Redis and Valkey skip it."""
 _POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
 """One of these may follow it. See completeness.py."""
+_VOTERS, _BALLOT, _FORGOTTEN = "voters", "votersBallot", "votersForgotten"
+"""Written only in a cluster that has used `cluster-replicas-vote`. See agreement.py."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -117,6 +128,9 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         handoffs=_handoffs(data),
         promised_term=_variable(text, _TERM, parse_term) or NO_TERM,
         saved_position=_saved_position(text),
+        voters=_variable(text, _VOTERS, parse_voter_list) or FIRST_LIST,
+        ballot=_variable(text, _BALLOT, parse_term) or NO_TERM,
+        forgotten_voters=_variable(text, _FORGOTTEN, parse_ids) or frozenset(),
     )
 
 
@@ -136,6 +150,10 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
             words += format_open_slots(saved)
         lines.append(" ".join(words))
     variables = f"vars currentEpoch {saved.current_epoch} lastVoteEpoch {saved.last_vote_epoch}"
+    if saved.forgotten_voters:
+        variables += f" {_FORGOTTEN} {format_ids(saved.forgotten_voters)}"
+    if saved.ballot != NO_TERM:
+        variables += f" {_VOTERS} {saved.voters} {_BALLOT} {saved.ballot}"
     if saved.promised_term != NO_TERM:
         variables += f" {_TERM} {saved.promised_term}"
     if saved.saved_position is not None:
@@ -252,6 +270,8 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     if len(names) != len(values) or any(names.count(name) != 1 for name in _EPOCHS):
         raise ValueError("the vars line does not name currentEpoch and lastVoteEpoch once each")
     current, last_vote = (_number(values[names.index(name)], name, MAX_EPOCH) for name in _EPOCHS)
+    if _VOTERS in names and _BALLOT not in names:
+        raise ValueError(f"{_VOTERS} is not followed by {_BALLOT}, so voters may be missing")
     if may_be_truncated and 0 < 10 * last_vote <= current:
         last_vote = current  # digits may be missing, and no vote was later than this
     return current, last_vote

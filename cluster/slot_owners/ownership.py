@@ -53,7 +53,7 @@ def inherit_slots(context: Context, sender: Node) -> None:
     if sender is promotion.predecessor and sender.is_replica:
         promotion.predecessor = None
     epoch = me.config_epoch if sender is promotion.predecessor else promotion.epoch
-    if sender.votes and sender.config_epoch < epoch and sender.is_in_shard_of(me):
+    if sender.owns_slots and sender.config_epoch < epoch and sender.is_in_shard_of(me):
         context.view.assign(sender.slot_bits, me)
         open_slots.drop_stale_marks(context)
         context.changed(announce=True)
@@ -322,7 +322,7 @@ def recognize_successor(context: Context, sender: Node, shard_id: str | None) ->
     """
     former = context.myself.shard_primary
     is_replaced = former.is_primary and not former.slot_count and sender.config_epoch > former.config_epoch
-    if is_replaced and sender.votes and shard_id == context.myself.shard_id:
+    if is_replaced and sender.owns_slots and shard_id == context.myself.shard_id:
         _follow_new_owner(context, sender)
         open_slots.update_marks(context, sender, sender.slot_bits)
 

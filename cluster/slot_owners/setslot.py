@@ -52,6 +52,13 @@ def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
     )
 
 
+def refuse_witness(*nodes: Node) -> None:
+    """Raise AdminError if one of these nodes, which a request would give data or ask for it, is a witness."""
+    for node in nodes:
+        if node.is_witness:
+            raise AdminError(f"Node {node.id} is a witness and holds no data")
+
+
 def _changes_nothing(context: Context, request: SetSlot) -> bool:
     """Whether a tool names another node as the owner of a slot, and its claim has already arrived."""
     owner = context.view.slot_owner[request.slot]
@@ -70,6 +77,7 @@ def _set_migrating(context: Context, slot: int, node_id: str) -> None:
 def _set_importing(context: Context, slot: int, node_id: str) -> None:
     if context.view.slot_owner[slot] is context.myself:
         raise AdminError(f"I'm already the owner of hash slot {slot}")
+    refuse_witness(context.myself)
     context.view.mark_importing(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
 
 
@@ -112,4 +120,5 @@ def _primary(context: Context, node_id: str, unknown: str) -> Node:
         raise AdminError(unknown)
     if node.is_replica:
         raise AdminError("Target node is not a master")
+    refuse_witness(node)
     return node

@@ -31,6 +31,7 @@ from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.voter_list import Ballot
 from shoal.lazy_dataclasses import dataclass
 
 _SAVE = PersistConfig(fsync=False)
@@ -157,6 +158,10 @@ class Context:
         """None without durable mode."""
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
+        self.own_ballot: Ballot | None = None
+        """The last ballot that this process has taken to change the voters."""
+        self.next_ballot_ms = 0
+        """Until then, we let the latest ballot change the voters, and take none of our own."""
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}
@@ -185,6 +190,16 @@ class Context:
     @property
     def myself(self) -> Node:
         return self.view.myself
+
+    @property
+    def takes_part_in_voting(self) -> bool:
+        """Whether this node tells others who votes without being asked (see agreement.py)."""
+        return self.settings.replicas_vote or self.settings.witness or not self.view.voters.is_primaries
+
+    @property
+    def own_vote(self) -> set[str]:
+        """Our id if we are a voter, to be counted with those of others."""
+        return {self.myself.id} if self.view.votes(self.myself) else set()
 
     @property
     def reported_offset(self) -> int:

@@ -60,8 +60,8 @@ def _slots(view: ClusterView) -> Iterator[str]:
         yield f"slots are routed to {', '.join(routed)}, which is not a node"
     if seen != view.assigned_bits:
         yield "the assigned slots are not those that nodes own"
-    if view.size != sum(node.votes for node in view.nodes.values()):
-        yield "the number of voters is stale"
+    if view.size != sum(node.owns_slots for node in view.nodes.values()):
+        yield "the number of primaries with slots is stale"
     if view.migrating_bits != bits_of(view.migrating) or view.importing_bits != bits_of(view.importing):
         yield "the open slots are not those that are marked"
     if view.myself.is_primary and view.migrating_bits & ~view.myself.slot_bits:

@@ -38,7 +38,7 @@ class Shard:
         """The node that leads the shard, as far as we know. None if all members were forgotten."""
         return max(
             (node.shard_primary for node in self.nodes),
-            key=lambda node: (node.is_primary, self._matches(node), node.votes, node.config_epoch),
+            key=lambda node: (node.is_primary, self._matches(node), node.owns_slots, node.config_epoch),
             default=None,
         )
 

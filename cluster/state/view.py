@@ -8,7 +8,7 @@ are integers (see slot_sets.py).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import field, replace
 
 from shoal.cluster.bus.messages import FAILING, MessageType, NodeFlag, node_flags
@@ -24,6 +24,7 @@ from shoal.cluster.slot_sets import (
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.markers import NO_TERM, SavedPosition, Term
+from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, SentStatus, VoterList, VoterStatus
 from shoal.lazy_dataclasses import dataclass
 
 
@@ -72,6 +73,7 @@ class Node:
     - `has_lost_primary` is set while this replica reports its primary as failing.
     - `has_resigned` is set from its FAIL message about itself until its next PONG (see empty_restart.py).
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
+    - `voter_status` is its last report of who votes, and `wants_no_data` whether it has `cluster-witness`.
     """
 
     id: str
@@ -103,6 +105,7 @@ class Node:
     allows_early_replacement: bool = False
     has_lost_primary: bool = False
     has_resigned: bool = False
+    wants_no_data: bool = False
 
     primary: Node | None = None
     replicas: list[Node] = field(default_factory=list)
@@ -129,6 +132,8 @@ class Node:
     claimed_on: int = 0
     resolved_ip: str = ""
     resolved_ms: int = 0
+    voter_status: VoterStatus | None = None
+    sent_status: SentStatus | None = None
 
     def __repr__(self) -> str:
         return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"
@@ -152,9 +157,13 @@ class Node:
         )
 
     @property
-    def votes(self) -> bool:
-        """Whether this node counts in failure detection and elections. Only primaries with slots do."""
+    def owns_slots(self) -> bool:
         return self.is_primary and self.slot_count > 0
+
+    @property
+    def is_witness(self) -> bool:
+        """The directive has no effect on a node that already has slots or a primary."""
+        return self.wants_no_data and self.is_primary and not self.slot_count
 
     @property
     def is_failing(self) -> bool:
@@ -234,6 +243,9 @@ class SavedConfig:
     handoffs: tuple[Handoff, ...] = ()
     promised_term: Term = NO_TERM
     saved_position: SavedPosition | None = None
+    voters: VoterList = FIRST_LIST
+    ballot: Ballot = NO_TERM
+    forgotten_voters: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -262,8 +274,14 @@ class ClusterView:
     promised_term: Term = NO_TERM
     """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
     saved_position: SavedPosition | None = None
+    voters: VoterList = FIRST_LIST
+    ballot: Ballot = NO_TERM
+    """The greatest known ballot for a change of `voters` (see agreement.py)."""
+    forgotten_voters: frozenset[str] = frozenset()
+    """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     state_ok: bool = False
     size: int = 0
+    """The number of primaries with slots."""
     awaiting_failover: bool = False
     spares_replicas: bool = False
     """Set while this primary is silent, and for a while after it has given up (see empty_restart.py)."""
@@ -277,23 +295,57 @@ class ClusterView:
     def __post_init__(self) -> None:
         self.nodes.setdefault(self.myself.id, self.myself)
 
+    # Voters
+
+    def votes(self, node: Node) -> bool:
+        """Whether `node` counts in failure detection and elections."""
+        return any(node.id in group if group else node.owns_slots for group in self.voters.groups)
+
+    @property
+    def voter_groups(self) -> list[frozenset[str]]:
+        """The ids in each group of the voter list."""
+        return [
+            group or frozenset(node.id for node in self.nodes.values() if node.owns_slots)
+            for group in self.voters.groups
+        ]
+
+    @property
+    def voter_ids(self) -> frozenset[str]:
+        """All voters, including any that we do not know."""
+        return frozenset().union(*self.voter_groups)
+
+    @property
+    def reachable_voters(self) -> list[str]:
+        return [node.id for node in self.nodes.values() if self.votes(node) and not node.is_failing]
+
     @property
     def quorum(self) -> int:
-        """How many voting primaries are a majority."""
-        return self.size // 2 + 1
+        """How many voters are a majority. While the voters change, this is only a lower bound."""
+        return max(len(group) or self.size for group in self.voters.groups) // 2 + 1
+
+    def is_majority(self, voters: Collection[str]) -> bool:
+        """Whether these voters are a majority. A primary's word still counts when it has lost its slots."""
+        if self.voters.is_primaries:
+            return len(voters) >= self.quorum
+        return all(2 * len(group.intersection(voters)) > len(group) for group in self.voter_groups)
+
+    def is_majority_where(self, condition: Callable[[Node], object]) -> bool:
+        """Whether a majority of the voters meets the condition."""
+        return self.is_majority([n.id for n in self.nodes.values() if self.votes(n) and condition(n)])
 
     def has_heard_from_majority(self) -> bool:
         """Whether a majority of the voters has sent a packet since this node started."""
-        heard = [node for node in self.nodes.values() if node.is_myself or node.data_received_ms]
-        return sum(node.votes for node in heard) >= self.quorum
+        return self.is_majority_where(lambda node: node.is_myself or node.data_received_ms)
+
+    # Nodes
 
     def is_in_touch(self, node: Node) -> bool:
         """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
     def count_voters(self) -> None:
-        """Recompute `size`, the number of primaries with slots."""
-        self.size = sum(node.votes for node in self.nodes.values())
+        """Recompute `size`."""
+        self.size = sum(node.owns_slots for node in self.nodes.values())
 
     def others(self) -> Iterator[Node]:
         """Every node but myself."""
@@ -430,6 +482,9 @@ class ClusterView:
             handoffs=tuple(self.handoffs.values()),
             promised_term=self.promised_term,
             saved_position=self.saved_position,
+            voters=self.voters,
+            ballot=self.ballot,
+            forgotten_voters=self.forgotten_voters,
         )
 
     def _to_save(self, node: Node) -> SavedNode:
@@ -479,6 +534,9 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         last_vote_epoch=saved.last_vote_epoch,
         promised_term=saved.promised_term,
         saved_position=saved.saved_position,
+        voters=saved.voters,
+        ballot=max(saved.ballot, saved.voters.ballot),
+        forgotten_voters=saved.forgotten_voters,
     )
     for entry in saved.nodes:
         if entry.primary is not None:

@@ -29,7 +29,7 @@ class Handover:
 
 
 def owns_slots(server: Server) -> bool:
-    return server.cluster is not None and server.cluster.view.myself.votes
+    return server.cluster is not None and server.cluster.view.myself.owns_slots
 
 
 def begin_handover(server: Server) -> Handover | None:

@@ -330,7 +330,7 @@ class ClusterWorld:
         return next((host for host in self.hosts if host.id == node_id), None)
 
     def primaries(self) -> list[Host]:
-        return [host for host in self.hosts if host.alive and host.view.myself.votes]
+        return [host for host in self.hosts if host.alive and host.view.myself.owns_slots]
 
 
 def knows_all(host: Host) -> bool:

@@ -247,5 +247,5 @@ def _serves_with_others(node: Node) -> bool:
 
 def _risks_early_failover(node: Node) -> bool:
     me, server = node.view.myself, node.server
-    is_replaceable = me.votes and bool(me.replicas) and node.view.size > 2
+    is_replaceable = me.owns_slots and bool(me.replicas) and node.view.size > 2
     return server.gates.cluster_ok and is_replaceable and server.config.cluster_fast_failover != "no"

@@ -53,7 +53,11 @@ def cluster_info(session: ServerSession) -> Reply:
 
 
 def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
-    text = reports.cluster_info(cluster.view, link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded)
+    text = reports.cluster_info(
+        cluster.view,
+        link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded,
+        voters=cluster.machine.reports_voters,
+    )
     assert server.slot_migrations is not None
     text += b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
     return text + _single_shard_info(server) if server.config.cluster_single_shard else text

@@ -218,12 +218,16 @@ def find_target(view: ClusterView, node_id: bytes) -> Node:
         raise CommandError("ERR Target node can not be this node.")
     if not node.is_primary or node.is_in_shard_of(view.myself):
         raise CommandError("ERR Target node is not the primary of another shard")
+    if node.is_witness:
+        raise CommandError("ERR Target node is a witness and holds no data")
     return node
 
 
 def check_can_migrate(view: ClusterView, slots: int) -> None:
     if not view.myself.is_primary or view.awaiting_failover:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
+    if view.myself.is_witness:
+        raise CommandError("ERR This node is a witness and holds no data")
     if slots & (view.migrating_bits | view.importing_bits):
         raise CommandError("ERR all slot states must be STABLE to start a slot migration task.")
 

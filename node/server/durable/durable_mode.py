@@ -142,7 +142,7 @@ class DurableMode:
             gates.lacks_durable_replicas = lacks_replicas
 
     def _report(self, problem: str) -> None:
-        if self._cluster.view.myself.votes:
+        if self._cluster.view.myself.owns_slots:
             text = f"stopped serving. {problem}" if problem else "is serving again"
             self._context.log(Level.WARNING if problem else Level.NOTICE, f"Durable mode: this node {text}.")
             self._context.record(Kind.REPLICATION, text)

@@ -113,7 +113,7 @@ def record_failover() -> str:
     transcript = Transcript(world, A=a, B=b, C=c, R=r)
     world.on_step = transcript.record
     world.crash(a)
-    world.until(lambda: all(host.sees(r).votes and host.view.state_ok for host in (b, c, r)))
+    world.until(lambda: all(host.sees(r).owns_slots and host.view.state_ok for host in (b, c, r)))
     world.run(transcript.start_ms + 2000 - world.now_ms)
     world.restart(a)
     world.until(lambda: a.follows == r.id)

@@ -277,7 +277,7 @@ def test_one_shard_fails_over_again_and_again_while_the_others_serve(replicas: i
     world, hosts = cluster(3, replicas)
     shard = [hosts[0], *hosts[3 : 3 + replicas]]
     for _ in range(5):
-        (primary,) = [host for host in shard if host.view.myself.votes]
+        (primary,) = [host for host in shard if host.view.myself.owns_slots]
         world.crash(primary)
         world.until(lambda: len(world.primaries()) == 3, AT_ONCE_MS)
         world.run(50)

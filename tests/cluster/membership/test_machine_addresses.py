@@ -82,7 +82,7 @@ def test_repeated_meets_do_not_prevent_the_failover_of_an_empty_primary() -> Non
             primary.ask(ev.Meet(other.ip, PORT))
             other.ask(ev.Meet(primary.ip, PORT))
         world.run(200)
-    assert others[2].view.myself.votes
+    assert others[2].view.myself.owns_slots
     world.until(lambda: primary.keys == {7: 1})
 
 

@@ -401,5 +401,5 @@ def test_a_promotion_clears_the_fail_flag_of_a_replica(by_update: bool) -> None:
         stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
     else:
         stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
-    assert stage.view.nodes[D].votes
+    assert stage.view.nodes[D].owns_slots
     assert not stage.view.nodes[D].fail

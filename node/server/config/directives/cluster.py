@@ -92,6 +92,8 @@ class ClusterDirectives:
     cluster_replica_no_failover = YesNo(
         False, alias="cluster-slave-no-failover", cluster_field="replica_no_failover"
     )
+    cluster_replicas_vote = YesNo(False, cluster_field="replicas_vote", origin="shoal")
+    cluster_witness = YesNo(False, mutable=False, cluster_field="witness", origin="shoal")
     cluster_durable_replicas = Integer(0, 0, 16, cluster_field="durable_replicas", origin="shoal")
     cluster_durable_linearizable_reads = YesNo(False, origin="shoal")
     cluster_migration_barrier = Integer(1, cluster_field="migration_barrier")

@@ -1,0 +1,206 @@
+"""The nodes agree on who votes, so that any two majorities overlap.
+
+How it arises: in a cluster of one or two shards, all nodes vote. Nodes join and leave, and the others learn
+of that at different times.
+Why it matters: a majority in one view need not overlap with a majority in another. A replica could be elected
+while its primary still reaches a majority of its own, and serves on.
+The rule: the voters are a list with a version, and every node saves the newest one that it hears of. To
+change it, a primary takes a ballot and has a majority confirm each step: the ballot, the unchanged list under
+that ballot, the old and the new group together, and then the new group alone.
+Why it ends: one primary is in charge, and a rival waits before it takes a ballot of its own.
+
+docs/internals/voters.md has the whole argument.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set as AbstractSet
+
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import Level
+from shoal.cluster.state.context import Context, Election
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.markers import NO_TERM
+from shoal.cluster.state.term_state import QUESTION, REPORT
+from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.voter_list import (
+    FIRST_LIST,
+    MODULE_ID,
+    Ballot,
+    Group,
+    SentStatus,
+    VoterList,
+    VoterStatus,
+)
+from shoal.cluster.voters import selection
+
+REPEAT_MS = 1000
+"""How often a node that has not confirmed our status gets it again."""
+PATIENCE_MS = 500
+"""A primary lets a rival's ballot work for at least this long."""
+
+
+def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -> None:
+    """Adopt a newer ballot or list. A node without the directive does so too, and answers questions."""
+    try:
+        status = VoterStatus.decode(message.payload)
+    except ValueError:
+        return
+    view = context.view
+    sender.voter_status, sender.wants_no_data = status, status.is_witness
+    _raise_ballot(context, max(status.ballot, status.voters.ballot))
+    if status.voters.version > view.voters.version:
+        _adopt(context, status.voters)
+    if message.kind == QUESTION and not view.awaiting_failover:
+        _send(context, sender, REPORT)
+    elif message.kind == QUESTION and status.voters.version < view.voters.version:
+        # A silent primary has no links of its own. Its replica needs the list to get its vote.
+        context.send(arrived_on, _message(context, REPORT), despite_silence=True)
+    advance(context)
+
+
+def advance(context: Context) -> None:
+    """Change the list if that is our job, and tell the others. Runs in each tick and after each status."""
+    if not context.takes_part_in_voting or context.view.awaiting_failover:
+        return
+    if selection.is_in_charge(context):
+        while _take_step(context, selection.wanted_group(context)):
+            pass
+    _announce(context)
+
+
+def introduce_candidate(context: Context) -> None:
+    """Send our list just before a request for votes, on the same links."""
+    if context.view.voters != FIRST_LIST:
+        context.broadcast(_message(context, QUESTION))
+
+
+def has_older_list(context: Context, candidate: Node) -> bool:
+    """Whether a candidate counts its votes by an outdated list. Redis and Valkey count the primaries."""
+    ours, status = context.view.voters, candidate.voter_status
+    if status is None or status.voters == FIRST_LIST:
+        return not ours.is_primaries
+    return status.voters.version < ours.version
+
+
+def reset(context: Context) -> None:
+    """CLUSTER RESET: the list belongs to the cluster that we leave."""
+    view = context.view
+    view.voters, view.ballot, view.forgotten_voters = FIRST_LIST, NO_TERM, frozenset()
+    context.own_ballot = None
+
+
+# Changing the list
+
+
+def _take_step(context: Context, wanted: Group) -> bool:
+    """Returns whether there was a step to take."""
+    view, me = context.view, context.myself
+    voters = view.voters
+    if voters.groups == (wanted,):
+        return False
+    if view.ballot != context.own_ballot:
+        if context.now_ms < context.next_ballot_ms:
+            return False
+        context.own_ballot = Ballot(view.ballot.number + 1, me.id)
+        _raise_ballot(context, context.own_ballot)
+    elif voters.ballot != view.ballot:
+        if not _is_enough(context, _supporters(context, None)):
+            return False
+        _adopt(context, VoterList(view.ballot, 0, voters.groups))
+    else:
+        if not _is_enough(context, _supporters(context, voters)):
+            return False
+        _adopt(context, VoterList(view.ballot, voters.step + 1, _next_groups(voters, wanted)))
+    return True
+
+
+def _next_groups(voters: VoterList, wanted: Group) -> tuple[Group, ...]:
+    """A change that has begun is completed, even if we want another group by now."""
+    return (*voters.groups, wanted) if len(voters.groups) == 1 else voters.groups[1:]
+
+
+def _supporters(context: Context, holding: VoterList | None) -> set[str]:
+    """The nodes that report our ballot and, if one is given, this list."""
+    view = context.view
+    return {context.myself.id} | {
+        node.id
+        for node in view.others()
+        if (status := node.voter_status) and status.ballot == view.ballot and holding in (None, status.voters)
+    }
+
+
+def _is_enough(context: Context, supporters: AbstractSet[str]) -> bool:
+    """In each group, we need a majority, or all voters that an operator has not forgotten."""
+    view = context.view
+    gone = view.forgotten_voters - view.nodes.keys()
+    return all(
+        2 * len(group & supporters) > len(group) or group - gone <= supporters for group in view.voter_groups
+    )
+
+
+def _raise_ballot(context: Context, ballot: Ballot) -> None:
+    if ballot > context.view.ballot:
+        context.view.ballot = ballot
+        context.next_ballot_ms = context.now_ms + PATIENCE_MS + context.rng.randrange(PATIENCE_MS)
+        context.persist(fsync=True)
+
+
+def _adopt(context: Context, voters: VoterList) -> None:
+    """Votes and failure reports count only under the list for which they were given."""
+    view = context.view
+    has_changed = voters.groups != view.voters.groups
+    view.voters = voters
+    ids = view.voter_ids
+    view.forgotten_voters &= ids
+    for node in view.nodes.values():
+        node.fail_reports = {voter: at_ms for voter, at_ms in node.fail_reports.items() if voter in ids}
+    _drop_votes(context)
+    context.persist(fsync=True)
+    if has_changed and len(voters.groups) == 1:
+        names = "the primaries with slots" if voters.is_primaries else ", ".join(sorted(ids))
+        context.log(Level.NOTICE, f"The voters are now {names}.")
+        context.record_own(Kind.MEMBER, f"counts as voters {names}")
+
+
+def _drop_votes(context: Context) -> None:
+    """Start our election again, if we have requested votes."""
+    if context.election.requested:
+        context.election = Election()
+
+
+# Sending
+
+
+def _announce(context: Context) -> None:
+    """Send our status when it changes and on each new link. In a small cluster, also repeat it.
+
+    A message is lost if the receiver does not know us yet, or if we cannot save nodes.conf.
+    """
+    view, status = context.view, _status(context)
+    repeats = not view.voters.is_primaries or (status.has_directive and selection.is_small(view))
+    for node in view.others():
+        if node.link is None or not node.link.connected or node.handshake:
+            continue
+        sent, theirs = node.sent_status, node.voter_status
+        agrees = theirs is not None and (theirs.ballot, theirs.voters) == (status.ballot, status.voters)
+        interval_ms = max(context.settings.node_timeout_ms, REPEAT_MS) if agrees else REPEAT_MS
+        is_news = sent is None or (sent.status, sent.link) != (status, node.link.id)
+        if is_news or (repeats and sent is not None and context.now_ms >= sent.at_ms + interval_ms):
+            _send(context, node, QUESTION)
+
+
+def _send(context: Context, node: Node, kind: int) -> None:
+    """Always on our own link, so that an older status cannot overtake a newer one."""
+    if node.link is not None and node.link.connected:
+        node.sent_status = SentStatus(_status(context), node.link.id, context.now_ms)
+        context.send(node.link, _message(context, kind))
+
+
+def _status(context: Context) -> VoterStatus:
+    view = context.view
+    return VoterStatus(view.ballot, view.voters, context.settings.replicas_vote, context.myself.is_witness)
+
+
+def _message(context: Context, kind: int) -> Module:
+    return Module(context.header(), MODULE_ID, kind, _status(context).encode())

@@ -1,0 +1,78 @@
+"""Which nodes should vote, and which primary sees to it. No choice here can be unsafe (see agreement.py)."""
+
+from __future__ import annotations
+
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.voter_list import PRIMARIES, Group
+
+FEWEST_VOTERS = 3
+"""Fewer voters survive no failure."""
+
+
+def is_small(view: ClusterView) -> bool:
+    """Whether there are too few shards. Two nodes of one shard can have slots while a failover spreads."""
+    shards = {node.shard_id or node.id for node in view.nodes.values() if node.owns_slots}
+    return len(shards) < FEWEST_VOTERS
+
+
+def is_in_charge(context: Context) -> bool:
+    """Whether we have the smallest id among the working primaries that take part."""
+    me = context.myself
+    return me.owns_slots and not any(
+        node.owns_slots and node.id < me.id and node.voter_status and not node.is_failing
+        for node in context.view.others()
+    )
+
+
+def wanted_group(context: Context) -> Group:
+    """The group that should vote. It stays the current one while the better one has no working majority."""
+    view = context.view
+    current = view.voters.groups[-1]
+    nodes = _all_nodes(view, current) if _should_all_vote(context, current) else []
+    is_enough = len(nodes) >= FEWEST_VOTERS
+    if not is_enough:
+        nodes = [node for node in view.nodes.values() if node.owns_slots]
+    if 2 * sum(map(_works, nodes)) <= len(nodes):
+        return current
+    return frozenset(node.id for node in nodes) if is_enough else PRIMARIES
+
+
+def _should_all_vote(context: Context, current: Group) -> bool:
+    """Voting starts when all primaries have the directive, and ends when no node has it."""
+    view = context.view
+    if not is_small(view):
+        return False
+    primaries = [node for node in view.nodes.values() if node.owns_slots]
+    if current == PRIMARIES:
+        return all(_has_directive(context, node) for node in primaries)
+    if not all(node.is_myself or node.voter_status or node.id in current for node in primaries):
+        return False  # another kind of server has slots, and counts only the primaries
+    unheard = (node for node in view.others() if node.id in current and node.voter_status is None)
+    return any(_has_directive(context, node) for node in view.nodes.values()) or any(unheard)
+
+
+def _has_directive(context: Context, node: Node) -> bool:
+    if node.is_myself:
+        return context.settings.replicas_vote
+    return node.voter_status is not None and node.voter_status.has_directive
+
+
+def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
+    """The voters that we still know, and the working nodes that take part.
+
+    A node that is lost for good would use up the one failure that four voters survive. So failed voters
+    leave, but only down to three: with two, the next failure would be as bad, and their return no help.
+    """
+    nodes = [
+        node
+        for node in view.nodes.values()
+        if node.is_myself or node.id in current or (node.voter_status and (_works(node) or node.owns_slots))
+    ]
+    lost = sorted(node.id for node in nodes if node.fail and node.has_timed_out and not node.owns_slots)
+    dropped = lost[: max(len(nodes) - FEWEST_VOTERS, 0)]
+    return [node for node in nodes if node.id not in dropped]
+
+
+def _works(node: Node) -> bool:
+    return node.connected and not node.is_failing
