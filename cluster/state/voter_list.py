@@ -1,4 +1,4 @@
-"""The list of the nodes that vote, and the status in which a node reports it. See docs/internals/voters.md."""
+"""The list of voters, and the status in which a node reports it. See docs/internals/voters.md."""
 
 from __future__ import annotations
 
