@@ -32,7 +32,7 @@ class SentinelView:
     @property
     def usable_sentinels(self) -> int:
         """The voters that this node reaches, including itself."""
-        return sum(node.connected and not node.is_failing for node in self._view.nodes.values() if node.votes)
+        return len(self._view.reachable_voters)
 
     @property
     def quorum(self) -> int:
