@@ -85,7 +85,7 @@ def parse_float(text: bytes) -> float | None:
     if len(text) < _SHORT_FLOAT and text.isdigit():  # most scores
         return float(text)
     if len(text) >= _MAX_FLOAT_LENGTH or not _FLOAT.match(text):
-        return float.fromhex(text.decode()) if _HEXADECIMAL.match(text) else None
+        return _parse_hexadecimal(text) if _HEXADECIMAL.match(text) else None
     number = float(text)
     if number and not math.isinf(number):
         return number
@@ -93,6 +93,13 @@ def parse_float(text: bytes) -> float | None:
         return number if b"n" in text.lower() else None
     is_too_small = any(digit in _NOT_ZERO for digit in text.lower().partition(b"e")[0])
     return None if is_too_small else number
+
+
+def _parse_hexadecimal(text: bytes) -> float | None:
+    try:
+        return float.fromhex(text.decode())
+    except OverflowError:
+        return None
 
 
 def parse_range_end(text: bytes) -> float | None:
@@ -127,7 +134,8 @@ def parse_long_double(text: bytes) -> Fraction | float | None:
     if _HEXADECIMAL.match(text):
         if text.lstrip(b"+-")[2:].isalnum() and not set(text) & set(b"pP"):  # keep all 64 bits of an integer
             return as_long_double(Fraction(int(text, 16)))
-        return Fraction(float.fromhex(text.decode()))
+        double = _parse_hexadecimal(text)
+        return None if double is None else Fraction(double)
     if not _FLOAT.match(text):
         return None
     if b"n" in text.lower():
