@@ -130,6 +130,13 @@ class Call:
         """
         return True
 
+    def has_room_for(self, size: int, kept: int = 0) -> bool:
+        """Whether `size` more bytes of data fit within `maxmemory`, after any eviction.
+
+        Ask before a short command reserves much memory. `kept` is the present size of a value that grows.
+        """
+        return True
+
     def may_read_every_key(self, *args: bytes) -> bool:
         """Whether the client's ACL rules let this command read any key, as SORT BY needs to."""
         return True

@@ -127,6 +127,19 @@ class ItemReader:
     def string(self) -> Loading[bytes]:
         return self._item(STRING, RdbSource.string)
 
+    def string_parts(self, size: int) -> Loading[list[bytearray]]:
+        left = yield from self._item(STRING, RdbSource.start_string)
+        if isinstance(left, bytes):
+            return [bytearray(left[start : start + size]) for start in range(0, len(left), size)]
+        parts = []
+        while left:
+            wanted = min(left, size)
+            while self.source.position + wanted > len(self.source.data):
+                yield self.source.position + wanted
+            parts.append(bytearray(self.source.take(wanted)))
+            left -= wanted
+        return parts
+
     def end(self) -> Loading[None]:
         return self._item(END, lambda source: None)
 

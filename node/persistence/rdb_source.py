@@ -60,6 +60,15 @@ class RdbSource:
             self.position = before
             raise
 
+    def start_string(self) -> int | bytes:
+        """Read only the size of a plain string, whose bytes follow. An encoded one is read whole."""
+        before = self.position
+        size, is_encoding = self._length_or_encoding()
+        if not is_encoding:
+            return size
+        self.position = before
+        return self.string()
+
     def _any_string(self) -> bytes:
         number, is_encoding = self._length_or_encoding()
         if not is_encoding:

@@ -87,6 +87,11 @@ class ServerSession(Session):
         """See `Call`. Earlier replies of the same transaction count only once EXEC has finished."""
         return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
 
+    def has_room_for(self, size: int, kept: int = 0) -> bool:
+        if self.server.config.maxmemory_policy == "noeviction":
+            kept = self.keyspace.data_bytes
+        return self.obeys_stream or kept + size <= self.keyspace.max_data_bytes
+
     def may_read_every_key(self, *args: bytes) -> bool:
         if not self.restricted:
             return True

@@ -38,7 +38,7 @@ from shoal.node.dataset.types.module_values import (
 from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, SetReply, Status
-from shoal.node.server.config.directive_types import Choice, Integer, Text, YesNo
+from shoal.node.server.config.directive_types import Choice, DirectiveError, Integer, Text, YesNo
 from shoal.node.server.extensions import Execute, directive, subscribe, timer
 
 __all__ = [
@@ -55,7 +55,7 @@ __all__ = [
     # observers
     "subscribe", "KeyIndex", "KeyObserver", "KeyEvent", "Change",
     # directives and timers
-    "directive", "Integer", "YesNo", "Text", "Choice", "timer", "Execute",
+    "directive", "Integer", "YesNo", "Text", "Choice", "DirectiveError", "timer", "Execute",
     # code that is imported on first use
     "lazy", "lazy_type",
     # compiled code

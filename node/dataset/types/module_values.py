@@ -28,7 +28,7 @@ class Float32(float):
     __slots__ = ()
 
 
-Item: TypeAlias = int | float | bytes | bytearray | memoryview | list[bytes] | None
+Item: TypeAlias = int | float | bytes | bytearray | memoryview | list[bytes] | list[bytearray] | None
 """An integer of 64 bits, a float, a string, or a string in parts. None is a pause: it saves nothing."""
 
 Command: TypeAlias = tuple[bytes, ...]
@@ -49,6 +49,9 @@ class Items(Protocol):
     def double(self) -> Loading[float]: ...
     def float32(self) -> Loading[float]: ...
     def string(self) -> Loading[bytes]: ...
+
+    def string_parts(self, size: int) -> Loading[list[bytearray]]:
+        """Read a long string as it arrives, in parts of `size` bytes. The last one may be shorter."""
 
 
 class Saved(ABC):
@@ -220,7 +223,7 @@ def _digest(digest: int, value: ModuleValue) -> int:
 
 
 def _as_text(
-    item: int | float | bytes | bytearray | memoryview | list[bytes],
+    item: int | float | bytes | bytearray | memoryview | list[bytes] | list[bytearray],
 ) -> bytes | bytearray | memoryview:
     if isinstance(item, float):
         return (b"%.6g" if isinstance(item, Float32) else b"%.17g") % item
